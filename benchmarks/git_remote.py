@@ -76,7 +76,7 @@ def _open_team() -> Iterator[tuple[HttpsGitServer, dict[str, PeerCli]]]:
 
 
 def _run_scheduled_tick(machine: PeerCli) -> None:
-    machine("tick", "--spread", env={"PEER_SCHEDULE_SPREAD_S": "0"})
+    machine("tick")
 
 
 def _report_idle_ticks(server: HttpsGitServer, machines: dict[str, PeerCli], rounds: int) -> None:

@@ -100,7 +100,7 @@ def _measure_idle_machines(*, is_resident: bool) -> int:
         time.sleep(IDLE_PAUSE_S)
         server.reset_traffic()
         times_ms: list[int] = []
-        with _run_everywhere(team, *(["run"] if is_resident else ["tick", "--spread"])):
+        with _run_everywhere(team, *(["run"] if is_resident else ["tick", "--scheduled"])):
             for _ in range(INTERVAL_S):
                 time.sleep(1)
                 times_ms += [int(time.monotonic() * 1000)] * server.reset_traffic().attempted_pushes

@@ -1,16 +1,22 @@
-"""Record the environment of the user's shell, and give it to work in the background.
+"""Record the environment of the user's shell, and build that of all work in the background.
 
-The commands that set up or submit work record three kinds of variables:
+A home has one record, in a file that only its owner can read. It has four kinds of variables:
 
-- *General* ones, such as PATH, the locale and proxies. The latest record applies to all work.
+- *Connection* variables, such as proxies, certificates and the SSH agent. Every command of the user
+  refreshes them. They are stored with any password that the URL of a proxy has.
+- Other *general* ones, such as PATH and the locale. The commands that set up or submit work refresh
+  these and the following kinds.
 - The *account*: the variables that select an agent's configuration, provider and endpoint. Work
   may keep the account of the shell that submitted it. Any other work uses the latest record.
 - *Secrets*, which belong to the account. Only a fingerprint is stored, so a process can tell that
   it lacks one, or has another account's, but it cannot restore it.
 
-A value that a process has inherited from one of the user's shells is dropped unless the record has
-it too. A value that only a scheduler sets is kept. Agents never change the record.
+Scheduled ticks, the service, turns and workers all get the first two kinds. A value that a process
+has inherited from one of the user's shells is dropped unless the record has it too. A value that
+only a scheduler sets is kept. Agents never change the record.
 Extensions decide which variables form the account (`ServiceHooks.classify_variables`).
+
+Every command loads this module, so it imports little.
 """
 
 from __future__ import annotations
@@ -18,23 +24,25 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-import subprocess
 import sys
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
-from typing import NamedTuple
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, NamedTuple
 
-from peer.kernel.base.agent_config import is_agent_home
-from peer.kernel.base.caller import AGENT_MARKERS, is_called_by_agent
+from peer.kernel.base.caller import AGENT_MARKERS, PROGRAM_VARIABLE, is_called_by_agent
 from peer.kernel.base.config.settings import effective_environment
-from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.process_trees import start_background_process
-from peer.kernel.platform.terminal import is_terminal
-from peer.kernel.storage import state_keys
-from peer.service.hooks import ServiceHooks, VariableKind
-from peer.trust.governance.home_peers import open_host
+from peer.kernel.storage.paths import get_home_root, read_private, write_private
+from soma_protocol.errors import HomeError
 
+if TYPE_CHECKING:
+    from subprocess import Popen
+
+    from peer.kernel.base.local_peer import LocalPeer
+    from peer.service.hooks import ServiceHooks
+
+RECORD_FILE = "environment.json"  # In the home.
 # Each of these names a file or directory of certificates.
 CERTIFICATE_VARIABLES = (
     "SSL_CERT_FILE",
@@ -58,23 +66,34 @@ PROXY_VARIABLES = (
     "all_proxy",
     "no_proxy",
 )
+# These name sockets that end with the user's login session.
+_LOGIN_SESSION_NAMES = ("SSH_AUTH_SOCK", "DBUS_SESSION_BUS_ADDRESS", "XDG_RUNTIME_DIR")
 # Each list is explicit, so that no variable with a secret in it is stored by accident.
+_CONNECTION_NAMES = (
+    *CERTIFICATE_VARIABLES,
+    *PROXY_VARIABLES,
+    *_LOGIN_SESSION_NAMES,
+    *"""
+    AWS_CA_BUNDLE GIT_SSL_CAPATH GIT_SSL_CERT GIT_SSL_KEY GIT_PROXY_SSL_CAINFO GIT_SSH
+    GIT_SSH_COMMAND GIT_CONFIG_GLOBAL NETRC XDG_CONFIG_HOME XDG_DATA_HOME
+    """.split(),  # noqa: SIM905 - a literal would take one line for each name
+)
 _GENERAL_NAMES = frozenset(
     (
-        *CERTIFICATE_VARIABLES,
-        *PROXY_VARIABLES,
         *TOOLCHAIN_VARIABLES,
         *"""
         PATH USER LOGNAME SHELL LANG LANGUAGE LC_ALL LC_COLLATE LC_CTYPE LC_MESSAGES
-        XDG_CACHE_HOME XDG_STATE_HOME XDG_CONFIG_DIRS XDG_DATA_DIRS XDG_RUNTIME_DIR
-        DBUS_SESSION_BUS_ADDRESS AWS_CA_BUNDLE
-        ASDF_DIR ASDF_DATA_DIR ASDF_CONFIG_FILE MISE_DATA_DIR MISE_CONFIG_DIR MISE_ENV
+        XDG_CACHE_HOME XDG_STATE_HOME XDG_CONFIG_DIRS XDG_DATA_DIRS
+        ASDF_DATA_DIR ASDF_CONFIG_FILE MISE_DATA_DIR MISE_CONFIG_DIR MISE_ENV
         FNM_DIR NODENV_ROOT NODENV_VERSION NVM_BIN PNPM_HOME VOLTA_HOME BUN_INSTALL
         PYENV_VERSION RBENV_ROOT RBENV_VERSION RUSTUP_TOOLCHAIN CARGO_HOME GOPATH SDKMAN_DIR
         GEM_HOME GEM_PATH PYTHONUSERBASE UV_PYTHON_INSTALL_DIR
-        """.split(),  # noqa: SIM905 - a literal would take one line for each name
+        """.split(),  # noqa: SIM905
     )
 )
+_SCHEDULER_NAMES = ("HOME", "USERPROFILE", "APPDATA", "LOCALAPPDATA", "PROGRAMDATA", "SYSTEMROOT")
+# A background process must not seem to be a user's shell, or select the peer of one.
+_TERMINAL_NAMES = ("TERM", "TMUX", "SHLVL", "PEER_NAME", "PEER_NETWORK", PROGRAM_VARIABLE)
 _MAX_SEEN_VALUES = 500
 # A fingerprint tells a user's few keys apart, but is too short to confirm a guessed one.
 _FINGERPRINT_DIGITS = 6
@@ -96,12 +115,14 @@ class _Record(NamedTuple):
     """The stored environment.
 
     Attributes:
-        general: The general variables of the latest shell.
+        connection: The connection variables of the latest shell.
+        general: The general variables of the latest shell that set up or submitted work.
         account: That shell's account, as JSON, or "" if there is none.
         seen: The fingerprints of the values that the user's shells have had, oldest first.
         from_terminal: Whether a person at a terminal made the record.
     """
 
+    connection: dict[str, str]
     general: dict[str, str]
     account: str = ""
     seen: tuple[str, ...] = ()
@@ -110,44 +131,83 @@ class _Record(NamedTuple):
 
 def record_user_environment(peer: LocalPeer) -> None:
     """Replace the recorded environment with this process's, if the user's shell started it."""
-    if is_called_by_agent():
+    home = _get_home(peer)
+    if home is None or is_called_by_agent():
         return
-    previous = _load_record(peer)
-    is_user_shell = _is_user_shell(peer, previous)
-    for hooks in list_hooks(ServiceHooks):
+    previous = _load_record(home)
+    is_user_shell = _is_user_shell(previous)
+    for hooks in _list_service_hooks():
         hooks.record_environment(peer, is_user_shell=is_user_shell)
     if not is_user_shell:
         return
     general, account = _split_environment(peer)
     names = [*general, *account.variables, *account.secrets]
-    current = [_hash_value(name, os.environ[name]) for name in sorted(names)]
-    seen = [*(value for value in previous.seen if value not in current), *current]
     if "PATH" in general:  # fnm gives each shell a link that disappears when the user logs out.
         general["PATH"] = os.pathsep.join(
             os.path.realpath(entry) if "fnm_multishells" in entry else entry
             for entry in general["PATH"].split(os.pathsep)
         )
-    record = _Record(
-        general, _encode_account(account), tuple(seen[-_MAX_SEEN_VALUES:]), _is_at_terminal(peer)
-    )
-    if record != previous:
-        with peer.home.transaction(durable=False):
-            peer.home.state.put(state_keys.USER_ENVIRONMENT, json.dumps(record))
+    record = _Record({}, general, _encode_account(account), previous.seen, _is_at_terminal())
+    _save_record(home, record, previous, names)
 
 
-def start_user_process(peer: LocalPeer, command: Sequence[str]) -> subprocess.Popen[bytes]:
-    """Start a detached process in the peer's directory. It is the user's, even if an agent calls.
+def refresh_connection(home: str) -> None:
+    """Update the connection variables of a home's record, if the user's shell started this."""
+    record = _load_record(home)
+    is_stale = record.general and record.connection != _read_connection()
+    if is_stale and not is_called_by_agent() and _is_user_shell(record):
+        _save_record(home, record, record, [])
+
+
+def load_connection(home: str) -> dict[str, str]:
+    """Return the recorded connection variables of a home."""
+    return _load_record(home).connection
+
+
+def apply_user_environment(home: str, *, keep_own: bool = False) -> None:
+    """Give this process the recorded connection and general variables for the rest of its life.
+
+    Args:
+        home: The home with the record.
+        keep_own: Whether to add only missing variables, and none in the user's own shell.
+    """
+    record = _load_record(home)
+    changes = _list_general_changes(record)
+    if not keep_own:
+        _set_variables(changes)
+    elif not (is_called_by_agent() or _is_user_shell(record)):
+        _set_variables({name: changes[name] for name in changes.keys() - os.environ.keys()})
+        os.environ["PATH"] = changes["PATH"] or ""
+
+
+def build_rehearsal_environment(home: str | None = None) -> dict[str, str]:
+    """Return the variables of a scheduled tick after a logout, starting from an empty environment.
+
+    Args:
+        home: The home whose record applies, or None for the record that this shell would make.
+    """
+    record = _Record(_read_connection(), _read_general()) if home is None else _load_record(home)
+    own = {name: os.environ[name] for name in _SCHEDULER_NAMES if name in os.environ}
+    variables = {"PATH": os.defpath} | own | record.general | record.connection
+    return {name: value for name, value in variables.items() if name not in _LOGIN_SESSION_NAMES}
+
+
+def start_user_process(home: str, command: Sequence[str], directory: str) -> Popen[bytes]:
+    """Start a detached process of a home. It is the user's, even if an agent calls.
 
     Raises:
         OSError: The program cannot be started.
     """
-    environment = dict(effective_environment(os.environ))
-    if is_called_by_agent():
-        with open_host(peer) if is_agent_home(peer.home) else nullcontext(peer) as host:
-            environment = _remove_agent_values(host, environment)
-    for name in AGENT_MARKERS:
-        environment.pop(name, None)
-    return start_background_process(command, peer.folder, environment)
+    record = _load_record(home)
+    dropped = {*AGENT_MARKERS, *_TERMINAL_NAMES, *_list_session_variables()}
+    if is_called_by_agent() and record.general:  # Only values that a user's shell has had remain.
+        names = {*_CONNECTION_NAMES, *_GENERAL_NAMES, *_classify_variables(None)}
+        dropped |= {name for name in names & os.environ.keys() if not _is_seen(name, record)}
+    inherited = effective_environment(os.environ)
+    environment = {name: value for name, value in inherited.items() if name not in dropped}
+    changed = environment | _list_general_changes(record, environment)
+    variables = {name: value for name, value in changed.items() if value is not None}
+    return start_background_process(command, directory, variables)
 
 
 def encode_shell_account(peer: LocalPeer) -> str:
@@ -160,36 +220,18 @@ def encode_shell_account(peer: LocalPeer) -> str:
         return ""
     account = _split_environment(peer)[1]
     is_selected = any(not name.startswith("XDG_") for name in account.variables)
-    is_known = is_selected or _is_user_shell(peer, _load_record(peer))
+    is_known = is_selected or _is_user_shell(_load_record(_get_home(peer)))
     return _encode_account(account) if is_known else ""
 
 
 def load_account(peer: LocalPeer, work_account: str) -> Account:
     """Decode a result of `encode_shell_account`, or for "" return the latest record's account."""
-    return Account(*json.loads(work_account or _load_record(peer).account or "[{}, {}]"))
+    return Account(*json.loads(work_account or _load_record(_get_home(peer)).account or "[{}, {}]"))
 
 
 def get_search_path(peer: LocalPeer) -> str:
-    """Return the user's recorded PATH followed by this process's PATH, without duplicates.
-
-    The user's order must win: a scheduler's PATH would select the system's Python or Node.js.
-    """
-    paths = (_load_record(peer).general.get("PATH", ""), os.environ.get("PATH", ""))
-    entries = os.pathsep.join(paths).split(os.pathsep)
-    return os.pathsep.join(dict.fromkeys(filter(None, entries)))
-
-
-def _remove_agent_values(peer: LocalPeer, environment: Mapping[str, str]) -> dict[str, str]:
-    """Return an agent's environment without the recordable values that no user's shell has had."""
-    record = _load_record(peer)
-    general, account = _split_environment(peer)
-    names = {*general, *account.variables, *account.secrets} if record.account else set()
-    kept = {
-        name: value
-        for name, value in environment.items()
-        if name not in names or _hash_value(name, value) in record.seen
-    }
-    return kept | record.general
+    """Return the user's recorded PATH followed by this process's PATH, without duplicates."""
+    return _join_search_paths(_load_record(_get_home(peer)), os.environ)
 
 
 @contextmanager
@@ -201,16 +243,14 @@ def use_user_environment(peer: LocalPeer, work_account: str | None) -> Iterator[
         work_account: The argument for `load_account`, or None to leave this process's
             account and secrets unchanged.
     """
-    record = _load_record(peer)
+    record = _load_record(_get_home(peer))
     general, own = _split_environment(peer)
-    changes: dict[str, str | None] = {
-        name: None for name, value in general.items() if _hash_value(name, value) in record.seen
-    }
-    changes |= {**record.general, "PATH": get_search_path(peer)}
+    changes: dict[str, str | None] = {name: None for name in general if _is_seen(name, record)}
+    changes |= _list_general_changes(record)
     if work_account is not None:
         account = load_account(peer, work_account)
         for name in (*own.variables, *own.secrets):
-            is_from_shell = _hash_value(name, os.environ[name]) in record.seen
+            is_from_shell = _is_seen(name, record)
             if name not in own.secrets:
                 is_wrong = is_from_shell or bool(work_account)
             elif work_account and name in account.secrets:
@@ -218,7 +258,7 @@ def use_user_environment(peer: LocalPeer, work_account: str | None) -> Iterator[
             else:
                 is_wrong = is_from_shell and own.secrets[name] != account.secrets.get(name)
             if is_wrong:
-                changes.setdefault(name, None)
+                changes[name] = None
         changes |= account.variables
     with override_environment(changes):
         yield
@@ -248,15 +288,44 @@ def _set_variables(values: Mapping[str, str | None]) -> None:
             os.environ[name] = value
 
 
+def _list_general_changes(
+    record: _Record, environment: Mapping[str, str] = os.environ
+) -> dict[str, str | None]:
+    """Return the values that a record gives a process, and None for those that are outdated."""
+    names = {*_CONNECTION_NAMES, *_GENERAL_NAMES} & environment.keys()
+    outdated = dict.fromkeys(name for name in names if _is_seen(name, record))
+    search_path = _join_search_paths(record, environment)
+    return {**outdated, **record.general, **record.connection, "PATH": search_path}
+
+
+def _join_search_paths(record: _Record, environment: Mapping[str, str]) -> str:
+    """Put the user's PATH first: a scheduler's would select the system's Python or Node.js."""
+    paths = (record.general.get("PATH", ""), environment.get("PATH", ""))
+    entries = os.pathsep.join(paths).split(os.pathsep)
+    return os.pathsep.join(dict.fromkeys(filter(None, entries)))
+
+
+def _read_connection() -> dict[str, str]:
+    """Return this process's connection variables. Other directories need absolute paths."""
+    values = {name: os.environ[name] for name in _CONNECTION_NAMES if os.environ.get(name)}
+    return {
+        name: value
+        if name in PROXY_VARIABLES or not os.path.exists(value)
+        else os.path.abspath(value)
+        for name, value in values.items()
+    }
+
+
+def _read_general() -> dict[str, str]:
+    return {name: os.environ[name] for name in sorted(_GENERAL_NAMES) if os.environ.get(name)}
+
+
 def _split_environment(peer: LocalPeer) -> tuple[dict[str, str], Account]:
     """Return this process's general variables and its account."""
-    kinds = _classify_variables(peer)
-    general = {}
+    general = _read_general()
     account = Account({}, {})
-    for name, value in os.environ.items():
-        kind = "general" if name in _GENERAL_NAMES else kinds.get(name)
-        if not value or kind in (None, "shell"):
-            continue
+    for name, kind in _classify_variables(peer).items():
+        value = os.environ[name]
         if kind == "secret" or _has_credentials(name, value):
             account.secrets[name] = _hash_value(name, value)
         elif kind == "general":
@@ -266,16 +335,26 @@ def _split_environment(peer: LocalPeer) -> tuple[dict[str, str], Account]:
     return general, account
 
 
-def _classify_variables(peer: LocalPeer) -> dict[str, VariableKind]:
-    kinds: dict[str, VariableKind] = {}
-    for hooks in list_hooks(ServiceHooks):
+def _list_service_hooks() -> Sequence[ServiceHooks]:
+    from peer.service.hooks import ServiceHooks
+
+    return list_hooks(ServiceHooks)
+
+
+def _classify_variables(peer: LocalPeer | None) -> dict[str, str]:
+    kinds: dict[str, str] = {}
+    for hooks in _list_service_hooks():
         kinds |= hooks.classify_variables(peer)
-    return kinds
+    return {name: kind for name, kind in kinds.items() if name not in _GENERAL_NAMES}
+
+
+def _list_session_variables() -> list[str]:
+    return [name for hooks in _list_service_hooks() for name in hooks.list_session_variables()]
 
 
 def _has_credentials(name: str, value: str) -> bool:
     """Return whether a variable holds a URL with a user name or a query, or a key in JSON form."""
-    is_url = name.upper().endswith("_PROXY") or "_URL" in name or name.endswith("_ENDPOINT")
+    is_url = "_URL" in name or name.endswith("_ENDPOINT")
     return bool(is_url and {"@", "?"} & set(value)) or value.lstrip().startswith(("{", "-----"))
 
 
@@ -287,26 +366,48 @@ def _encode_account(account: Account) -> str:
     return json.dumps(account, sort_keys=True)
 
 
-def _load_record(peer: LocalPeer) -> _Record:
-    stored = peer.home.state.get(state_keys.USER_ENVIRONMENT)
-    if stored is None:
-        return _Record({})
-    general, account, seen, from_terminal = json.loads(stored)
-    return _Record(general, account, tuple(seen), from_terminal)
+def _is_seen(name: str, record: _Record) -> bool:
+    """Return whether one of the user's shells has had this process's value of a variable."""
+    return _hash_value(name, os.environ[name]) in record.seen
 
 
-def _is_user_shell(peer: LocalPeer, record: _Record) -> bool:
+def _get_home(peer: LocalPeer) -> str | None:
+    return peer.folder and get_home_root(peer.folder)
+
+
+def _load_record(home: str | None) -> _Record:
+    """Return a home's record, which is empty if it is missing, damaged or open to other users."""
+    if home is not None:
+        with suppress(HomeError, ValueError, TypeError):
+            data = read_private(os.path.join(home, RECORD_FILE))
+            connection, general, account, seen, from_terminal = json.loads(data)
+            return _Record(connection, general, account, tuple(seen), from_terminal)
+    return _Record({}, {})
+
+
+def _save_record(home: str, record: _Record, previous: _Record, names: Sequence[str]) -> None:
+    """Store a record with this process's connection variables, and remember the named values."""
+    connection = _read_connection()
+    current = [_hash_value(name, os.environ[name]) for name in sorted({*names, *connection})]
+    seen = [*(value for value in previous.seen if value not in current), *current]
+    record = record._replace(connection=connection, seen=tuple(seen[-_MAX_SEEN_VALUES:]))
+    if record != previous:
+        write_private(os.path.join(home, RECORD_FILE), json.dumps(record).encode())
+
+
+def _is_user_shell(record: _Record) -> bool:
     """Return whether this process's environment may replace a record.
 
     No scheduler has a terminal, so only a terminal replaces a record that was made at one. On a
     machine that is managed by scripts alone, any shell does; schedulers themselves set no SHLVL.
     """
-    if _is_at_terminal(peer) or not record.general:
-        return True
-    return not record.from_terminal and "SHLVL" in os.environ
+    is_script = not record.from_terminal and "SHLVL" in os.environ
+    return is_script or not record.general or _is_at_terminal()
 
 
-def _is_at_terminal(peer: LocalPeer) -> bool:
-    if "shell" in _classify_variables(peer).values():
-        return False
-    return os.environ.get("TERM", "dumb") not in ("", "dumb", "unknown") or is_terminal(sys.stdin)
+def _is_at_terminal() -> bool:
+    from peer.kernel.platform.terminal import is_terminal
+
+    has_terminal = os.environ.get("TERM", "dumb") not in ("", "dumb", "unknown")
+    has_terminal = has_terminal or is_terminal(sys.stdin)
+    return has_terminal and not any(map(os.environ.get, _list_session_variables()))

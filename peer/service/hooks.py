@@ -11,9 +11,8 @@ from peer.service.findings import Finding
 if TYPE_CHECKING:  # The supervisor must not load the peer's modules.
     from peer.kernel.base.local_peer import LocalPeer
 
-# A `path` is a part of the account that names a file. A `shell` variable shows that the terminal
-# belongs to an agent program. `peer.service.environment` explains the other kinds.
-VariableKind = Literal["general", "account", "path", "secret", "shell"]
+# A `path` is a part of the account that names a file. `peer.service.environment` explains the rest.
+VariableKind = Literal["general", "account", "path", "secret"]
 Identities = Sequence[tuple[str, Identity]]  # Each with its directory.
 
 
@@ -65,12 +64,12 @@ class ServiceHooks:
     home_files: Sequence[str] = ()
     foreign_folders: Sequence[str] = ()
 
-    def classify_variables(self, peer: LocalPeer) -> Mapping[str, VariableKind]:
+    def classify_variables(self, peer: LocalPeer | None) -> Mapping[str, VariableKind]:
         """Return the kinds of this process's variables that are to be recorded for later work."""
         return {}
 
     def list_session_variables(self) -> Iterable[str]:
-        """Return the names of this process's variables that the service must not inherit."""
+        """Return the names of this process's variables that tie it to an agent's session."""
         return ()
 
     def record_environment(self, peer: LocalPeer, *, is_user_shell: bool) -> None:

@@ -131,7 +131,7 @@ def team(site: Site) -> Iterator[Team]:
         folder = site.create_folder(laptop, server)
         set_up(laptop, "peer setup")
         invite(laptop, f"rack --mine --move-to {folder}", server)
-        server.run("peer config schedule install --no-daemon --cron '* * * * *'")
+        server.run("peer config schedule 1m")
         server.run(f"peer config set api.url {model.url} && peer config set api.format anthropic")
         for name, engine in (("research", "codex"), ("repairs", "api:scripted")):
             print(server.run(f"peer agent add {name} ~/agents/{name} --engine {engine} --yes"))

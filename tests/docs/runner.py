@@ -21,7 +21,7 @@ from functools import lru_cache
 from pathlib import Path
 
 from peer.kernel.base.lock import is_held
-from peer.service.scheduling.service import CONFIG_FILE, ON_DEMAND_FILE, disable_service
+from peer.service.scheduling.service import ENABLED, SCHEDULED, disable_service
 from tests.docs.pages import (
     ROOT,
     Step,
@@ -157,8 +157,8 @@ class PageShell:
         output, exit_code = self.run_command(command)
         # The pages show each tick and its output, so no service may tick in between.
         for directory, _, names in os.walk(self.home):
-            if ON_DEMAND_FILE in names:
-                os.unlink(os.path.join(directory, ON_DEMAND_FILE))
+            if SCHEDULED in names:
+                os.unlink(os.path.join(directory, SCHEDULED))
         output = output.rstrip("\n") + ("\n^C" if is_interrupted else "")
         may_fail = is_interrupted or any(line.startswith("peer: ") for line in step.expected_lines)
         if exit_code != 0 and not may_fail:
@@ -205,7 +205,7 @@ def run_page(page: Path, *, write: bool = False) -> list[str]:
             corrections.append((step, corrected_lines))
             problems.append(_format_difference(page, step, corrected_lines))
     shell.close()
-    for config in list(home.rglob(CONFIG_FILE)):
+    for config in list(home.rglob(ENABLED)):
         disable_service(str(config.parent))
     _wait_for_workers(home)
     if any(map(_has_recurring_task, home.rglob("home.db"))):

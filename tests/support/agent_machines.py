@@ -67,9 +67,7 @@ class Machine(PeerCli):
 
 def create_laptop(base: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     """Return the machine of the steward kay. No machine gets a job or starts a turn's process."""
-    monkeypatch.setattr(
-        "peer.service.scheduling.select.list_platform_schedulers", lambda host, folder: []
-    )
+    monkeypatch.setattr("peer.service.scheduling.install.list_schedulers", list)
     monkeypatch.setattr("peer.agents.turns.launcher.start_turn", lambda peer: None)
     laptop = Machine(base / "laptop")
     laptop.base.mkdir()

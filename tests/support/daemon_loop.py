@@ -8,7 +8,6 @@ from typing import Any
 from zoneinfo import ZoneInfo
 
 from peer.kernel.base.config.settings import ScheduleSettings, Settings
-from peer.service.daemon.due_ticks import TickSchedule
 from peer.service.daemon.loop import (
     FALLBACK_SCAN_INTERVAL_MS,
     DaemonLoop,
@@ -42,7 +41,7 @@ class LoopHarness:
         self.network = network
         self.clock = network.clock
         self.peer = network.peers[name]
-        self.peer.settings = Settings(schedule=ScheduleSettings(cron=cron, zone=BERLIN, spread_s=0))
+        self.peer.settings = Settings(schedule=ScheduleSettings(cron=cron, zone=BERLIN))
         self.actions: dict[int, Callable[[], object]] = {}
         self.events: list[dict[str, Any]] = []
         self.until_ms = 0
@@ -54,11 +53,8 @@ class LoopHarness:
 
     def build_loop(self) -> DaemonLoop:
         """Create a new loop on the same home, as a restarted daemon would."""
-        timetable = self.peer.settings.schedule.build_timetable(self.peer.address)
-        self.schedule = TickSchedule(timetable, self.peer.home, self.clock)
         return DaemonLoop(
             self.peer,
-            self.schedule,
             self,
             self.notifier,
             scan_interval_ms=self.scan_interval_ms,

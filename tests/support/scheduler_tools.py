@@ -11,8 +11,7 @@ import os
 import sys
 from pathlib import Path
 
-from peer.kernel.base.lock import SERVICE_LOCK
-from peer.service.scheduling.service import ON_DEMAND_FILE, disable_service
+from peer.service.scheduling.service import ENABLED, SCHEDULED, disable_service
 
 # These are shell scripts because a test calls them fifty times, and Python starts ten times slower.
 HEAD = """\
@@ -52,7 +51,6 @@ show)
     *--property=NeedDaemonReload*)
         if cmp -s "$file" "loaded/$unit" || { [ ! -e "$file" ] && [ ! -e "loaded/$unit" ]; }
         then echo no; else echo yes; fi ;;
-    *.timer) echo "Sat 2026-11-21 18:00:00 UTC" ;;
     esac ;;
 esac
 """
@@ -70,7 +68,7 @@ if [ "$1" = bootstrap ]; then
     label=$(sed -n '/<key>Label</{n;s/.*<string>\\(.*\\)<.*/\\1/p;}' "$3")
     [ -n "$label" ] && [ ! -e "agent.$label" ] || fail "Bootstrap failed: 5: Input/output error"
     touch "agent.$label"
-    if grep -q RunAtLoad "$3" && ! grep -q KeepAlive "$3"; then "$python" run_job.py "$3"; fi
+    if grep -q RunAtLoad "$3" && ! grep -q Calendar "$3"; then "$python" run_job.py "$3"; fi
 else
     label=${2##*/}
     [ -e "agent.$label" ] || fail "Could not find service"
@@ -88,20 +86,20 @@ with open(job["StandardErrorPath"], "ab") as log:
 """
 
 SCHTASKS = """
-verb=$1 label= file= force= format=
+verb=$1 label= file= force=
 while [ $# -gt 0 ]; do
-    case $1 in /TN) label=$2 ;; /XML) file=$2 ;; /F) force=1 ;; /FO) format=1 ;; esac
+    case $1 in /TN) label=$2 ;; /XML) file=$2 ;; /F) force=1 ;; esac
     shift
 done
 if [ "$verb" = /Create ]; then
     [ -n "$force" ] && iconv -f UTF-16 -t UTF-8 "$file" > /dev/null || exit
     touch "task.$label"
+elif [ -z "$label" ]; then
+    ls | sed -n 's/^task\\.//p'
 elif [ ! -e "task.$label" ]; then
     fail "ERROR: The system cannot find the file specified."
 elif [ "$verb" = /Delete ]; then
     rm "task.$label"
-elif [ -n "$format" ]; then
-    printf '\\nFolder: \\\\\\nTaskName:      %s\\nNext Run Time: 11/21/2026 6:00:00 PM\\n' "$label"
 fi
 """
 
@@ -125,7 +123,7 @@ def disable_services() -> None:
     """Stop the services that peers beside the fake schedulers have started since the last call."""
     while _test_directories:
         for directory, _, names in os.walk(_test_directories.pop()):
-            if SERVICE_LOCK in names or ON_DEMAND_FILE in names:
+            if ENABLED in names or SCHEDULED in names:
                 disable_service(directory)
 
 

@@ -25,7 +25,7 @@ from peer.kernel.base.safe_call import call_safely
 from peer.kernel.base.version import python_command
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
-from peer.kernel.storage.paths import make_private_folder, write_private
+from peer.kernel.storage.paths import get_home_root, make_private_folder, write_private
 from peer.kernel.storage.turns import TurnRecord
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical, wire
@@ -201,4 +201,4 @@ def _start_process(peer: LocalPeer, turn: TurnRecord) -> subprocess.Popen[bytes]
 
     assert peer.folder is not None
     command = [*python_command("peer.agents.runner"), peer.folder, str(turn.id)]
-    return start_user_process(peer, command)
+    return start_user_process(get_home_root(peer.folder), command, peer.folder)

@@ -14,7 +14,7 @@ from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.storage.paths import Identity
 from peer.service.environment import load_account
 from peer.service.findings import Findings, finding_warn
-from peer.service.scheduling.service import is_service_enabled
+from peer.service.scheduling.service import ENABLED, has_mark
 from soma_protocol.errors import SomaError
 
 NO_AGENT = finding_warn(
@@ -25,7 +25,7 @@ NO_AGENT = finding_warn(
 def check_agents(identities: Iterable[tuple[str, Identity]]) -> Findings:
     """Check the agents of those peers, given with their directories, that have a service."""
     for folder, identity in identities:
-        if is_service_enabled(folder):
+        if has_mark(folder, ENABLED):
             with suppress(SomaError):  # Other checks report a peer that cannot be opened.
                 peer = open_peer(folder, identity)
                 with closing(peer.home):

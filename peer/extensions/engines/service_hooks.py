@@ -15,7 +15,7 @@ from peer.service.hooks import Identities, ServiceHooks, UninstallStep, Variable
 class EngineServiceHooks(ServiceHooks):
     """The hooks of this extension."""
 
-    def classify_variables(self, peer: LocalPeer) -> Mapping[str, VariableKind]:
+    def classify_variables(self, peer: LocalPeer | None) -> Mapping[str, VariableKind]:
         from peer.extensions.engines.base.accounts import classify_variables
 
         return classify_variables(peer)

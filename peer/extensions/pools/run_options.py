@@ -38,15 +38,15 @@ def options(
     That worker has a temporary home, needs no setup, and hands its tasks back on SIGTERM or Ctrl-C.
     """
     token = os.environ.pop(_TOKEN_VARIABLE, None)  # No child process may inherit it.
-    if (token is not None or token_file is not None) and not values["is_service"]:
+    if (token is not None or token_file is not None) and not values["is_background"]:
         from peer.extensions.pools.command import read_worker_options, run_pool_worker
 
         override_schedule(values["cron"])
         given = click.get_current_context().meta.get(GIVEN_OPTIONS_KEY, {})
-        if values["all_peers"] or given.keys() - {"json_option"}:
+        if given.keys() - {"json_option"}:
             raise UsageError(
                 "a pool worker has its own home, in TMPDIR",
-                "remove --all, --home, --network and --as",
+                "remove --home, --network and --as",
             )
         worker_options = read_worker_options(token or "", token_file, config, exit_when_idle)
         run_pool_worker(worker_options, EventPrinter({}, invocation).print_event)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import glob
 from collections.abc import Iterable
 
+from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.service.findings import Findings
 from peer.service.hooks import Identities, ServiceHooks, UninstallStep
@@ -38,6 +40,7 @@ class SessionServiceHooks(ServiceHooks):
         return plan_disconnection(home)
 
     def is_in_use(self, folder: str) -> bool:
-        from peer.extensions.sessions.hooks.receiver import is_receiving
+        from peer.extensions.sessions.runtime.registry import LOCK_PREFIX
 
-        return is_receiving(folder)
+        names = glob.glob(f"{LOCK_PREFIX}*.lock", root_dir=folder)
+        return any(lock.is_held(folder, name) for name in names)

@@ -7,4 +7,3 @@ IS_LEARNING = IntKey("is_learning")  # A flag for the fast hook, which reads no 
 SESSIONS_DIGEST = BytesKey("sessions_digest")
 SESSIONS_ANNOUNCED_AT = IntKey("sessions_announced_at")
 AGENT_LIFECYCLE = TextKey("agent_lifecycle")  # The state and time that a hook last reported.
-HOOK_TICK_AT = IntKey("hook_tick_at")  # When a hook last started a tick.

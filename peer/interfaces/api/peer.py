@@ -165,36 +165,13 @@ class Peer(PeerHandle):
             ShareError: The shared folder cannot be used.
         """
         from peer.kernel.base.clock import SystemClock
-        from peer.kernel.base.tick_report import TickReport
-        from peer.kernel.health.self_checks import enable_builtin_checks
-        from peer.service.ticks.runner import (
-            announce_next_tick,
-            reporting_errors,
-            run_monitored_tick,
-        )
-        from peer.trust.governance.authorization import get_authorization
+        from peer.service.ticks.runner import reporting_errors, tick_peer
 
         with reporting_errors(self.folder, self.name, SystemClock()):
             peer = self.local
-            enable_builtin_checks(peer)
-            announce_next_tick(peer)
         if progress is not None:
             peer.progress = progress
-        try:
-            report = run_monitored_tick(peer)
-            if list_agent_folders(self.folder):
-                from peer.service.ticks.agents import tick_agents
-
-                tick_agents(peer, report)
-            if (roster := get_authorization(peer).roster) and roster.linked:
-                from peer.service.ticks.hosted_bridges import tick_bridges
-
-                tick_bridges(peer, report)
-            return report
-        except ShareUnavailableError:
-            if not peer.identity.is_removable:
-                raise
-            return TickReport(self.name, state="outage")
+        return tick_peer(peer)
 
     def wait(
         self,
@@ -221,10 +198,9 @@ class Peer(PeerHandle):
         from peer.kernel.mail.replies import wait_for_stage
 
         def receive() -> None:
-            from peer.service.ticks.runner import run_monitored_tick
+            from peer.service.ticks.request import request_tick
 
-            with suppress(ShareError):  # The shared folder may return before the timeout.
-                run_monitored_tick(self.local)
+            request_tick(self.local)  # The shared folder may return before the timeout.
 
         def sleep(seconds: float) -> None:
             from peer.service.ticks.agents import tick_unattended_agents

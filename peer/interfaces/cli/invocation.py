@@ -10,6 +10,7 @@ import os
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
+from peer.service.environment import refresh_connection
 from peer.interfaces.handle import PeerHandle
 from peer.interfaces.locator import Locator
 from peer.kernel.base.caller import TURN_VARIABLE, UNREGISTERED, Caller, get_agent_name
@@ -48,6 +49,11 @@ class Invocation(Locator):
         super().__init__(home=home, network=network, name=name, environment=os.environ)
         self.json = json
         self._allows_secrets = allows_secrets
+
+    def refresh_environment(self) -> None:
+        """Let background work follow a change of the shell's proxies, certificates or SSH agent."""
+        with suppress(SomaError, OSError):  # The command reports an unusable home.
+            refresh_connection(self.home)
 
     def advance_joins(self) -> list[str]:
         """Advance the joins that no daemon attends to, and return a note on each new member."""

@@ -21,6 +21,7 @@ from peer.kernel.base.git_remote.access import describe_unattended_problem
 from peer.kernel.base.keys import read_protection
 from peer.kernel.base.local_peer import open_peer
 from peer.kernel.storage.paths import is_git_url
+from peer.service.environment import build_rehearsal_environment
 from peer.trust.governance.pinning import format_root_fingerprint
 from peer.trust.membership.join import JoinResult, create_network_with_mailbox
 from peer.trust.stewards.create_network import CreatedNetwork, check_not_a_network
@@ -78,7 +79,7 @@ def print_git_notes(share: str) -> None:
         "the git host sees who writes to whom, and anyone who can push can delete files; "
         "use a private repository that holds nothing else"
     )
-    if problem := describe_unattended_problem(share):
+    if problem := describe_unattended_problem(share, build_rehearsal_environment()):
         output.print_warning(problem)
 
 

@@ -35,8 +35,6 @@ _AGENT_COMMANDS = {
     "": "demo doctor help inbox mcp send simulate tick",
     "agent": "briefing list",
     "charter": "diff show",
-    "config": "schedule",
-    "config schedule": "show",
     "knowledge": "add ask dispute endorse experts feed list retract search show",
     "message": "alert cancel erase outbox reply save show thread trace",
     "network": "show",
@@ -161,6 +159,8 @@ def _run_command(function: Callable[..., R], /, **arguments: object) -> R:
         _select_named_agent()
         _check_agent_access(os.environ.get("PEER_AGENT", ""), os.environ.get("PEER_TASK", ""))
         invocation = _build_invocation()
+        if not arguments.get("is_background"):  # A scheduler's `sh` may look like a user's shell.
+            invocation.refresh_environment()
         notes = invocation.advance_joins() if _should_advance_joins() else []
         result = function(invocation, **arguments)
     except SomaError as error:

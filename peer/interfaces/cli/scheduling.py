@@ -2,36 +2,29 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+
 import click
 
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
+from peer.kernel.base.local_peer import open_peer
+from peer.kernel.base.schedule import NEVER, parse_optional_schedule
 from peer.kernel.storage.paths import Identity
 from peer.service.environment import record_user_environment
+from peer.service.scheduling.demand import enable_squad_service, update_service_demand
 from peer.service.scheduling.install import (
     DEFAULT_INTERVAL,
-    allow_service,
-    install_default_schedule,
-    install_squad_service,
-    interval_to_cron,
+    find_job,
+    install_schedule,
     remove_schedule,
 )
 from soma_protocol.errors import SomaError
 
-NEVER = "never"
-
-
-def _parse_every_option(
-    ctx: click.Context, param: click.Parameter, every: str | None
-) -> str | None:
-    """Convert the value of `--every` to a cron expression."""
-    return every if every in (None, NEVER) else interval_to_cron(every)
-
-
-EVERY_OPTION = click.option(  # The value is a cron expression, "never" or None.
+EVERY_OPTION = click.option(  # The value is a schedule, "never" or None.
     "--every",
     metavar="TIME",
-    callback=_parse_every_option,
+    callback=lambda context, option, text: text and parse_optional_schedule(text),
     help=f"Interval between automatic syncs, or {NEVER}  [default: {DEFAULT_INTERVAL}]",
 )
 
@@ -42,22 +35,22 @@ def schedule_new_peer(invocation: Invocation, identity: Identity, every: str | N
     Args:
         invocation: Selects the home.
         identity: The new peer.
-        every: A cron expression, `NEVER` to remove the schedule, or None for the default.
+        every: A schedule, `NEVER` to remove the schedule, or None for the default.
 
     Returns:
-        The installed cron expression, or None if the peer is not scheduled.
+        The installed schedule, or None if the peer is not scheduled.
     """
-    peer_invocation = select_identity(invocation, identity)
     cron = None
     warnings = list[str]()
     try:
+        folder, identity = select_identity(invocation, identity).identity()
+        peer = open_peer(folder, identity, defer_key=True)
+        with closing(peer.home):
+            record_user_environment(peer)
         if every == NEVER:
-            remove_schedule(peer_invocation.home, *peer_invocation.identity())
+            remove_schedule(folder)
         else:
-            cron, warnings = install_default_schedule(
-                peer_invocation.home, *peer_invocation.identity(), every
-            )
-            allow_service(peer_invocation.home, *peer_invocation.identity())
+            cron, _, warnings = install_schedule(folder, every)
     except SomaError as error:
         warnings = [f"{identity.name} will not sync automatically: {error}"]
     for text in warnings:
@@ -73,19 +66,18 @@ def schedule_and_tick(invocation: Invocation, identity: Identity, every: str | N
     Args:
         invocation: Selects the home.
         identity: The new peer.
-        every: A cron expression, `NEVER` to remove the schedule, or None for the default.
+        every: A schedule, `NEVER` to remove the schedule, or None for the default.
 
     Returns:
-        The installed cron expression, or None if the peer is not scheduled.
+        The installed schedule, or None if the peer is not scheduled.
     """
     cron = schedule_new_peer(invocation, identity, every)
     try:
         with select_identity(invocation, identity).open_peer() as peer:
-            record_user_environment(
-                peer.local
-            )  # Scheduled ticks need it to find the installed agents.
             warning = peer.tick().required_action
-        install_squad_service(invocation.home, *select_identity(invocation, identity).identity())
+            update_service_demand(peer.local)
+            if cron and find_job(invocation.home):
+                enable_squad_service(peer.local)
     except SomaError as error:
         warning = str(error)
     output.print_warning(warning)

@@ -159,7 +159,7 @@ def _format_schedule(status: Status, unscheduled: bool) -> Iterator[str]:
     due = format_next_tick(status.next_tick, seconds)
     if seconds is not None and seconds < -OVERDUE_S:
         due += "; run `peer tick`"
-    yield f"  next tick  {'not scheduled: `peer config schedule install`' if unscheduled else due}"
+    yield f"  next tick  {'not scheduled: `peer config schedule 5m`' if unscheduled else due}"
     if unscheduled and seconds is not None and seconds < 0:
         yield " " * FACT_INDENT + due
 

@@ -105,6 +105,7 @@ def _list_own_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Acti
     if reason := _describe_stop(peer):
         remedy = "see `peer status` for details"
         yield make_action_item(peer, "stopped", "", reason, remedy, severity="warn")
+    yield from _list_failed_tick(peer)
     yield from _list_agent_items(peer)
     yield from _list_approvals(peer)
     yield from list_direct_questions(peer, summarize=summarize)
@@ -123,6 +124,20 @@ def _list_own_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Acti
     problems += _list_escalations(peer)
     yield from sorted(problems, key=lambda item: (item.sender != peer.name, item.since))
     yield from list_key_items(peer)
+
+
+def _list_failed_tick(peer: LocalPeer) -> Iterator[ActionItem]:
+    """Yield the error that ended the last tick, unless an outage or a pause explains it."""
+    state = peer.home.state
+    failed_ms = state.get(state_keys.LAST_TICK_AT)
+    has_failed = state.get(state_keys.LAST_TICK_RESULT) == "failed"
+    is_explained = peer.home.problems.get_outage() or state.has(state_keys.PAUSE_REASON)
+    if has_failed and failed_ms >= state.get(state_keys.TICK_ENDED_AT) and not is_explained:
+        # An unexpected error may quote another peer, so an agent does not get its text.
+        error = "" if peer.caller.is_agent else f": {state.get(state_keys.LAST_TICK_ERROR)}"
+        text = one_line(f"the last tick failed{error}", 300)
+        remedy = "try `peer tick` again, and run `peer doctor` if it still fails"
+        yield make_action_item(peer, "tick_failed", "", text, remedy, failed_ms, "critical")
 
 
 def _list_agent_items(peer: LocalPeer) -> Iterator[ActionItem]:

@@ -1,8 +1,7 @@
 """Sync with the shared folder while a page of the dashboard is visible.
 
 Each open event stream calls `DashboardSync.poll`, so the work stops with the last page. At most one
-round runs at a time, in a thread, so that a slow folder delays no page. A round ticks if something
-has arrived, and otherwise once a minute. A peer with a daemon leaves the ticks to that daemon.
+round runs at a time, in a thread, so that a slow folder delays no page. A round requests a tick.
 A round also lets extensions request the data of the visible pages.
 """
 
@@ -14,11 +13,10 @@ from threading import Thread
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.hooks import refresh_views
 from peer.interfaces.web.models import PAGES
-from peer.kernel.base import lock
 from peer.kernel.base.clock import Clock
 from peer.kernel.base.safe_call import call_safely
 from peer.kernel.base.text import one_line
-from peer.kernel.mail.mailbox import poll_for_changes
+from peer.service.ticks.request import request_tick
 from soma_protocol.errors import HomeError
 
 THREAD_NAME = "dashboard-sync"
@@ -38,8 +36,7 @@ class DashboardSync:
         self._open_peer = open_peer
         self._clock = clock
         self._thread: Thread | None = None
-        self._started_ms = self._round_due_ms = self._tick_due_ms = clock.monotonic_ms()
-        self._processed_changes: object = None
+        self._started_ms = self._round_due_ms = clock.monotonic_ms()
         self._problem = ""
         self._visible_pages: set[str] = set()
 
@@ -74,24 +71,8 @@ class DashboardSync:
     def _sync_peer(self) -> str:
         """Bring the home up to date, and return the reason if that is impossible."""
         with self._open_peer() as peer:
-            is_due = self._started_ms >= self._tick_due_ms
-            if is_due:
-                self._tick_due_ms = self._started_ms + MAX_PAUSE_MS
             refresh_views(peer.local)
             paths, self._visible_pages = self._visible_pages, set()
             for page_set in PAGES.load_all():
                 page_set.sync(peer, paths)
-            if lock.is_held(peer.folder, lock.DAEMON_LOCK):
-                outage = peer.home.problems.get_outage()
-                return outage.text if outage else ""
-            poll = poll_for_changes(peer.home, peer.identity)
-            if poll.warning:
-                return poll.warning
-            has_changes = poll.changes and poll.changes != self._processed_changes
-            if is_due or has_changes or self._problem or peer.home.received.count_ready_items():
-                state = peer.tick().state
-                if state == "paused":
-                    return "this peer is paused; see `peer status`"
-                if state != "busy":
-                    self._processed_changes = poll.changes
-            return ""
+            return request_tick(peer.local)

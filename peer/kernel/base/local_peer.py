@@ -18,6 +18,7 @@ from peer.kernel.base.caller import Caller, get_agent_name
 from peer.kernel.base.clock import Clock, Entropy, SystemClock, SystemEntropy
 from peer.kernel.base.config.settings import SETTINGS_FILE, Settings, load_settings
 from peer.kernel.base.encryption.file_keys import PeerKeys
+from peer.kernel.base.push_turns import compute_jitter_ms
 from peer.kernel.base.shared_folder import (
     DeadlineShare,
     call_with_timeout,
@@ -35,6 +36,7 @@ from soma_registry.encrypted import EncryptedShare
 from soma_registry.interface import Share
 
 if TYPE_CHECKING:
+    from peer.kernel.base.schedule import Schedule
     from peer.kernel.storage.mail.blobs import BlobStore
     from soma_protocol.handler import Handler
     from soma_protocol.health_issues import HealthIssue
@@ -119,6 +121,14 @@ class LocalPeer:
     should_continue: Callable[[], bool] = _always_continue
     call_with_timeout: Callable[[Callable[[], Any]], Any] = _call_without_timeout
     set_stall_hint: Callable[[str], None] = _ignore_stall_hint
+
+    @property
+    def schedule(self) -> Schedule:
+        """The times of the peer's ticks."""
+        from peer.kernel.base.schedule import Schedule
+
+        settings = self.settings.schedule
+        return Schedule(settings.cron, settings.zone, compute_jitter_ms(self.identity))
 
     def should_skip_poll(self, resource: str) -> bool:
         """Return True if `resource` was polled within the last second; else record a poll now.

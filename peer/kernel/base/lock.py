@@ -19,9 +19,8 @@ from peer.kernel.storage.paths import make_write_error, open_private
 from soma_protocol.errors import HomeError, SomaError
 
 TICK_LOCK = "lock"
-DAEMON_LOCK = "run.lock"  # Held by the daemon's supervisor.
-SERVICE_LOCK = "service.lock"  # Held by the service, even while it stands by.
-TAKEOVER_LOCK = "takeover.lock"  # Held while another daemon waits for the service to stand by.
+DAEMON_LOCK = "run.lock"  # Held by the service for each peer that it runs.
+SERVICE_LOCK = "service.lock"  # In the home. Held by the service.
 SIGNING_LOCK = "sign.lock"
 SETUP_LOCK = "setup.lock"  # In the home. Held while a setup creates or joins a network.
 WEB_LOCK = "web.lock"  # Held by the dashboard's server.

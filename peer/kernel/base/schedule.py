@@ -1,220 +1,116 @@
-"""Compute a peer's tick times from a cron expression, time zone and jitter.
+"""Parse and evaluate the schedules of ticks, turns and recurring tasks.
 
-The functions are pure: the current time is an argument, in milliseconds since the Unix epoch. A
-*slot* is a local time that the cron expression selects, and each slot runs once.
+A schedule is an interval such as `30m`, or a five-field cron expression. The functions are pure:
+the current time is an argument, in milliseconds since the Unix epoch.
 
-When daylight saving time repeats a local time, the slot is due at the first occurrence. When it
-skips local times, all slots in the gap are due once, at the first instant after it. An expression
-whose hour field is `*` follows elapsed time instead: the repeated hour has its slots twice, so the
-peer does not miss heartbeats for an hour.
+When daylight saving time repeats a local time, only its first occurrence is due. A local time that
+is skipped is due an hour later. An expression whose hour field is `*` follows elapsed time instead,
+so that a peer does not miss its heartbeats for an hour.
 
-croniter is used only on naive local times. It takes 50 ms to import, so it is imported on demand.
+croniter takes 50 ms to import, so it is imported only for a cron expression.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
-from datetime import UTC, datetime, timedelta, tzinfo
-from hashlib import sha256
-from typing import NoReturn
+from datetime import datetime, timezone, tzinfo
 
-from soma_protocol import DAY_MS
+from peer.kernel.base.validation import parse_duration_ms
+from soma_protocol import HOUR_MS
+from soma_protocol.errors import UsageError
 from soma_protocol.records import record
 
-MAX_COMPLETED_LEAD = timedelta(days=1)
-SEARCH_HORIZON = timedelta(days=8 * 366)  # The next 29 February can be eight years away.
-_SECOND = timedelta(seconds=1)
+NEVER = "never"  # The value of `--every` that stands for no schedule.
+_CHECK_TIME_MS = 946_684_800_000  # The year 2000. Windows has no local time at 0.
+_UNITS = {"m": "minute", "h": "hour", "d": "day"}
 _find_random_field = re.compile(r"(?:^|[\s,])[rRhH](?:[\s,/(]|$)").search
 
 
 @record
-class Slot:
-    """One scheduled tick.
+class Schedule:
+    """The times at which something is due.
 
     Attributes:
-        local: Its local time, such as `2026-11-21T06:00`.
-        at_ms: The time at which it is due, in milliseconds since the Unix epoch.
+        text: A result of `parse_schedule`.
+        zone: The IANA time zone of a cron expression, or "" for the machine's.
+        offset_ms: A fixed delay of every time. With it, an interval is due at its multiples since
+            the epoch. With None, an interval counts from the previous run.
     """
 
-    local: str
-    at_ms: int
+    text: str
+    zone: str = ""
+    offset_ms: int | None = None
 
-
-@record
-class Timetable:
-    """The tick schedule of one peer.
-
-    Attributes:
-        cron: A five-field cron expression.
-        zone: An IANA time zone name, or "" for the machine's time zone.
-        spread_s: The maximum jitter that is added to each slot.
-        address: The peer's full address, which determines its jitter.
-    """
-
-    cron: str
-    zone: str
-    spread_s: int
-    address: str
-
-    def next_slot(self, after_ms: int, last_completed: str = "") -> Slot:
-        """Return the first scheduled tick after `after_ms` that has not already run.
-
-        Args:
-            after_ms: The time to search from.
-            last_completed: The local time of the last slot that ran, so that a repeated local time
-                runs only once. It is ignored if it is more than a day ahead, which indicates a
-                wrong clock.
+    def next_ms(self, after_ms: int) -> int:
+        """Return the first time after `after_ms` that is due.
 
         Raises:
-            ValueError: The expression selects no date.
+            ValueError: The cron expression selects no date.
         """
-        time_zone = load_zone(self.zone)
-        if self._runs_every_hour:
-            completed_ms = _slot_timestamp_ms(last_completed, time_zone)
-            start_ms = completed_ms if after_ms < completed_ms <= after_ms + DAY_MS else after_ms
-            return (
-                self._find_slot_in_elapsed_time(start_ms, time_zone, forwards=True)
-                or self._raise_never_due()
-            )
-        start = _to_local_time(after_ms, time_zone)
-        completed = _parse_slot(last_completed)
-        if completed is not None and start < completed <= start + MAX_COMPLETED_LEAD:
-            start = completed
-        next_due = None
-        for local_time in self._iter_local_slots(start, forwards=True):
-            slot = Slot(_format_slot(local_time), _to_timestamp_ms(local_time, time_zone))
-            if slot.at_ms > after_ms:
-                if next_due is not None and slot.at_ms > next_due.at_ms:
-                    break
-                next_due = slot  # Of several slots in one daylight saving gap, keep the last.
-        return next_due or self._raise_never_due()
+        offset_ms = self.offset_ms or 0
+        if " " in self.text:
+            return _find_cron_time_ms(self.text, self.zone, after_ms - offset_ms) + offset_ms
+        interval_ms = parse_duration_ms(self.text, "the schedule")
+        elapsed_ms = 0 if self.offset_ms is None else (after_ms - offset_ms) % interval_ms
+        return after_ms + interval_ms - elapsed_ms
 
-    def _raise_never_due(self) -> NoReturn:
-        raise ValueError(f"the schedule {self.cron} never runs")
+    def is_due(self, last_ms: int, now_ms: int) -> bool:
+        """Return whether a time has passed since the last run, or the clock was set back."""
+        return last_ms > now_ms or self.next_ms(last_ms) <= now_ms
 
-    def last_slot(self, until_ms: int) -> Slot | None:
-        """Return the latest scheduled tick due by `until_ms`, used to catch up after a sleep."""
-        time_zone = load_zone(self.zone)
-        if self._runs_every_hour:
-            return self._find_slot_in_elapsed_time(until_ms, time_zone, forwards=False)
-        start = _to_local_time(until_ms, time_zone)
-        if start.fold:  # All slots of a repeated hour were due during its first occurrence.
-            start += _utc_offset(start, time_zone, 0) - _utc_offset(start, time_zone, 1)
-        for local_time in self._iter_local_slots(start + _SECOND, forwards=False):
-            due_ms = _to_timestamp_ms(local_time, time_zone)
-            if due_ms <= until_ms:
-                return Slot(_format_slot(local_time), due_ms)
-        return None
+    def compute_max_wait_ms(self, now_ms: int, step_ms: int = 1) -> int:
+        """Return how long other peers should expect to wait for the next run.
 
-    def latest_completed(self, until_ms: int, last_completed: str) -> str:
-        """Return the local time of the last scheduled tick (slot) that a tick at `until_ms` covers.
+        This is at least one period. Otherwise a peer that ticks just before it is due would
+        announce a few seconds, and be suspected of failure if its next tick takes longer.
 
-        The result is "" if no slot was due. It never precedes `last_completed`, unless that was
-        recorded under a wrong clock.
+        Args:
+            now_ms: The time of the current run.
+            step_ms: The interval of the job that evaluates the schedule, which delays each run.
         """
-        slot = self.last_slot(until_ms)
-        completed = _parse_slot(last_completed)
-        latest = slot.local if slot else ""
-        if self._runs_every_hour:
-            completed_ms = _slot_timestamp_ms(last_completed, load_zone(self.zone))
-            at_ms = slot.at_ms if slot else 0
-            return last_completed if at_ms <= completed_ms <= until_ms + DAY_MS else latest
-        if (
-            completed is not None
-            and completed <= _to_local_time(until_ms, load_zone(self.zone)) + MAX_COMPLETED_LEAD
-        ):
-            return max(last_completed, latest)
-        return latest
+        offset_ms = self.offset_ms or 0
 
-    def announced_interval_ms(self, now_ms: int) -> int:
-        """Return how long other peers should expect to wait for the next heartbeat.
+        def find_run_ms(after_ms: int) -> int:
+            due_ms = self.next_ms(after_ms)
+            return due_ms + (offset_ms - due_ms) % step_ms
 
-        This is the time until the next tick, including jitter, but at least one period. Otherwise a
-        peer that ticks just before a slot would announce a few seconds, and be suspected of failure
-        if the slot's tick takes longer.
-        """
-        jitter_ms = self.jitter_ms()
-        upcoming = self.next_slot(now_ms - jitter_ms)
-        period_ms = self.next_slot(upcoming.at_ms).at_ms - upcoming.at_ms
-        previous = self.last_slot(now_ms - jitter_ms)
-        if previous is not None:
-            period_ms = min(period_ms, upcoming.at_ms - previous.at_ms)
-        return max(upcoming.at_ms + jitter_ms - now_ms, period_ms + jitter_ms)
-
-    def jitter_ms(self) -> int:
-        """Return this peer's fixed delay of each scheduled tick, from a hash of its address."""
-        address_hash = int.from_bytes(sha256(self.address.encode()).digest()[:8])
-        return address_hash % (self.spread_s * 1000 + 1)
-
-    @property
-    def _runs_every_hour(self) -> bool:
-        return self.cron.split()[1] == "*"
-
-    def _find_slot_in_elapsed_time(
-        self, at_ms: int, time_zone: tzinfo | None, *, forwards: bool
-    ) -> Slot | None:
-        """Return the next or previous slot of an hourly schedule, counted in elapsed time.
-
-        If the UTC offset changes on the way, the search continues from there with the new offset.
-        """
-        start_s = at_ms // 1000 + (not forwards)
-        start_local = _to_local_time(at_ms, time_zone) + (not forwards) * _SECOND
-        while (
-            slot_local := next(self._iter_local_slots(start_local, forwards=forwards), None)
-        ) is not None:
-            due_s = start_s + round((slot_local - start_local).total_seconds())
-            if _to_local_time(due_s * 1000, time_zone) == slot_local:
-                return Slot(
-                    _format_slot(_to_local_time(due_s * 1000, time_zone), time_zone), due_s * 1000
-                )
-            transition_s = _find_transition_s(min(start_s, due_s), max(start_s, due_s), time_zone)
-            if forwards:
-                start_s = transition_s - 1
-                start_local = _to_local_time(transition_s * 1000, time_zone) - _SECOND
-            else:
-                start_s = transition_s
-                start_local = _to_local_time((transition_s - 1) * 1000, time_zone) + _SECOND
-        return None
-
-    def _iter_local_slots(self, start: datetime, *, forwards: bool) -> Iterator[datetime]:
-        """Yield the local slot times, forwards or backwards from `start`.
-
-        The search ends after `SEARCH_HORIZON`, or when croniter finds no further time.
-        """
-        from croniter import CroniterBadDateError, croniter
-
-        start = start.replace(tzinfo=None, fold=0)
-        cron_times = croniter(self.cron, start)
-        step = cron_times.get_next if forwards else cron_times.get_prev
-        local_time = start
-        while abs(local_time - start) <= SEARCH_HORIZON:
-            try:
-                local_time = step(datetime)
-            except CroniterBadDateError:
-                return
-            yield local_time
+        first_ms = find_run_ms(now_ms)
+        second_ms = find_run_ms(first_ms)
+        period_ms = min(second_ms - first_ms, find_run_ms(second_ms) - second_ms)
+        return max(first_ms - now_ms, period_ms)
 
 
-def check_cron(text: str) -> None:
-    """Raise ValueError unless the text is a valid five-field cron expression."""
-    from croniter import croniter
+def parse_schedule(text: str) -> str:
+    """Return an interval or a cron expression in its normal form.
 
-    # croniter also accepts R (random) and H (hashed), but slots must be reproducible.
-    if len(text.split()) != 5 or _find_random_field(text) or not croniter.is_valid(text):
-        raise ValueError(
-            "use five cron fields (minute hour day month weekday), such as 0 */6 * * *"
-        )
-
-
-def check_zone(text: str) -> None:
-    """Raise ValueError unless the text is empty or the name of a time zone."""
-    from zoneinfo import ZoneInfoNotFoundError
-
+    Raises:
+        UsageError: The text is neither, or selects no date.
+    """
+    fields = text.split()
     try:
-        load_zone(text)
-    except (ZoneInfoNotFoundError, ValueError) as error:
-        raise ValueError("unknown time zone; use a name such as Europe/Berlin or UTC") from error
+        # croniter also accepts seconds, R (random) and H (hashed).
+        if len(fields) not in (1, 5) or _find_random_field(text):
+            raise ValueError(text)
+        Schedule(" ".join(fields)).next_ms(_CHECK_TIME_MS)
+    except (UsageError, ValueError) as error:
+        raise UsageError(
+            f"{text[:80]!r} is not a schedule that runs",
+            "use an interval such as 30m, 6h or 1d, or a cron expression such as '0 9 * * 1-5'",
+        ) from error
+    return " ".join(fields)
+
+
+def parse_optional_schedule(text: str) -> str:
+    """Return `NEVER` as it is, and pass any other text to `parse_schedule`."""
+    return text if text == NEVER else parse_schedule(text)
+
+
+def describe_schedule(text: str) -> str:
+    """Describe an interval as "every 5 minutes" or similar, and a cron expression as "at ..."."""
+    if (match := re.fullmatch(r"(\d+)([mhd])(?:in)?", text.lower())) is None:
+        return f"at {text}"
+    unit = _UNITS[match[2]]
+    return f"every {unit}" if match[1] == "1" else f"every {match[1]} {unit}s"
 
 
 def load_zone(name: str) -> tzinfo | None:
@@ -224,77 +120,20 @@ def load_zone(name: str) -> tzinfo | None:
     return ZoneInfo(name) if name else None
 
 
-def _to_local_time(at_ms: int, time_zone: tzinfo | None) -> datetime:
-    """Convert a timestamp to a naive local time in whole seconds, with `fold` set."""
-    return datetime.fromtimestamp(at_ms // 1000, time_zone).replace(tzinfo=None)
+def _find_cron_time_ms(cron: str, zone: str, after_ms: int) -> int:
+    """Return the next time of a cron expression. croniter sees no change of the UTC offset."""
+    from croniter import croniter
 
-
-def _utc_offset(local_time: datetime, time_zone: tzinfo | None, fold: int) -> timedelta:
-    """Return the UTC offset of a local time; `fold` selects the side of a transition."""
-    aware = local_time.replace(tzinfo=time_zone, fold=fold)
-    offset = aware.utcoffset() if time_zone is not None else aware.astimezone().utcoffset()
-    assert offset is not None
-    return offset
-
-
-def _to_timestamp_ms(local_time: datetime, time_zone: tzinfo | None) -> int:
-    """Convert a local time, using the first of two occurrences or the end of a gap."""
-    timestamp_s = _to_timestamp_s(local_time, time_zone, 0)
-    if datetime.fromtimestamp(timestamp_s, time_zone).replace(tzinfo=None, fold=0) == local_time:
-        return timestamp_s * 1000
-    # The local time was skipped, and the transition lies between its two interpretations.
-    return (
-        _find_transition_s(_to_timestamp_s(local_time, time_zone, 1), timestamp_s, time_zone) * 1000
-    )
-
-
-def _find_transition_s(low_s: int, high_s: int, time_zone: tzinfo | None) -> int:
-    """Find by bisection the first second after `low_s` that has a different UTC offset."""
-    old_offset = _utc_offset_at(low_s, time_zone)
-    while high_s - low_s > 1:
-        middle = (low_s + high_s) // 2
-        if _utc_offset_at(middle, time_zone) == old_offset:
-            low_s = middle
-        else:
-            high_s = middle
-    return high_s
-
-
-def _to_timestamp_s(local_time: datetime, time_zone: tzinfo | None, fold: int) -> int:
-    return int(local_time.replace(tzinfo=time_zone, fold=fold).timestamp())
-
-
-def _utc_offset_at(timestamp_s: int, time_zone: tzinfo | None) -> timedelta:
-    """Return the UTC offset at a timestamp."""
-    local_time = datetime.fromtimestamp(timestamp_s, time_zone).replace(tzinfo=None)
-    return local_time - datetime.fromtimestamp(timestamp_s, UTC).replace(tzinfo=None)
-
-
-def _format_slot(local_time: datetime, time_zone: tzinfo | None = None) -> str:
-    """Format a slot's local time, adding the UTC offset to the second of two occurrences."""
-    text = local_time.isoformat(timespec="minutes")
-    if not local_time.fold:
-        return text
-    minutes = round(_utc_offset(local_time, time_zone, 1).total_seconds()) // 60
-    return f"{text}{'-' if minutes < 0 else '+'}{abs(minutes) // 60:02}:{abs(minutes) % 60:02}"
-
-
-def _parse_slot(text: str) -> datetime | None:
-    """Parse a slot into a naive local time, or return None if it is empty or invalid."""
-    try:
-        return datetime.fromisoformat(text).replace(tzinfo=None) if text else None
-    except ValueError:
-        return None
-
-
-def _slot_timestamp_ms(text: str, time_zone: tzinfo | None) -> int:
-    """Return the time at which a formatted slot was due, or 0 if it is empty or invalid."""
-    local_time = _parse_slot(text)
-    if local_time is None:
-        return 0
-    with_offset = datetime.fromisoformat(text)
-    return (
-        _to_timestamp_ms(local_time, time_zone)
-        if with_offset.tzinfo is None
-        else int(with_offset.timestamp()) * 1000
-    )
+    time_zone = load_zone(zone)
+    start = datetime.fromtimestamp(after_ms // 1000, time_zone)
+    local_times = croniter(cron, start.replace(tzinfo=None, fold=0))
+    local_time: datetime = local_times.get_next(datetime)
+    if cron.split()[1] == "*":
+        offset = (start if time_zone else start.astimezone()).utcoffset()
+        assert offset is not None
+        due_ms = int(local_time.replace(tzinfo=timezone(offset)).timestamp()) * 1000
+        if due_ms - after_ms <= HOUR_MS:
+            return due_ms
+    while (due_ms := int(local_time.replace(tzinfo=time_zone).timestamp()) * 1000) <= after_ms:
+        local_time = local_times.get_next(datetime)
+    return due_ms

@@ -160,7 +160,7 @@ def check_missed_ticks(peer: LocalPeer) -> list[HealthIssue]:
     outage = peer.home.problems.get_outage()
     if outage is not None:
         text += f"; the shared folder was unavailable since {_format_utc_minute(outage.since_ms)}"
-    remedy = "check whether the machine was off, then run `peer config schedule show`"
+    remedy = "check whether the machine was off, then run `peer config schedule`"
     return [HealthIssue("missed", "warn", text, remedy)]
 
 
@@ -170,11 +170,7 @@ def _format_utc_minute(at_ms: int) -> str:
 
 def _count_due_ticks(peer: LocalPeer, after_ms: int, until_ms: int) -> int:
     """Count the ticks due in (after_ms, until_ms], stopping just above `MAX_COUNTED_SLOTS`."""
-    timetable = peer.settings.schedule.build_timetable(peer.address)
-    jitter_ms = timetable.jitter_ms()
     count = 0
-    slot = timetable.next_slot(after_ms - jitter_ms)
-    while slot.at_ms + jitter_ms <= until_ms and count <= MAX_COUNTED_SLOTS:
+    while count <= MAX_COUNTED_SLOTS and (after_ms := peer.schedule.next_ms(after_ms)) <= until_ms:
         count += 1
-        slot = timetable.next_slot(slot.at_ms, slot.local)
     return count

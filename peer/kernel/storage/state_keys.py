@@ -75,7 +75,8 @@ LAST_TICK_AT = IntKey("last_tick_at")  # Unlike `TICK_ENDED_AT`, also set by a f
 LAST_TICK_DURATION_MS = IntKey("last_tick_duration_ms")
 LAST_TICK_RESULT = TextKey("last_tick_result")
 LAST_TICK_ERROR = TextKey("last_tick_error")
-LAST_SCHEDULE_SLOT = TextKey("last_schedule_slot")  # A local time.
+TICK_REQUESTED_AT = IntKey("tick_requested_at")  # When a process last asked the service to tick.
+REQUESTED_CHANGES = BytesKey("requested_changes")  # The digest of the news that it had seen.
 LAST_RETENTION_DAY = IntKey("last_retention_day")
 FEED_EXTRA_PAGES = IntKey("feed_extra_pages")  # Allowed beyond the limit, for lasting items.
 QUESTION_FOLLOW_UP = TextKey("question_follow_up")  # The last one's stamp, time and delay.
@@ -169,10 +170,6 @@ LAST_FORWARD_DAY = TextKey("last_forward_day")  # Also the days for which its qu
 # Owned by peer.knowledge.
 KNOWLEDGE_STAMP = TextKey("knowledge_stamp")  # As of the last preparation for hooks.
 DISCREDITED_PEERS = TextKey("discredited_peers")  # Valid while that stamp is current.
-
-
-# Owned by peer.service.scheduling.
-USER_ENVIRONMENT = TextKey("user_environment")
 
 
 # Owned by peer.agents.turns.

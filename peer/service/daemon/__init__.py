@@ -1,11 +1,10 @@
-"""The daemon behind `peer run`, which ticks on a schedule and when messages arrive.
+"""The service behind `peer run`, which ticks on a schedule and when messages arrive.
 
-    supervisor   The parent process. It starts daemons and replaces unresponsive ones.
-    service      The same in the background, with a scheduled tick as its watchdog.
+    service      The home's one resident process, in a terminal or in the background.
+    supervisor   Starts a child process (daemon) for each peer, and replaces unresponsive ones.
     __main__     The entry point of a daemon process.
     ipc          Keepalives, events and stop requests between daemon and supervisor.
     loop         The main loop, which decides when to tick and applies backoff.
-    due_ticks    The scheduled ticks that are due.
     watcher      Detection of new files, by change notifications or polling.
     agents       The ticks of the agents that the peer hosts.
     bridges      The ticks of its bridges to other clusters.

@@ -21,13 +21,14 @@ from peer.kernel.base.clock import SystemClock
 from peer.kernel.base.local_peer import open_peer
 from peer.kernel.base.shared_folder import WatchdogShare
 from peer.kernel.health.self_checks import enable_builtin_checks
-from peer.kernel.storage.paths import read_identity
+from peer.kernel.storage.paths import get_home_root, read_identity
 from peer.service.daemon.bootstrap import run_daemon
 from peer.service.daemon.ipc import SupervisorPipe, open_pipes
 from peer.service.daemon.outages import record_killed_daemon
 from peer.service.daemon.supervisor import EXIT_RESTART
 from peer.service.daemon.upgrade import is_installation_replaced
 from peer.service.daemon.waiter import EventWaiter
+from peer.service.environment import apply_user_environment, load_connection
 from peer.service.ticks.runner import reporting_errors
 from soma_protocol.errors import SomaError
 
@@ -44,26 +45,28 @@ def main(spec_json: str) -> int:
     pipe.listen_for_stop(commands)
     try:
         spec = orjson.loads(spec_json)
+        home = get_home_root(spec["folder"])
+        connection = load_connection(home)
+        apply_user_environment(home)
         identity = read_identity(spec["folder"])
         if not identity.uses_share(spec["share"]):  # Override the path for this run only.
             identity = replace(identity, share=spec["share"])
         with reporting_errors(spec["folder"], identity.name, clock):
             peer = open_peer(spec["folder"], identity, clock=clock)
             enable_builtin_checks(peer)
-            peer.settings.schedule.build_timetable(peer.address)
         peer.raw_share = share = WatchdogShare(peer.raw_share, clock)
         peer.should_continue = lambda: not pipe.should_stop()
         if spec.get("kill_reason"):
             record_killed_daemon(peer, spec["kill_reason"])
         pipe.start_watchdog(share)
+
+        def is_outdated() -> bool:
+            return is_installation_replaced() or load_connection(home) != connection
+
         files_changed = run_daemon(
-            peer,
-            share,
-            waiter,
-            lambda: pipe.should_stop() or is_installation_replaced(),
-            pipe.emit,
+            peer, share, waiter, lambda: pipe.should_stop() or is_outdated(), pipe.emit
         )
-        return EXIT_RESTART if files_changed or is_installation_replaced() else 0
+        return EXIT_RESTART if files_changed or is_outdated() else 0
     except SomaError as error:
         pipe.emit("failure", error=str(error), code=error.exit_code)
         return error.exit_code

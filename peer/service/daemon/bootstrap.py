@@ -9,7 +9,6 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.shared_folder import WatchdogShare, watch_stream
 from peer.kernel.storage.location import get_network_drive_type, get_storage_type
 from peer.kernel.storage.paths import is_git_url, is_nats_url
-from peer.service.daemon.due_ticks import TickSchedule
 from peer.service.daemon.loop import FALLBACK_SCAN_INTERVAL_MS, DaemonLoop, EmitEvent
 from peer.service.daemon.outages import record_hang
 from peer.service.daemon.waiter import Waiter
@@ -56,8 +55,6 @@ def _run_loop(
     should_stop: Callable[[], bool],
     emit: EmitEvent,
 ) -> bool:
-    timetable = peer.settings.schedule.build_timetable(peer.address)
-    schedule = TickSchedule(timetable, peer.home, peer.clock)
     watch_mode = _select_watch_mode(peer, share)
     poll_ms = _get_poll_interval_ms(peer, share)
 
@@ -77,7 +74,6 @@ def _run_loop(
             watch_mode = describe_polling_fallback(error)
     loop = DaemonLoop(
         peer,
-        schedule,
         waiter,
         notifier,
         scan_interval_ms=FALLBACK_SCAN_INTERVAL_MS if watch_mode == "native" else poll_ms,
@@ -90,7 +86,7 @@ def _run_loop(
         "ready",
         watch=watch_mode,
         poll_interval_ms=loop.refresh_interval_ms,
-        next_ms=schedule.next_due_ms,
+        next_ms=loop.next_due_ms,
     )
     try:
         return loop.run()

@@ -16,15 +16,16 @@ from collections.abc import Callable
 
 from peer.kernel.base.config.settings import RunSettings
 from peer.kernel.base.local_peer import LocalPeer, stat_identity_files
+from peer.kernel.base.text import format_timestamp
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.delivery import pushes
 from peer.kernel.extension_points import list_hooks
+from peer.kernel.storage import state_keys
 from peer.kernel.storage.mail.sent import UnsentMonitor
 from peer.kernel.storage.paths import is_git_url, is_nats_url
 from peer.service.daemon.agents import HostedAgents
 from peer.service.daemon.alerts import FeedTracker
 from peer.service.daemon.bridges import HostedBridges
-from peer.service.daemon.due_ticks import TickSchedule
 from peer.service.daemon.waiter import Waiter
 from peer.service.daemon.watcher import ChangeNotifier, FolderScanner
 from peer.service.hooks import Pace, ServiceHooks
@@ -55,7 +56,6 @@ class DaemonLoop:
     def __init__(
         self,
         peer: LocalPeer,
-        schedule: TickSchedule,
         waiter: Waiter,
         notifier: ChangeNotifier,
         *,
@@ -68,7 +68,6 @@ class DaemonLoop:
 
         Args:
             peer: The local peer.
-            schedule: The scheduled ticks.
             waiter: The interruptible sleep between ticks.
             notifier: The source of change notifications for the shared folder.
             scan_interval_ms: The time between scans that no notification triggered.
@@ -77,7 +76,7 @@ class DaemonLoop:
             emit: Called as `emit(event, **fields)` for ticks, outages and changes of watch mode.
         """
         self._peer = peer
-        self._schedule = schedule
+        self._restart_schedule()
         self._waiter = waiter
         self._notifier = notifier
         self._scan_interval_ms = scan_interval_ms
@@ -127,8 +126,9 @@ class DaemonLoop:
         outage = self._peer.home.problems.get_outage()
         if outage is not None:  # A previous process reported the outage and the slots until then.
             self._outage_backoff_ms = MIN_OUTAGE_BACKOFF_MS
-            self._has_unreported_slot = self._schedule.was_due_since(
-                outage.logged_at or outage.since_ms
+            reported_ms = outage.logged_at or outage.since_ms
+            self._has_unreported_slot = self._peer.schedule.is_due(
+                reported_ms, self._peer.clock.wall_ms()
             )
             reason = self._get_tick_reason()
         while not self._should_stop():
@@ -172,15 +172,28 @@ class DaemonLoop:
     def _now_ms(self) -> int:
         return self._peer.clock.monotonic_ms()
 
+    def _restart_schedule(self) -> None:
+        """Wait for the next scheduled time. One tick covers all that a sleep has missed."""
+        self._scheduled_ms = self._peer.clock.wall_ms()
+        self.next_due_ms = self._peer.schedule.next_ms(self._scheduled_ms)
+
+    def _get_slot_wait_ms(self) -> int:
+        """Return the time until the next scheduled tick, or 0 if the clock was set back."""
+        now_ms = self._peer.clock.wall_ms()
+        if now_ms < self._scheduled_ms:
+            return 0
+        self._scheduled_ms = now_ms
+        return max(self.next_due_ms - now_ms, 0)
+
     def _get_wait_ms(self) -> int:
         """Return the time until the next action that no notification will trigger."""
         if self._outage_backoff_ms or self._now_ms() < self._cooldown_until_ms:
             cooldown_ms = max(self._cooldown_until_ms - self._now_ms(), 1)
             if self._slot_overrides_backoff():
-                return max(min(cooldown_ms, self._schedule.wait_ms()), 1)
+                return max(min(cooldown_ms, self._get_slot_wait_ms()), 1)
             return cooldown_ms
         waits = [
-            self._schedule.wait_ms(),
+            self._get_slot_wait_ms(),
             self._next_scan_ms - self._now_ms(),
             HOME_POLL_INTERVAL_MS,
         ]
@@ -188,11 +201,11 @@ class DaemonLoop:
             waits.append(self._earliest_scan_ms - self._now_ms())
         if self._send_retry_at_ms:
             waits.append(self._send_retry_at_ms - self._now_ms())
-        return max(min(waits), 0 if self._schedule.wait_ms() == 0 else 1)
+        return max(min(waits), 0 if self._get_slot_wait_ms() == 0 else 1)
 
     def _get_tick_reason(self) -> str | None:
         """Return the reason to tick now, or None if no tick is needed."""
-        is_slot_due = self._slot_overrides_backoff() and self._schedule.wait_ms() == 0
+        is_slot_due = self._slot_overrides_backoff() and self._get_slot_wait_ms() == 0
         if self._now_ms() < self._cooldown_until_ms and not is_slot_due:
             return None
         if self._deferred_reason is not None:
@@ -201,7 +214,7 @@ class DaemonLoop:
             if self._outage_backoff_ms:
                 self._scanner.has_new_files()
                 return "share"
-            if self._schedule.wait_ms() == 0:
+            if self._get_slot_wait_ms() == 0:
                 return "schedule"
             scan_at_ms = self._earliest_scan_ms if self.change_notified else self._next_scan_ms
             if self._now_ms() >= scan_at_ms and self._scan():
@@ -237,6 +250,9 @@ class DaemonLoop:
                 self._send_retry_at_ms = min(self._send_retry_at_ms or due_ms, due_ms)
         if self._send_retry_at_ms and self._now_ms() >= self._send_retry_at_ms:
             return "retry"
+        requested_ms = self._peer.home.state.get(state_keys.TICK_REQUESTED_AT)
+        if self._last_tick_wall_ms < requested_ms <= self._peer.clock.wall_ms():
+            return "change"
         if pushes.has_become_due(self._peer, self._last_tick_wall_ms):
             return "schedule"
         return None
@@ -272,7 +288,7 @@ class DaemonLoop:
         peer = self._peer
         started_ms = self._now_ms()
         wall_ms = peer.clock.wall_ms()
-        peer.next_tick_ms = peer.settings.schedule.announced_interval_ms(peer.address, wall_ms)
+        peer.next_tick_ms = peer.schedule.compute_max_wait_ms(wall_ms)
         peer.next_tick_ms += pushes.get_max_turn_wait_ms(peer.home)
         is_retry = bool(self._outage_backoff_ms)
         has_started = False
@@ -293,10 +309,10 @@ class DaemonLoop:
         self._deferred_reason = None
         if self._should_stop() and not report.seq:
             return
-        if self._schedule.wait_ms() == 0 or reason in ("schedule", "share"):
+        if self._get_slot_wait_ms() == 0 or reason in ("schedule", "share"):
             self._agents.schedule_all()
             self._bridges.schedule_all()
-        self._schedule.record_tick(peer.next_tick_ms)
+        self._restart_schedule()
         self._last_tick_wall_ms = wall_ms
         self._last_tick_ms = started_ms
         self._paces = [hooks.get_pace(peer) for hooks in list_hooks(ServiceHooks)]
@@ -361,7 +377,7 @@ class DaemonLoop:
             at=started_ms,
             trigger=reason,
             duration_ms=duration_ms,
-            next_ms=self._schedule.next_due_ms,
+            next_ms=self.next_due_ms,
             report=report.to_json(),
         )
 
@@ -375,8 +391,9 @@ class DaemonLoop:
         """
         self._emit("outage", error=str(error))
         slot = None
-        if self._schedule.wait_ms() == 0:
-            slot = self._schedule.skip_slot(self._peer.next_tick_ms)
+        if self._get_slot_wait_ms() == 0:
+            slot = format_timestamp(self.next_due_ms)
+            self._restart_schedule()
         has_unreported_slot = self._has_unreported_slot
         self._has_unreported_slot = False
         if (slot is not None or has_unreported_slot) and not is_reported:

@@ -8,7 +8,6 @@ does so at startup. An outage is recorded once, and again for each scheduled tic
 from __future__ import annotations
 
 from peer.kernel.base.local_peer import LocalPeer
-from peer.service.daemon.due_ticks import was_tick_due
 from peer.service.ticks import runner
 
 
@@ -26,9 +25,6 @@ def record_killed_daemon(peer: LocalPeer, text: str) -> None:
 def _should_report_outage(peer: LocalPeer) -> bool:
     """Return whether the outage is unreported, or a tick has been due since its last report."""
     outage = peer.home.problems.get_outage()
-    now_ms = peer.clock.wall_ms()
     if outage is None or not outage.logged_at:
         return True
-    return was_tick_due(
-        peer.settings.schedule.build_timetable(peer.address), outage.logged_at, now_ms
-    )
+    return peer.schedule.is_due(outage.logged_at, peer.clock.wall_ms())

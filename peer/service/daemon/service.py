@@ -1,109 +1,147 @@
-"""The service's process: a supervisor that reports to its watchdog and yields to `peer run`.
+"""The service: the one resident process of a home, which supervises a daemon for each peer.
 
-`peer.service.scheduling.service` starts and watches it.
+In a terminal it runs every peer, and takes over from the background. In the background it runs the
+peers that want it, and exits with the last one; `peer.service.scheduling.service` watches it.
 """
 
 from __future__ import annotations
 
 import json
 import os
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from peer.kernel.base import lock
-from peer.kernel.base.clock import SystemClock, sleep_ms
-from peer.kernel.storage.paths import write_private
-from peer.service.daemon.supervisor import DaemonSpec, EventFields, Supervisor
-from peer.service.daemon.upgrade import is_installation_replaced, restart_after_upgrade
-from peer.service.scheduling.service import (
-    STATUS_FILE,
-    ServiceState,
-    ServiceStatus,
-    load_service_config,
-    should_service_run,
+from peer.kernel.base.agent_config import find_host_folder
+from peer.kernel.base.clock import SystemClock
+from peer.kernel.storage.paths import Identity, list_identities, write_private
+from peer.service.daemon.supervisor import (
+    DaemonSpec,
+    EventFields,
+    Supervisor,
+    hold_lock,
+    run_hand_back,
 )
-from soma_protocol.errors import HomeError
+from peer.service.daemon.upgrade import is_installation_replaced, restart_after_upgrade
+from peer.service.scheduling import service
+from soma_protocol.errors import HomeError, SomaError
 
-_STANDBY_POLL_MS = 1_000
-_LOCK_ATTEMPTS = 5  # Other commands hold the lock briefly to test it.
-_LOCK_RETRY_MS = 30
+_FAILURE_EVENTS = ("outage", "failure", "frozen", "silent", "stuck", "ended")
 
 
 class Service:
-    """The resident process of one peer."""
+    """The resident process of a home."""
 
-    def __init__(self, spec: DaemonSpec) -> None:
-        self._spec = spec
-        self._status = ServiceStatus("stopped")
-        self._is_saved = False
+    def __init__(
+        self,
+        home: str,
+        on_event: Callable[[DaemonSpec, EventFields], None] | None = None,
+        selected: Sequence[tuple[str, Identity]] = (),
+    ) -> None:
+        """Create the service without starting it.
+
+        Args:
+            home: The home.
+            on_event: Receives the daemons' events in a terminal. None runs in the background.
+            selected: The directories and identities of peers whose shared folder the user has
+                named, which may be mounted elsewhere for this run.
+        """
+        self._home = home
+        self._on_event = on_event
+        self._shares = {folder: identity.share for folder, identity in selected}
+        self._specs: list[DaemonSpec] = []
+        self._states: dict[str, tuple[service.ServiceState, str]] = {}  # By directory name.
+        self._saved_status = b""
         self._is_stopping = False
+        self._hands_back = False
         self._supervisor: Supervisor | None = None
 
-    def stop(self) -> None:
-        """End the service after the current item. This is safe in a signal handler."""
+    def stop(self, *, hand_back: bool = False) -> None:
+        """End the service after the current item. This is safe in a signal handler.
+
+        Args:
+            hand_back: Whether to pass unfinished work to other machines, unless this is repeated.
+        """
+        self._hands_back = hand_back and not self._is_stopping
         self._is_stopping = True
         if self._supervisor is not None:
             self._supervisor.stop()
 
     def run(self) -> int:
-        """Run until the service is stopped or disabled, and return the exit code.
+        """Run until stopped or not wanted, and return the exit code. An upgrade restarts it.
 
-        It is 0 at once if another process is the service. An upgrade replaces this process.
+        Raises:
+            SomaError: This runs in a terminal, and so does another service of the home.
         """
-        config = load_service_config(self._spec.folder)
-        if config is None:
-            return 0
-        os.environ.update(config.environment)
         exit_code = 0
-        for _ in range(_LOCK_ATTEMPTS):
-            with lock.try_acquire(self._spec.folder, lock.SERVICE_LOCK) as acquired:
+        # The peers are listed again after the lock is released, so no request is missed.
+        while not (exit_code or self._is_over()) and self._list_specs():
+            with hold_lock(self._home, lock.SERVICE_LOCK) as acquired:
                 if acquired:
                     exit_code = self._serve()
-                    break
-            sleep_ms(_LOCK_RETRY_MS)
-        if is_installation_replaced():
-            restart_after_upgrade(self._should_exit)
+                elif self._on_event is None:
+                    return 0
+                elif not service.stop_service(self._home):
+                    raise SomaError("another `peer run` is open for this home", "stop it first")
+        if is_installation_replaced() and not self._is_stopping:
+            if self._on_event is not None:
+                text = "the installation has changed; restarting when the upgrade is complete"
+                self._on_event(self._specs[0], {"event": "notice", "text": text})
+            restart_after_upgrade(lambda: self._is_stopping)
+        elif self._on_event is not None and self._is_stopping and not self._hands_back:
+            service.start_service(self._home)  # The background takes over again.
         return exit_code
 
     def _serve(self) -> int:
-        self._report("starting")
-        while not (self._should_exit() or is_installation_replaced()):
-            if not self._should_yield():
-                with lock.try_acquire(self._spec.folder, lock.DAEMON_LOCK) as acquired:
-                    if acquired and (exit_code := self._supervise()):
-                        self._report("failing", self._status.error or f"exit code {exit_code}")
-                        return exit_code
-            if not self._should_exit():
-                self._report("standby")
-                sleep_ms(_STANDBY_POLL_MS)
-        return 0
+        """Supervise the peers, and start again whenever their list changes."""
+        exit_code = 0
+        while not (exit_code or self._is_over()) and (specs := self._list_specs()):
+            self._specs = specs
+            self._states = {}
+            self._save_status()
+            self._supervisor = Supervisor(specs, self._handle_event, SystemClock())
+            exit_code = self._supervisor.run(self._should_restart)
+        if self._hands_back:
+            run_hand_back(self._specs)
+        return exit_code
 
-    def _supervise(self) -> int:
-        self._supervisor = Supervisor([self._spec], self._handle_event, SystemClock())
-        return self._supervisor.run(self._should_yield)
+    def _is_over(self) -> bool:
+        return self._is_stopping or is_installation_replaced()
 
-    def _should_exit(self) -> bool:
-        return self._is_stopping or not should_service_run(self._spec.folder)
+    def _list_specs(self) -> list[DaemonSpec]:
+        """Return the peers to run. The daemon of an agent's host ticks that agent."""
+        return [
+            DaemonSpec(
+                identity.name, os.path.abspath(folder), self._shares.get(folder, identity.share)
+            )
+            for folder, identity in list_identities(self._home, "peers", errors=[])
+            if service.should_service_run(folder)
+            or (self._on_event and not find_host_folder(folder))
+        ]
 
-    def _should_yield(self) -> bool:
-        """Return whether the daemon must stop. Each call is also a keepalive for the watchdog."""
-        self._report(self._status.state, self._status.error)
-        return self._should_exit() or lock.is_held(self._spec.folder, lock.TAKEOVER_LOCK)
+    def _should_restart(self) -> bool:
+        """Return whether the daemons must stop. Each call is also a keepalive for the job."""
+        self._save_status()
+        folders = [spec.folder for spec in self._specs]
+        return self._is_over() or [spec.folder for spec in self._list_specs()] != folders
 
     def _handle_event(self, spec: DaemonSpec, event: EventFields) -> None:
+        name = os.path.basename(spec.folder)
         if event["event"] == "tick":
-            self._report("syncing")
-        elif event["event"] in ("outage", "failure", "frozen", "silent", "stuck", "ended"):
-            self._report("failing", event.get("error", "its daemon is being restarted"))
+            self._states[name] = ("syncing", "")
+        elif event["event"] in _FAILURE_EVENTS:
+            self._states[name] = ("failing", event.get("error", "its daemon is being restarted"))
+        self._save_status()
+        if self._on_event is not None:
+            self._on_event(spec, event)
 
-    def _report(self, state: ServiceState, error: str = "") -> None:
-        status = ServiceStatus(state, os.getpid(), error)
-        is_unchanged = self._is_saved and status == self._status
-        self._status = status
-        self._is_saved = False
-        path = os.path.join(self._spec.folder, STATUS_FILE)
+    def _save_status(self) -> None:
+        status = json.dumps([os.getpid(), self._states]).encode()
+        previous, self._saved_status = self._saved_status, b""
+        path = os.path.join(self._home, service.STATUS_FILE)
         with suppress(OSError, HomeError):  # The next keepalive tries again.
-            if is_unchanged:
+            if status == previous:
                 os.utime(path)
             else:
-                write_private(path, json.dumps(status).encode())
-            self._is_saved = True
+                write_private(path, status)
+            self._saved_status = status

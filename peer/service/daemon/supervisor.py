@@ -1,4 +1,4 @@
-"""The parent process of `peer run`, which starts one daemon per identity and restarts it.
+"""Start one daemon for each of the service's peers, and restart it.
 
 The supervisor never touches a shared folder or opens a home, so it cannot hang, and it imports
 nothing slow. It kills a daemon that stops sending keepalives, and starts a replacement only after
@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 import subprocess
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from queue import Empty, SimpleQueue
@@ -36,8 +36,8 @@ STABLE_UPTIME_MS = 60_000  # After this uptime, an exit resets the restart backo
 KILL_TIMEOUT_MS = 10_000
 _POLL_INTERVAL_MS = 5_000
 _EXIT_POLL_INTERVAL_MS = 100
-_LOCK_RETRY_MS = 100
-_TAKEOVER_TIMEOUT_MS = 30_000
+_LOCK_ATTEMPTS = 5
+_LOCK_RETRY_MS = 30
 
 EventFields = dict[str, Any]
 
@@ -51,30 +51,18 @@ class DaemonSpec(NamedTuple):
 
 
 @contextmanager
-def hold_daemon_lock(folder: str | None, name: str) -> Iterator[None]:
-    """Hold the lock that allows only one `peer run` per identity. Its service stands by meanwhile.
+def hold_lock(folder: str, name: str) -> Iterator[bool]:
+    """Take a lock for the `with` block, and yield whether that worked.
 
-    Args:
-        folder: The peer's directory, or None for an in-memory peer.
-        name: The peer's name.
-
-    Raises:
-        SomaError: Another `peer run` holds the lock.
+    It is tried several times, because other commands hold a lock briefly to test it.
     """
-    has_service = lock.is_held(folder, lock.SERVICE_LOCK)
-    with ExitStack() as request:
-        is_requested = not has_service
-        # Another command may hold either lock briefly to test it.
-        for _ in range(_TAKEOVER_TIMEOUT_MS // _LOCK_RETRY_MS if has_service else 2):
-            if not is_requested:
-                is_requested = request.enter_context(lock.try_acquire(folder, lock.TAKEOVER_LOCK))
-            with lock.try_acquire(folder, lock.DAEMON_LOCK) as acquired:
-                if acquired:
-                    request.close()
-                    yield
-                    return
-            sleep_ms(_LOCK_RETRY_MS)
-    raise SomaError(f"{name} is already run by another `peer run`; stop that one first")
+    for _ in range(_LOCK_ATTEMPTS):
+        with lock.try_acquire(folder, name) as acquired:
+            if acquired:
+                yield True
+                return
+        sleep_ms(_LOCK_RETRY_MS)
+    yield False
 
 
 def run_hand_back(specs: Sequence[DaemonSpec]) -> None:
@@ -141,14 +129,12 @@ class Supervisor:
         on_event: Callable[[DaemonSpec, EventFields], None],
         clock: Clock,
         *,
-        environment: Mapping[str, str] | None = None,
         command: Sequence[str] = DAEMON_COMMAND,
         timeouts: SupervisorTimeouts | None = None,
     ) -> None:
         self._daemons = [_DaemonState(spec) for spec in specs]
         self._on_event = on_event
         self._clock = clock
-        self._environment = environment
         self._command = list(command)
         self._timeouts = timeouts or SupervisorTimeouts()
         self._events: SimpleQueue[PipeEvent] = SimpleQueue()
@@ -175,7 +161,11 @@ class Supervisor:
             0 after a stop request, and otherwise the highest exit code of the daemons.
         """
         try:
-            self._supervise(should_stop)
+            with ExitStack() as locks:
+                for spec in (daemon.spec for daemon in self._daemons):
+                    if not locks.enter_context(hold_lock(spec.folder, lock.DAEMON_LOCK)):
+                        raise SomaError(f"another `peer run` has {spec.name}", "stop it first")
+                self._supervise(should_stop)
         finally:  # Leave no orphans, even if the supervisor's own output was closed.
             for daemon in self._daemons:
                 if daemon.process is not None:
@@ -281,7 +271,6 @@ class Supervisor:
             # Start in the installation directory, so that nothing is imported from the user's
             # working directory.
             cwd=PACKAGE_ROOT,
-            env=None if self._environment is None else dict(self._environment),
             **get_process_group_options(),
         )
         daemon.process = process
@@ -349,8 +338,12 @@ class Supervisor:
         if daemon.was_ready and not self._stop_requests and not make_room(daemon.spec.folder):
             daemon.start_at_ms = self._clock.monotonic_ms() + FAULT_RETRY_MS
             return
-        if self._stop_requests or (not daemon.was_ready and daemon.killed_ms is None):
+        # A peer that cannot start is retried for as long as another one runs.
+        is_last = all(other.process is None and not other.was_ready for other in self._daemons)
+        if self._stop_requests or (is_last and daemon.killed_ms is None):
             daemon.exit_code = code if 0 <= code <= 255 else 1  # A signal, or a crash on Windows.
+            for other in self._daemons if is_last else ():
+                other.exit_code = daemon.exit_code
             return
         now_ms = self._clock.monotonic_ms()
         if now_ms - daemon.started_ms >= STABLE_UPTIME_MS:

@@ -15,7 +15,6 @@ from collections.abc import Iterable, Sequence
 from contextlib import closing, suppress
 
 from peer.kernel.base import keys, lock
-from peer.kernel.base.agent_config import find_host_folder
 from peer.kernel.base.clock import Clock
 from peer.kernel.base.config import settings
 from peer.kernel.base.git_remote.access import DEPLOY_KEY_ADVICE, check_push, is_public
@@ -40,8 +39,9 @@ from peer.kernel.storage.paths import (
     list_identities,
 )
 from peer.service.doctor import drives, fixes, nats
-from peer.service.doctor.schedule import check_schedules
+from peer.service.doctor.schedule import check_schedule
 from peer.service.doctor.share_permissions import check_share_permissions
+from peer.service.environment import build_rehearsal_environment
 from peer.service.findings import (
     Finding,
     Findings,
@@ -92,8 +92,7 @@ def run_diagnostics(
     ]
     findings += [finding_from_error("identity", error) for error in errors]
     local_peers = list(local_peers)
-    machines = [entry for entry in local_peers if not find_host_folder(entry[0])]
-    findings += check_schedules(home, machines)
+    findings += check_schedule(home, local_peers)
     for folder, identity in local_peers:
         findings += _check_key(folder, identity)
         findings += _check_settings(folder, identity)
@@ -219,7 +218,7 @@ def _check_key(folder: str, identity: Identity) -> Findings:
 def _check_settings(folder: str, identity: Identity) -> Findings:
     check = f"{identity.name}: settings"
     try:
-        settings.load_settings(folder, os.environ).schedule.build_timetable(identity.address)
+        settings.load_settings(folder, os.environ)
     except UsageError as error:
         finding = finding_from_error(check, error)._replace(exit_code=1)
         path = os.path.join(folder, settings.SETTINGS_FILE)
@@ -289,7 +288,7 @@ def _check_share(identity: Identity, clock: Clock, folder: str | None = None) ->
         if folder is not None and not is_joining(folder):
             yield from _check_own_files(share, identity, folder, clock)
         if is_git_url(identity.share):
-            yield from _check_git_remote(identity)
+            yield from _check_git_remote(identity, folder and get_home_root(folder))
         elif is_url(identity.share):
             yield from nats.check_nats_stream(identity)
         else:
@@ -366,7 +365,7 @@ def _check_free_space(check: str, path: str) -> Findings:
         yield finding_warn(check, text, "free some space; undelivered messages wait in the home")
 
 
-def _check_git_remote(identity: Identity) -> Findings:
+def _check_git_remote(identity: Identity, home: str | None) -> Findings:
     """Check that the repository is private and that a scheduled tick can push to it.
 
     Raises:
@@ -384,7 +383,7 @@ def _check_git_remote(identity: Identity) -> Findings:
         yield finding_ok(check, "reading over HTTPS requires a login")
     check = f"{identity.name}: git login"
     try:
-        check_push(location, is_unattended=True)
+        check_push(location, build_rehearsal_environment(home))
     except GitError as error:
         text = f"scheduled ticks cannot push: {error.problem}"
         yield finding_warn(check, text, DEPLOY_KEY_ADVICE)

@@ -16,7 +16,6 @@ from itertools import permutations
 from typing import Any, TypeVar
 
 from peer.agents.turns.directory import SCRIPT_SUFFIXES
-from peer.agents.turns.schedule import validate_schedule
 from peer.kernel.base.agent_config import (
     AgentConfig,
     find_host_folder,
@@ -24,6 +23,7 @@ from peer.kernel.base.agent_config import (
     load_agent_config,
 )
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.schedule import parse_optional_schedule
 from peer.kernel.base.validation import check_utf8, parse_duration_ms
 from peer.kernel.platform.drives import is_inside
 from peer.kernel.storage import open_home_in
@@ -199,7 +199,7 @@ def _parse_limits(host: LocalPeer, options: AgentOptions) -> dict[str, Any]:
         "linked_insights": options.linked_insights,
     }
     if options.every is not None:
-        validate_schedule(options.every, host.clock.wall_ms())
+        parse_optional_schedule(options.every)
     if options.timeout is not None:
         fields["timeout_ms"] = parse_duration_ms(options.timeout, "--timeout")
     if options.budget_usd is not None:

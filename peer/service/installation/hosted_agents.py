@@ -28,6 +28,7 @@ from peer.kernel.base.agent_config import (
 from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.caller import TURN_PROGRAM, UNNAMED_AGENT
 from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.base.schedule import describe_schedule
 from peer.kernel.delivery import key_state
 from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.storage import Home, open_home_in, paths, state_keys
@@ -37,12 +38,8 @@ from peer.service.installation.agent_options import (
     build_agent_config,
     check_directory,
 )
+from peer.service.scheduling import install, service
 from peer.service.scheduling.demand import update_service_demand
-from peer.service.scheduling.install import (
-    describe_cron,
-    find_installed_cron,
-    install_default_schedule,
-)
 from peer.service.ticks.agents import tick_agent
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import list_muted, set_muted_in_agents
@@ -340,18 +337,18 @@ def _schedule_host(host: LocalPeer) -> tuple[str | None, list[str]]:
     """Give the host a scheduled job if it has none. Return its description and any warnings."""
     assert host.folder is not None
     try:
-        if find_installed_cron(host.folder, host.identity):
+        is_scheduled = service.has_mark(host.folder, service.SCHEDULED)
+        if is_scheduled and install.find_job(paths.get_home_root(host.folder)):
             return None, []
-        home = paths.get_home_root(host.folder)
-        cron, notes = install_default_schedule(home, host.folder, host.identity, None)
+        cron, _, notes = install.install_schedule(host.folder)
     except SomaError as error:
         if lock.is_held(host.folder, lock.DAEMON_LOCK):
             return None, []
         return None, [
-            f"the agent will not wake by itself ({error}); run `peer config schedule install` once "
+            f"the agent will not wake by itself ({error}); run `peer config schedule 5m` once "
             "that is solved, or keep `peer run` open"
         ]
-    return describe_cron(cron), notes
+    return describe_schedule(cron), notes
 
 
 def plan_removal(host: LocalPeer, name: str) -> AgentRemoval:

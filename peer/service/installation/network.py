@@ -163,7 +163,7 @@ def _check_new_share(home: str, share: str) -> None:
         )
     check_not_a_network(share)
     if paths.is_git_url(share):
-        check_push(parse_git_location(share), is_unattended=False)
+        check_push(parse_git_location(share))
     elif os.path.isdir(share) and os.listdir(share):
         raise UsageError(f"{share} is not empty; choose a new folder, or the URL of a git remote")
 

@@ -17,8 +17,8 @@ from peer.kernel.base.git_remote.access import describe_unattended_problem
 from peer.kernel.platform.programs import find_program
 from peer.kernel.storage.location import diagnose_network_drive
 from peer.kernel.storage.paths import Identity, get_identity_dir, list_identities
-from peer.service.doctor.schedule import check_schedules
-from peer.service.environment import record_user_environment
+from peer.service.doctor.schedule import check_schedule
+from peer.service.environment import build_rehearsal_environment, record_user_environment
 from peer.service.findings import finding_critical, finding_warn
 from peer.service.installation.network import NetworkChoice, is_local_share
 from peer.service.installation.setup_steps import SETUP_STEPS, SetupResult, SetupStep
@@ -26,7 +26,6 @@ from peer.service.installation.uninstall import set_aside_local_network
 from peer.service.scheduling import install, service, systemd
 from peer.service.scheduling.crontab import is_cron_running
 from peer.service.scheduling.host import Host
-from peer.service.scheduling.select import find_installed_scheduler
 from peer.trust.governance.squads import list_own_machines
 from peer.trust.membership.pending_join import check_join
 from soma_protocol.errors import SomaError
@@ -70,17 +69,17 @@ def plan_setup(
             if find_host_folder(agent_folder) and is_local_share(home, agent.share)
         ]
     folder = None
-    scheduler = None
     if identity := network.identity:
         folder = get_identity_dir(home, "peers", identity.address, identity.network)
-        scheduler = find_installed_scheduler(folder, identity)
     steps = [step_type(home, options) for step_type in reversed(SETUP_STEPS.load_all())]
     missing: list[str] = []
     for step in steps:
         step.plan(folder, may_ask=may_ask)
         changes += step.changes
         missing += step.missing
-    scheduler = scheduler or install.find_scheduler_name()
+    scheduler = None
+    with suppress(SomaError):
+        scheduler = install.select_scheduler(home).name
     if scheduler is None:
         changes.append("start a background service")
         missing.append("no scheduler can restart the service after a reboot; install cron")
@@ -117,8 +116,9 @@ def apply_setup(home: str, plan: SetupPlan, identity: Identity) -> SetupResult:
         _install_service(home, folder, plan.scheduler, result)
     for step in reversed(plan.steps):
         step.check(folder, result)
-    if find_program("git") and describe_unattended_problem(result.identity.share):
-        text = "the remote needs your SSH agent or a token, which a scheduler lacks"
+    environment = build_rehearsal_environment(home)
+    if find_program("git") and describe_unattended_problem(result.identity.share, environment):
+        text = "the remote needs your SSH agent or a token, which end with your login session"
         remedy = "give this machine a deploy key (docs/guides/git.md)"
         result.todo.append(finding_warn("git login", text, remedy))
     if problem := diagnose_network_drive(home):
@@ -127,24 +127,19 @@ def apply_setup(home: str, plan: SetupPlan, identity: Identity) -> SetupResult:
 
 
 def _install_service(home: str, folder: str, scheduler: str | None, result: SetupResult) -> None:
-    identity = result.identity
-    for job in install.list_installed_jobs(home):
-        if not os.path.isdir(job.folder):
-            with suppress(SomaError):  # The checks below report it.
-                job.remove()
     if service.read_service_status(folder).error:
-        service.stop_service(folder)  # The cause may have been in its environment.
+        service.stop_service(home)  # The cause may have been in its environment.
     cron = None
     if scheduler is None:
-        install.start_unscheduled_service(home, folder, identity)
+        install.save_schedule(folder, None)
     else:
-        cron, _ = install.install_default_schedule(
-            home, folder, identity, None, scheduler, daemon=True
-        )
+        cron = install.install_schedule(folder, None, scheduler).every
     if scheduler == "systemd":
         systemd.enable_lingering(Host(os.environ), home)
-    result.has_service = service.wait_for_service(folder).state in ("syncing", "standby")
-    for finding in check_schedules(home, [(folder, identity)]):
+    service.set_mark(folder, service.ENABLED)
+    service.revive_service(home)
+    result.has_service = service.wait_for_service(folder).state == "syncing"
+    for finding in check_schedule(home, [(folder, result.identity)]):
         is_service = finding.check.endswith("service")
         if is_service and finding.severity != "ok":
             result.has_service = False

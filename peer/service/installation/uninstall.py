@@ -12,7 +12,9 @@ import os
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, suppress
 from functools import partial
+from itertools import product
 
+from peer.service.scheduling.install import list_jobs, remove_schedule
 from peer.agents.turns.launcher import end_dead_turn
 from peer.kernel.base import keys, lock
 from peer.kernel.base.agent_access import FORMER_HOME
@@ -23,6 +25,7 @@ from peer.kernel.platform import processes
 from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.storage import paths
 from peer.service.daemon.hand_back import hand_back_work_in
+from peer.service.environment import RECORD_FILE
 from peer.service.hooks import ServiceHooks, UninstallStep
 from peer.service.installation.network import (
     JOURNAL_FILE,
@@ -32,11 +35,6 @@ from peer.service.installation.network import (
 )
 from peer.service.scheduling import service, systemd
 from peer.service.scheduling.host import Host
-from peer.service.scheduling.install import (
-    is_other_home_scheduled,
-    list_installed_jobs,
-    remove_schedule,
-)
 from peer.trust.stewards.known_admissions import inspect_reach
 from peer.trust.stewards.steward_keys import delete_keychain_entries, list_keychain_entries
 from soma_protocol.errors import HomeError, HumanNeededError, SomaError
@@ -50,6 +48,10 @@ _DATA_PATTERNS = (
     f"git/{_HASH}{_HASH}*",
     JOURNAL_FILE,
     lock.SETUP_LOCK,
+    lock.SERVICE_LOCK,
+    service.STATUS_FILE,
+    service.LOG_FILE,
+    RECORD_FILE,
 )
 _STOP_TIMEOUT_MS = 5_000
 
@@ -60,14 +62,17 @@ def plan_uninstall(home: str, *, purge: bool) -> list[UninstallStep]:
         step for hooks in list_hooks(ServiceHooks) for step in hooks.plan_uninstall(home)
     ]
     steps = [step for step in extra_steps if not step.is_shared]
+    jobs = list(list_jobs())
     steps += [
         UninstallStep(f"remove the {job.scheduler.name} job {job.label}", job.remove)
-        for job in list_installed_jobs(home)
+        for job in jobs
+        if job.belongs_to(home) or not os.path.isdir(job.home)
     ]
-    if any(map(service.is_service_enabled, _list_peer_folders(home))) or _find_processes(home):
+    marks = product(_list_peer_folders(home), (service.SCHEDULED, service.ENABLED))
+    if any(service.has_mark(*mark) for mark in marks) or _find_processes(home):
         description = "stop the service and its processes, which interrupts running work"
         steps.append(UninstallStep(description, partial(_stop_processes, home)))
-    if not is_other_home_scheduled(home):
+    if all(job.belongs_to(home) or not os.path.isdir(job.home) for job in jobs):
         if os.path.exists(os.path.join(home, systemd.LINGER_FILE)):
             restore = partial(systemd.restore_lingering, Host(os.environ), home)
             steps.append(UninstallStep("undo `loginctl enable-linger`", restore))
@@ -141,7 +146,7 @@ def set_aside_local_network(home: str) -> None:
         for folder, identity in paths.list_identities(home, role):
             if is_local_share(home, identity.share):
                 if role == "peers":
-                    remove_schedule(home, folder, identity)
+                    remove_schedule(folder)
                 parent = os.path.join(home, FORMER_HOME, role)
                 paths.make_private_folder(parent)
                 os.rename(folder, os.path.join(parent, os.path.basename(folder)))
@@ -162,13 +167,7 @@ def _find_processes(home: str) -> list[int]:
     for pid in processes.list_pids():
         command = processes.read_command_line(pid)
         match command[command.index("peer") + 1 :] if "peer" in command else []:
-            case ["tick", "--spread", "--home", path, *_] | [
-                "run",
-                "--service",
-                "--home",
-                path,
-                *_,
-            ] if paths.is_same_path(path, home):
+            case [_, "--scheduled" | "--service", "--home", path] if paths.is_same_path(path, home):
                 pids.append(pid)
             case [name, "--home", path, *_] if name in names and paths.is_same_path(path, home):
                 pids.append(pid)

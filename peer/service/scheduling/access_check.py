@@ -13,32 +13,35 @@ import os
 import sys
 import tempfile
 
-from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.shared_folder import open_share
 from peer.kernel.base.version import python_command
 from peer.kernel.storage.paths import get_home_root, read_identity, write_private
+from peer.service.environment import apply_user_environment
+from peer.service.scheduling.host import Host, SchedulerError
+from peer.service.scheduling.job import Job
 from peer.service.scheduling.launchd import Launchd
-from peer.service.scheduling.plan import SchedulePlan, SchedulerError
+from peer.service.scheduling.service import wait_until
 from soma_protocol.errors import SomaError
 from soma_registry import steward_documents
 
 TIMEOUT_S = 45  # The job is blocked until the user has answered a permission dialog.
-_POLL_INTERVAL_MS = 100
 
 
-def find_access_problem(launchd: Launchd, plan: SchedulePlan) -> str | None:
-    """Return why a plan's job could not read the shared folder and how to fix that, or None."""
-    with tempfile.TemporaryDirectory(dir=plan.folder, ignore_cleanup_errors=True) as directory:
+def find_access_problem(job: Job, folder: str) -> str | None:
+    """Return why a job could not read the shared folder of the peer in `folder`, or None."""
+    with tempfile.TemporaryDirectory(dir=folder, ignore_cleanup_errors=True) as directory:
         report_path = os.path.join(directory, "report.json")
-        command = (*python_command(__name__), plan.folder, report_path)
+        # launchd frees a label only some time after `bootout`, so each run needs its own.
+        label = f"{job.label}.{os.path.basename(directory)}"
+        command = (*python_command(__name__), folder, report_path)
         try:
-            with launchd.run_temporary_job(plan, command, directory):
-                has_report = _wait_for_file(report_path)
+            with Launchd(Host(os.environ)).run_once(Job(label, command, job.home), directory):
+                has_report = wait_until(lambda: os.path.exists(report_path), TIMEOUT_S * 1000)
         except SchedulerError as error:
             return f"cannot test the job's access to the shared folder: {error}"
         if not has_report:
             return (
-                f"a test job did not read the shared folder within {TIMEOUT_S} s; see {plan.log}, "
+                f"a test job did not read the shared folder within {TIMEOUT_S} s; see {job.log}, "
                 f"check the connection and answer any permission dialog. {_explain_privacy()}"
             )
         with open(report_path, "rb") as file:
@@ -46,20 +49,11 @@ def find_access_problem(launchd: Launchd, plan: SchedulePlan) -> str | None:
     return problem
 
 
-def _wait_for_file(path: str) -> bool:
-    for _ in range(TIMEOUT_S * 1000 // _POLL_INTERVAL_MS):
-        if os.path.exists(path):
-            return True
-        sleep_ms(_POLL_INTERVAL_MS)
-    return False
-
-
 def _explain_privacy() -> str:
     return (
         "macOS does not give a job your terminal's permissions: in System Settings > Privacy & "
         f"Security, allow {os.path.realpath(sys.executable)} under Files & Folders or Full Disk "
-        "Access, then run `peer config schedule install` again. Or keep `peer run` open in a "
-        "terminal"
+        "Access, then run `peer config schedule 5m`. Or keep `peer run` open in a terminal"
     )
 
 
@@ -82,4 +76,5 @@ def _try_reading_share(folder: str) -> str | None:
 
 
 if __name__ == "__main__":
+    apply_user_environment(get_home_root(sys.argv[1]))
     write_private(sys.argv[2], json.dumps(_try_reading_share(sys.argv[1])).encode())

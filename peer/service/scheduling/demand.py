@@ -1,24 +1,50 @@
-"""Start a service that runs only on demand when it is needed, and let it exit afterwards."""
+"""Start the service when a scheduled peer needs it, and let it exit afterwards."""
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from peer.kernel.base.agent_config import list_agent_folders
+from peer.kernel.base.caller import is_called_by_agent
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
+from peer.kernel.storage.paths import get_home_root
 from peer.service.hooks import ServiceHooks
-from peer.service.scheduling.service import is_service_on_demand, set_service_demand
+from peer.service.scheduling import service
 from peer.trust.governance.admissions import expects_joiners
 from peer.trust.governance.home_peers import list_bridge_folders
+from peer.trust.governance.squads import list_own_squads
+from soma_protocol.errors import SomaError
 
 
 def update_service_demand(peer: LocalPeer) -> None:
-    """Run an on-demand service for agents, bridges, peers that join, or an extension."""
-    if peer.folder is not None and is_service_on_demand(peer.folder):
-        is_needed = not peer.home.state.has(state_keys.HAS_LEFT) and bool(
-            expects_joiners(peer)
-            or any(hooks.needs_service(peer) for hooks in list_hooks(ServiceHooks))
-            or list_agent_folders(peer.folder)
-            or list_bridge_folders(peer, include_remote=True)
-        )
-        set_service_demand(peer.folder, is_needed=is_needed)
+    """Run the service for agents, bridges, peers that join, a short schedule or an extension.
+
+    An agent's command starts nothing, because the service might be confined to its sandbox.
+    """
+    folder = peer.folder
+    if folder is None or not service.has_mark(folder, service.SCHEDULED):
+        return
+    is_needed = not peer.home.state.has(state_keys.HAS_LEFT) and bool(
+        expects_joiners(peer)
+        or any(hooks.needs_service(peer) for hooks in list_hooks(ServiceHooks))
+        or list_agent_folders(folder)
+        or list_bridge_folders(peer, include_remote=True)
+        or peer.schedule.compute_max_wait_ms(peer.clock.wall_ms()) < service.JOB_INTERVAL_MS
+    )
+    with suppress(OSError, SomaError):  # The job stands in for the service.
+        service.set_mark(folder, service.NEEDED, is_set=is_needed)
+        if is_needed and not is_called_by_agent():
+            service.start_service(get_home_root(folder))
+
+
+def enable_squad_service(peer: LocalPeer) -> None:
+    """Let the service always run a member of a squad, since work can come at any time.
+
+    Raises:
+        SomaError: The service cannot be started.
+    """
+    if peer.folder is not None and list_own_squads(peer):
+        service.set_mark(peer.folder, service.ENABLED)
+        service.start_service(get_home_root(peer.folder))

@@ -17,9 +17,13 @@ from peer.kernel.platform.process_trees import NO_WINDOW
 from peer.kernel.platform.programs import find_program, resolve_command, restrict_search_path
 from peer.kernel.platform.system import get_user_id
 from peer.kernel.storage.paths import expand_user_path
-from peer.service.scheduling.plan import InstallStep, RemoveFile, RunCommand, SchedulerError
+from soma_protocol.errors import SomaError
 
 TOOL_TIMEOUT_S = 10
+
+
+class SchedulerError(SomaError):
+    """A system scheduler is unavailable or failed. The message suggests a fix."""
 
 
 class ToolResult(NamedTuple):
@@ -87,40 +91,29 @@ class Host:
         except (OSError, UnicodeError):
             return None
 
-    def apply_steps(self, steps: Sequence[InstallStep]) -> None:
-        """Execute installation or removal steps in order. Every step is safe to repeat.
+    def require_tool(self, argv: Sequence[str], stdin: str | None = None) -> None:
+        """Run a command, and raise `SchedulerError` if it fails."""
+        result = self.run_tool(argv, stdin)
+        if result.exit_code:
+            raise SchedulerError(
+                f"`{' '.join(argv)}` failed: {result.error_summary}",
+                "fix that and try again, or choose another scheduler with --scheduler",
+            )
 
-        Raises:
-            SchedulerError: A step failed. The remaining steps were not executed.
-        """
-        for step in steps:
-            try:
-                self._apply_step(step)
-            except OSError as error:
-                raise SchedulerError(
-                    f"cannot change {error.filename} ({error.strerror}); check its owner and "
-                    "permissions"
-                ) from error
-
-    def _apply_step(self, step: InstallStep) -> None:
-        if isinstance(step, RunCommand):
-            result = self.run_tool(step.argv, step.stdin)
-            if result.exit_code and not step.may_fail:
-                raise SchedulerError(
-                    f"`{' '.join(step.argv)}` failed: {result.error_summary}; fix that and try "
-                    "again, or choose another scheduler with --scheduler"
-                )
-        elif isinstance(step, RemoveFile):
-            with suppress(FileNotFoundError):
-                os.unlink(step.path)
-        else:
-            os.makedirs(os.path.dirname(step.path), exist_ok=True)
-            temporary_path = f"{step.path}.{os.getpid()}.new"
-            try:
-                with open(temporary_path, "w", encoding=step.encoding, newline="") as file:
-                    file.write(step.text)
-                replace_file(temporary_path, step.path)
-            except OSError:
-                with suppress(OSError):
-                    os.unlink(temporary_path)
-                raise
+    def write_file(self, path: str, text: str | None, encoding: str = "utf-8") -> None:
+        """Replace a file atomically, or delete it if `text` is None; raise `SchedulerError`."""
+        temporary_path = f"{path}.{os.getpid()}.new"
+        try:
+            if text is not None:
+                os.makedirs(os.path.dirname(path), exist_ok=True)
+                with open(temporary_path, "w", encoding=encoding, newline="") as file:
+                    file.write(text)
+                replace_file(temporary_path, path)
+            elif os.path.lexists(path):
+                os.unlink(path)
+        except OSError as error:
+            with suppress(OSError):
+                os.unlink(temporary_path)
+            raise SchedulerError(
+                f"cannot change {path} ({error.strerror})", "check its owner and permissions"
+            ) from error

@@ -9,7 +9,6 @@ import os
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 
-from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.delivery.tick_lock import SHARE_TIMEOUT_MS
 from peer.kernel.storage.join_files import ADMITTER_FILE, remove_mark
@@ -20,6 +19,7 @@ from peer.kernel.storage.paths import (
     write_private,
 )
 from peer.service.scheduling import service
+from peer.service.scheduling.demand import update_service_demand
 from peer.service.ticks.runner import announce_next_tick, run_monitored_tick
 from peer.trust.governance.admissions import (
     describe_new_member,
@@ -48,10 +48,10 @@ def expect_joiners(home: str, steward: Identity, admitter: str) -> None:
             read_local_documents(peer)
             if has_open_tickets(peer):
                 write_private(os.path.join(folder, ADMITTER_FILE), b"")
-            if service.is_service_on_demand(folder):
-                service.set_service_demand(folder, is_needed=True)
-                if not lock.is_held(folder, lock.DAEMON_LOCK):
-                    service.wait_for_service(folder, _SERVICE_START_TIMEOUT_MS)
+            was_served = service.is_served(folder)
+            update_service_demand(peer)
+            if service.should_service_run(folder) and not was_served:
+                service.wait_for_service(folder, _SERVICE_START_TIMEOUT_MS)
 
 
 def advance_joins(admitter_folders: list[str], joiner_folders: list[str]) -> list[str]:

@@ -29,19 +29,46 @@ from peer.kernel.base.tick_report import TickReport
 from peer.kernel.delivery import pushes
 from peer.kernel.health.log import PeerLog
 from peer.kernel.health.self_checks import enable_builtin_checks
-from peer.kernel.storage import Home, open_home, open_home_in, state_keys
+from peer.kernel.storage import Home, open_home, state_keys
 from peer.kernel.storage.join_files import is_joining
 from peer.kernel.storage.paths import DATABASE_FILE
 from peer.kernel.storage.problems import Problem
 from peer.kernel.tick.jobs import Tick
 from peer.kernel.tick.phases import run_locked_tick
+from peer.service.scheduling.service import JOB_INTERVAL_MS, SCHEDULED, has_mark, is_served
 from peer.trust.governance.admissions import expects_joiners
+from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import HomeError, ShareError, ShareUnavailableError, SomaError
 from soma_protocol.records import replace
 
 MAX_LOGGED_PROBLEMS = 100
 STALLED = "Stalled"
 COUNTER_NAMES = ("received", "processed", "quarantined", "delivered", "published")
+
+
+def tick_peer(peer: LocalPeer) -> TickReport:
+    """Run a monitored tick of a peer that no daemon owns, and tick its agents and bridges.
+
+    Raises:
+        ShareError: The shared folder cannot be used, and is not on a removable drive.
+    """
+    enable_builtin_checks(peer)
+    announce_next_tick(peer)
+    try:
+        report = run_monitored_tick(peer)
+        if list_agent_folders(peer.folder):
+            from peer.service.ticks.agents import tick_agents
+
+            tick_agents(peer, report)
+        if (roster := get_authorization(peer).roster) and roster.linked:
+            from peer.service.ticks.hosted_bridges import tick_bridges
+
+            tick_bridges(peer, report)
+    except ShareUnavailableError:
+        if not peer.identity.is_removable:
+            raise
+        return TickReport(peer.name, state="outage")
+    return report
 
 
 def run_monitored_tick(
@@ -153,18 +180,14 @@ def _begin_outage(peer: LocalPeer, text: str, *, is_logged: bool) -> None:
 def announce_next_tick(peer: LocalPeer) -> None:
     """Set the interval to the next tick that the peer's heartbeats announce, from its schedule.
 
-    Does nothing while a daemon is running, because the daemon announces its own interval.
-
-    Raises:
-        UsageError: The schedule has no next tick.
+    Does nothing while the service runs the peer, because it announces its own interval.
     """
-    if not lock.is_held(peer.folder, lock.DAEMON_LOCK):
-        schedule = peer.settings.schedule
-        now_ms = peer.clock.wall_ms()
-        peer.next_tick_ms = schedule.announced_interval_ms(peer.address, now_ms)
-        peer.next_tick_ms += pushes.get_max_turn_wait_ms(peer.home)
+    if not is_served(peer.folder):
+        step_ms = JOB_INTERVAL_MS if has_mark(peer.folder, SCHEDULED) else 1
+        interval_ms = peer.schedule.compute_max_wait_ms(peer.clock.wall_ms(), step_ms)
+        interval_ms += pushes.get_max_turn_wait_ms(peer.home)
         agent_count = len(list_agent_folders(find_host_folder(peer.folder)))
-        peer.next_tick_ms = stretch_interval_ms(peer.next_tick_ms, agent_count)
+        peer.next_tick_ms = stretch_interval_ms(interval_ms, agent_count)
 
 
 @contextmanager
@@ -329,15 +352,3 @@ class _TickRecorder:
 def _escape_surrogates(text: str) -> str:
     """Escape the surrogates from non-UTF-8 paths, which cannot be stored."""
     return text.encode(errors="backslashreplace").decode()
-
-
-def is_active_here(folder: str) -> bool:
-    """Return whether the peer in a directory has not left its network.
-
-    A peer with a damaged home counts as active, so that its tick reports the damage.
-    """
-    try:
-        with closing(open_home_in(folder)) as home:
-            return not home.state.has(state_keys.HAS_LEFT)
-    except HomeError:
-        return True

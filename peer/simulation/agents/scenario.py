@@ -12,8 +12,8 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Literal
 
-from peer.agents.turns.schedule import validate_schedule
 from peer.interfaces.api.turn import TurnFunction
+from peer.kernel.base.schedule import parse_optional_schedule
 from peer.kernel.base.validation import parse_duration_ms, validate_goal_ids, validate_text
 from soma_protocol import limits, names
 from soma_protocol.errors import RuleError, UsageError
@@ -283,7 +283,7 @@ def _validate_group(scenario: Scenario, index: int, group: AgentGroup) -> None:
     with locate_errors("agents", index, "role"):
         _check_line(group.role)
     with locate_errors("agents", index, "every"):
-        validate_schedule(group.every, START_MS)
+        parse_optional_schedule(group.every)
     with locate_errors("agents", index, "joins"):
         _check_time(scenario, group.joins)
 

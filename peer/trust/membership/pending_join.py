@@ -19,7 +19,7 @@ from peer.kernel.delivery.card import publish_card
 from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.join_files import REQUEST_FILE, is_joining, remove_mark
-from peer.kernel.storage.paths import Identity, get_home_root, list_identities, read_private
+from peer.kernel.storage.paths import Identity, list_identities, read_private
 from peer.service.scheduling.install import remove_schedule
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import refresh_documents
@@ -266,5 +266,5 @@ def list_refused_peers(home: str) -> list[tuple[str, Identity]]:
 def discard_peer(folder: str, identity: Identity) -> None:
     """Delete a peer from `list_refused_peers`, together with its schedule and its service."""
     with suppress(SomaError):  # `peer doctor` reports a job that is left behind.
-        remove_schedule(get_home_root(folder), folder, identity)
+        remove_schedule(folder)
     delete_tree(folder)

@@ -33,7 +33,7 @@ from soma_protocol.peer_documents import Heartbeat, verify_heartbeat
 from soma_protocol.records import replace
 from soma_registry import peer_folder
 
-# Ten minutes, plus the minute by which the default `schedule.spread_s` may delay a tick.
+# Ten minutes, plus the minute by which jitter may delay a tick.
 _MAX_COORDINATOR_INTERVAL_MS = 11 * 60_000
 
 
@@ -238,7 +238,7 @@ def add_own_machine(signing: SigningSession, name: str) -> tuple[list[str], bool
 
 def describe_unsuitable_coordinator(signing: SigningSession, name: str) -> str | None:
     """Return a warning unless a peer ticks at least every ten minutes."""
-    remedy = 'on its machine, run `peer config schedule install --cron "*/5 * * * *"`'
+    remedy = "on its machine, run `peer config schedule 5m`"
     heartbeat = read_member_heartbeat(signing, name)
     if heartbeat is None:
         return f"{name} has no valid heartbeat, so it may not be running; {remedy}"

@@ -46,7 +46,6 @@ class Team:
             "PATH": f"{self.tools.environment['PATH']}:{os.environ['PATH']}",
             "PEER_WORK_SANDBOX": "off",
             "PEER_WORK_NORMAL": "stub",
-            "PEER_SCHEDULE_SPREAD_S": "0",
         }
         (self.root / name).mkdir()
         self.machines[name] = PeerCli(self.root / name, self.tools.environment | variables)
@@ -119,7 +118,7 @@ def test_rebooted_member_resumes_the_attempt_in_its_directory(team: Team) -> Non
         process.kill()
     wait_until(lambda: team.read_status("server").state == "stopped")
     assert "@reboot " in (team.tools.crontab or "")
-    server("tick", "--spread")
+    server("tick", "--scheduled")
     team.wait_for_result("server", task_id)
     assert len(server("task", "show", task_id, "--json").json["attempts"]) == 1
 

@@ -17,10 +17,10 @@ import pytest
 
 from peer.extensions.engines.programs.claude import monitor
 from peer.extensions.engines.programs.claude.waker import ClaudeWaker
-from peer.extensions.sessions.hooks.receiver import is_receiving
 from peer.extensions.sessions.runtime.registry import list_live_sessions
 from peer.extensions.sessions.storage.agent_sessions import AgentSession
 from peer.kernel.storage import open_home_in
+from peer.service.scheduling.service import is_served
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import WAIT_TIMEOUT_S, wait_until
 
@@ -118,7 +118,7 @@ def test_session_is_woken_by_its_monitor_then_its_socket_and_then_only_by_hooks(
         server.send_signal(signal.SIGINT)
         assert server.wait(WAIT_TIMEOUT_S) == -signal.SIGINT
     assert list_sessions(cli) == []
-    assert not is_receiving(folder)
+    wait_until(lambda: not is_served(folder))
 
 
 @pytest.mark.integration

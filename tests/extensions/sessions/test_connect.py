@@ -64,9 +64,7 @@ def test_connect_installs_tools_hooks_and_schedule(
     assert set(settings["hooks"]) >= {"SessionStart", "UserPromptSubmit", "PreToolUse", "Stop"}
     assert "mcp__peer__send_message" in settings["permissions"]["allow"]
     assert len((account / ".claude/skills/peer/SKILL.md").read_text().splitlines()) <= 60
-    assert (
-        cli("config", "schedule", "show", "--as", "claude", "--json").json["cron"] == "*/5 * * * *"
-    )
+    assert cli("config", "schedule", "--as", "claude", "--json").json["every"] == "5m"
 
 
 def list_commands() -> Iterator[click.Context]:
@@ -115,7 +113,7 @@ def test_connect_and_remove_preserve_user_settings_byte_for_byte(
     for agent in ("claude", "codex", "gemini"):
         cli("connect", agent, "--remove")
     assert read_files(account) == before
-    assert cli("config", "schedule", "show", "--json").json["installed"] is True
+    assert cli("config", "schedule", "--json").json["every"]
 
 
 @pytest.mark.integration
@@ -254,9 +252,7 @@ def test_one_invitation_covers_all_programs_of_a_machine(
     assert [result["peer"] for result in cli("connect", "--json").json] == [name] * 4
     cli("connect", "--remove")
     assert read_files(account) == {}
-    assert cli("config", "schedule", "show", "--json").json["installed"], (
-        "`peer join` made this schedule"
-    )
+    assert cli("config", "schedule", "--json").json["every"], "`peer join` made this schedule"
 
 
 @pytest.mark.integration
@@ -264,7 +260,7 @@ def test_schedule_of_the_machine_outlasts_its_programs(cli: PeerCli) -> None:
     for agent in ("claude", "codex"):
         cli("connect", agent, "--as", "core")
     cli("connect", "--remove")
-    assert cli("config", "schedule", "show", "--as", "core", "--json").json["installed"]
+    assert cli("config", "schedule", "--as", "core", "--json").json["every"]
 
 
 @pytest.mark.integration

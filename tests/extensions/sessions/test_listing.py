@@ -17,9 +17,9 @@ import pytest
 from peer.extensions.engines.edit_tools import list_edited_files
 from peer.extensions.sessions.runtime.exchange import publish_presence
 from peer.extensions.sessions.runtime.registry import register_session
-from peer.extensions.sessions.state_keys import HOOK_TICK_AT
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.storage.paths import select_identity
+from peer.kernel.storage.state_keys import TICK_STARTED_AT
 from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, run_async
 from tests.support.peer_cli import NAMES, PeerCli, make_network
@@ -90,7 +90,7 @@ class Workplace:
         peer = open_peer(*select_identity(cli.environment["PEER_HOME"], "peers", name, None))
         self._stack.enter_context(closing(peer.home))
         # With a tick that appears to be recent, no hook starts one in the background.
-        homes.set_value(peer, HOOK_TICK_AT, peer.clock.wall_ms())
+        homes.set_value(peer, TICK_STARTED_AT, peer.clock.wall_ms())
         self._count += 1
         handle = f"conversation-{self._count}"
         directory = directory or self.shop

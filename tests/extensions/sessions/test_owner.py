@@ -149,4 +149,4 @@ def test_every_command_that_signs_or_decides_needs_the_user() -> None:
         if any("--passphrase-file" in option.opts for option in context.command.params):
             assert is_human_only(context.command_path.partition(" ")[2])
     decisions = [f"task {verb}" for verb in ("accept", "reject", "merge", "allow", "future")]
-    assert all(map(is_human_only, [*decisions, "uninstall", "join", "config schedule remove"]))
+    assert all(map(is_human_only, [*decisions, "uninstall", "join", "config set"]))

@@ -88,7 +88,7 @@ def test_task_agent_cannot_run_privileged_commands_or_use_another_identity(
         ("steward", "create", "x", "--name", "eve"),
         ("connect", "claude"),
         ("join", "x", "--name", "y"),
-        ("config", "schedule", "install"),
+        ("config", "schedule", "5m"),
         ("send", "--as", other, name, "this is someone else"),
         ("message", "show", "--as", other, "abcdefgh"),
         ("inbox", "--as", other),

@@ -30,7 +30,7 @@ def tools(tmp_path: Path) -> FakeSchedulerTools:
 
 @pytest.fixture
 def peer(tmp_path: Path, tools: FakeSchedulerTools) -> Iterator[PeerCli]:
-    variables = {"LOGNAME": "kay", "PEER_SCHEDULE_SPREAD_S": "0", "XDG_DATA_HOME": str(tmp_path)}
+    variables = {"LOGNAME": "kay", "XDG_DATA_HOME": str(tmp_path)}
     cli = PeerCli(tmp_path, tools.environment | variables)
     (tools.base / "account/.claude").mkdir(parents=True)
     assert cli("setup", "--yes", "--no-passphrase", "--json").json["service"]
@@ -49,7 +49,7 @@ def test_tick_restarts_a_dead_service_and_only_uninstall_ends_its_tasks(
     """SERVICE-1, SERVICE-2."""
     folder = peer.get_peer_dir("kay")
     run_cron_job(tools)
-    assert not (folder / "schedule.log").read_text()
+    assert not (peer.home / "schedule.log").read_text()
     pid_file = peer.base / "pid"
     peer("config", "set", "engines.slow", f"/bin/sh -c 'echo $$ >{pid_file}; exec /bin/sleep 200'")
     peer("do", "--engine", "slow", "Take your time.")
@@ -57,7 +57,6 @@ def test_tick_restarts_a_dead_service_and_only_uninstall_ends_its_tasks(
     psutil.Process(service.read_service_status(str(folder)).pid).kill()
     wait_until(lambda: service.read_service_status(str(folder)).state == "stopped")
     run_cron_job(tools)
-    assert (folder / "schedule.log").read_text()
     status = service.wait_for_service(str(folder))
     assert status.state == "syncing"
     assert is_process_running(int(pid_file.read_text()))
@@ -82,12 +81,11 @@ def test_doctor_finds_and_repairs_the_commands_of_a_removed_installation(
     for path in (
         tools.base / "crontab",
         tools.base / "account/.claude/settings.json",
-        peer.get_peer_dir("kay") / service.CONFIG_FILE,
     ):
         path.write_text(path.read_text().replace(PEER_COMMAND[0], str(python)))
     checks = peer("doctor", "--json", code=1).json["checks"]
     failed = {check["check"] for check in checks if check["severity"] == "critical"}
-    assert failed == {"kay: schedule", "kay: service", "connect claude"}
+    assert failed == {"schedule", "connect claude"}
     peer(*(("setup", "--yes") if has_interpreter else ("doctor", "--fix")))
     assert peer("doctor", "--json").json["set_up"]
     assert "warning" in peer("doctor").stdout.splitlines()[-1], "the steward key is unencrypted"

@@ -14,7 +14,7 @@ from soma_protocol.errors import HumanNeededError
 _FOR_USERS = (
     "init, join, run, web, halt, resume, member invite, member admit, member revoke, "
     "member leave, member repair, network move, network inspect, network link add, "
-    "config set, config show, config schedule install, message quarantine list, "
+    "config set, config show, config schedule 5m, message quarantine list, "
     "charter sign, charter goal add, steward approve, steward deny, steward backup, squad add"
 )
 _FOR_AGENTS = (

@@ -13,7 +13,7 @@ from peer.kernel.base import lock
 from peer.kernel.platform.processes import is_process_running
 from peer.kernel.storage import state_keys
 from peer.service.installation import hosted_agents
-from peer.service.scheduling.service import allow_service_on_demand
+from peer.service.scheduling import service
 from soma_protocol.errors import SomaError
 from tests.support import homes
 from tests.support.agent_machines import ADD, Machine, create_laptop
@@ -168,11 +168,9 @@ def test_commands_for_machines_leave_agents_out(laptop: Machine) -> None:
     laptop.add_agent("aide")
     laptop("squad", "add", "dev", "aide", code=2)
     laptop("member", "invite", "guest", "--admitter", "aide", code=2)
-    laptop("config", "schedule", "install", "--as", "aide", code=2)
+    laptop("config", "schedule", "5m", "--as", "aide", code=2)
     for selection in ((), ("--as", "aide")):
         laptop("member", "leave", *selection, code=2)
-    schedules = laptop("config", "schedule", "show", "--all", "--json").json
-    assert [entry["peer"] for entry in schedules] == ["kay"]
 
 
 def test_agents_follow_their_host_to_another_path_of_the_folder(laptop: Machine) -> None:
@@ -186,16 +184,13 @@ def test_agents_follow_their_host_to_another_path_of_the_folder(laptop: Machine)
 def test_agents_are_a_demand_for_the_service(
     laptop: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    demands = []
-    monkeypatch.setattr(
-        "peer.service.scheduling.demand.set_service_demand",
-        lambda folder, is_needed: demands.append(is_needed),
-    )
-    allow_service_on_demand(str(laptop.get_peer_dir("kay")), ["peer"])
+    monkeypatch.setattr(service, "start_service", lambda home: None)
+    folder = str(laptop.get_peer_dir("kay"))
+    service.set_mark(folder, service.SCHEDULED)
     laptop.add_agent("research")
-    assert demands[-1]
+    assert service.should_service_run(folder)
     laptop("agent", "remove", "research")
-    assert not demands[-1]
+    assert not service.should_service_run(folder)
 
 
 @pytest.mark.integration
@@ -211,8 +206,7 @@ def test_host_gets_the_only_job_and_removal_stops_a_running_turn(
     laptop("init", str(laptop.share), "--no-passphrase", "--every", "never")
     script = "echo $$ $PPID > pid.new; mv pid.new pid; exec sleep 600"
     laptop(*ADD, "slow", "slow", "--run", script, "--yes")
-    jobs = laptop("config", "schedule", "show", "--all", "--json").json
-    assert [(job["peer"], job["installed"]) for job in jobs] == [("kay", True)]
+    assert laptop("config", "schedule", "--json").json["every"]
     assert "slow" not in (tools.crontab or "")
     laptop("send", "slow", "Wait.")
     laptop.warm = False  # The turn is found by its command line, which a fork cannot imitate fully.

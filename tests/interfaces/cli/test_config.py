@@ -21,9 +21,7 @@ def peer(tmp_path: Path) -> PeerCli:
 
 def test_config_show_reports_source_of_each_value(peer: PeerCli) -> None:
     peer("config", "set", "run.poll_s", "9", "--as", "core")
-    rows = peer(
-        "config", "show", "--as", "core", "--json", env={"PEER_SCHEDULE_SPREAD_S": "3"}
-    ).json
+    rows = peer("config", "show", "--as", "core", "--json", env={"PEER_SCHEDULE_ZONE": "UTC"}).json
     assert [row["name"] for row in rows] == settings.list_setting_names()
     by_name = {row["name"]: row for row in rows}
     assert by_name["run.poll_s"] == {
@@ -34,7 +32,7 @@ def test_config_show_reports_source_of_each_value(peer: PeerCli) -> None:
         "description": "seconds between polls when polling",
         "environment": "PEER_RUN_POLL_S",
     }
-    assert by_name["schedule.spread_s"]["origin"] == "environment"
+    assert by_name["schedule.zone"]["origin"] == "environment"
     assert by_name["schedule.cron"]["origin"] == "default"
     stdout = peer("config", "show", "--as", "core").stdout
     assert by_name["run.poll_s"]["description"] in stdout
@@ -44,18 +42,13 @@ def test_config_show_reports_source_of_each_value(peer: PeerCli) -> None:
 @pytest.mark.integration
 def test_config_set_and_reset_preserve_other_lines(peer: PeerCli) -> None:
     file = peer.get_peer_dir("core") / "settings.toml"
-    assert peer("config", "path", "--as", "core").stdout == f"{file}\n"
-    assert peer("config", "path", "--as", "core", "--json").json == {
-        "path": str(file),
-        "exists": False,
-    }
     result = peer("config", "set", "schedule.cron", "0 */2 * * *", "--as", "core")
     (line,) = result.stdout.splitlines()
     assert all(part in line for part in ("schedule.cron", "0 */2 * * *", str(file)))
     assert result.stderr == "", "no scheduled job needs reinstalling"
     file.write_text(f"# mine\n{file.read_text()}")
     row = peer("config", "set", "schedule.cron", "--default", "--as", "core", "--json").json
-    assert (row["value"], row["origin"]) == ("0 */6 * * *", "default")
+    assert (row["value"], row["origin"]) == ("6h", "default")
     assert file.read_text() == "# mine\n"
     result = peer("config", "set", "run.poll_s", "4", "--as", "core", env={"PEER_RUN_POLL_S": "8"})
     assert "PEER_RUN_POLL_S" in result.stderr
@@ -66,25 +59,25 @@ def test_concurrent_setting_changes_are_both_saved(peer: PeerCli) -> None:
     folder = str(peer.get_peer_dir("core"))
     with lock.wait_for_lock(folder, settings.SETTINGS_LOCK, lambda: None):
         other = threading.Thread(
-            target=settings_editor.save_setting, args=(folder, "schedule.spread_s", 7)
+            target=settings_editor.save_setting, args=(folder, "messages.attachments_mb", 7)
         )
         other.start()
         other.join(0.2)  # Long enough to finish if it ignored the lock.
         (peer.get_peer_dir("core") / "settings.toml").write_text("[run]\npoll_s = 9\n")
     other.join()
     loaded = settings.load_settings(folder, {})
-    assert (loaded.run.poll_s, loaded.schedule.spread_s) == (9, 7)
+    assert (loaded.run.poll_s, loaded.messages.attachments_mb) == (9, 7)
 
 
 def test_settings_file_with_bom_and_crlf_is_read_and_preserved(peer: PeerCli) -> None:
 
     file = peer.get_peer_dir("core") / "settings.toml"
-    file.write_bytes(b'\xef\xbb\xbf[schedule]\r\nzone = "UTC"\r\nspread_s = 3\r\n')
+    file.write_bytes(b'\xef\xbb\xbf[schedule]\r\nzone = "UTC"\r\ncron = "3m"\r\n')
     peer("tick", "--as", "core")
-    peer("config", "set", "schedule.spread_s", "4", "--as", "core")
+    peer("config", "set", "schedule.cron", "4m", "--as", "core")
     assert b'zone = "UTC"\r\n' in file.read_bytes()
     loaded = settings.load_settings(str(peer.get_peer_dir("core")), {})
-    assert (loaded.schedule.zone, loaded.schedule.spread_s) == ("UTC", 4)
+    assert (loaded.schedule.zone, loaded.schedule.cron) == ("UTC", "4m")
     file.write_text('[schedule]\nzone = "UTC"\n', encoding="utf-16")
     assert settings.load_settings(str(peer.get_peer_dir("core")), {}).schedule.zone == "UTC"
     file.write_text("# café\n", encoding="cp1252")
@@ -98,10 +91,10 @@ def test_config_set_rejects_invalid_name_or_value(peer: PeerCli) -> None:
         (("poll", "3"), "run.poll_s?"),
         (("run.poll_s", "often"), "'often'"),
         (("run.poll_s", "0"), "3600"),
-        (("schedule.cron", "at noon"), "0 */6 * * *"),
+        (("schedule.cron", "at noon"), "30m"),
         (("run.poll_s",), "--default"),
         (("run.poll_s", "3", "--default"), "--default"),
-        (("schedule.cron", "0 9 30 2 *"), 'schedule.cron "0 6 * * *"'),
+        (("schedule.cron", "0 9 30 2 *"), "0 9 30 2 *"),
     ):
         assert expected in peer("config", "set", *args, "--as", "core", code=2).stderr
     assert not (peer.get_peer_dir("core") / "settings.toml").exists()
@@ -119,9 +112,8 @@ def test_invalid_settings_file_stops_tick_with_explanation(peer: PeerCli) -> Non
         file.write_text(text)
         for args in (
             ("tick",),
-            ("tick", "--spread"),
             ("config", "show"),
-            ("config", "schedule", "install"),
+            ("config", "schedule", "5m"),
         ):
             result = peer(*args, "--as", "core", code=2)
             assert f"{file}" in result.stderr
@@ -136,43 +128,8 @@ def test_invalid_settings_file_stops_tick_with_explanation(peer: PeerCli) -> Non
     assert heartbeat.read_bytes() != before
 
 
-def test_tick_with_spread_option_succeeds_when_the_start_delay_is_set_to_zero(
-    peer: PeerCli,
-) -> None:
-
-    peer("config", "set", "schedule.spread_s", "0", "--as", "core")
-    assert peer("tick", "--spread", "--as", "core", "--json").json["state"] == "idle"
 
 
-@pytest.mark.integration
-def test_schedule_that_never_fires_fails_tick_run_and_doctor_but_not_other_commands(
-    peer: PeerCli,
-) -> None:
-    """The log and the doctor both report it."""
-    file = peer.get_peer_dir("core") / "settings.toml"
-    file.write_text('[schedule]\ncron = "0 9 30 2 *"\nspread_s = 0\n')
-    for tick_command in ("tick", "tick --spread", "run"):
-        result = peer(*tick_command.split(), "--as", "core", code=2)
-        assert "0 9 30 2 *" in result.stderr
-        assert 'schedule.cron "0 6 * * *"' in result.stderr
-    for command in (
-        "send librarian hello",
-        "member list",
-        "status",
-        "inbox",
-        "message trace",
-        "status attention",
-        "config schedule remove",
-        "config show",
-    ):
-        peer(*command.split(), "--as", "core")
-    entries = read_log(peer.get_peer_dir("core"), "error")
-    assert [(row["event"], row["exit"]) for row in entries] == [("failure", 2)] * 3
-    assert "0 9 30 2 *" in entries[0]["text"]
-    result = peer("doctor", "--as", "core", "--json", code=1)
-    (check,) = [row for row in result.json["checks"] if row["severity"] == "critical"]
-    assert "0 9 30 2 *" in check["text"]
-    assert "`peer config set schedule.cron" in check["remedy"]
 
 
 @pytest.mark.integration
@@ -181,10 +138,11 @@ def test_invalid_settings_are_reported_by_log_and_doctor(peer: PeerCli) -> None:
     for damaged, expected in (
         ("[schedule]\ncron = \n", "TOML"),
         ('[schedule]\ncorn = "x"\n', "schedule.corn"),
+        ('[schedule]\ncron = "0 9 30 2 *"\n', "0 9 30 2 *"),
         ("[run]\npoll_s = 0\n", "run.poll_s"),
     ):
         file.write_text(damaged)
-        peer("tick", "--spread", "--as", "core", code=2)
+        peer("tick", "--as", "core", code=2)
         *_, entry = read_log(peer.get_peer_dir("core"))
         assert (entry["event"], entry["exit"]) == ("failure", 2)
         assert expected in entry["text"]

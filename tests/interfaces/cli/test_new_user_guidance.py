@@ -63,8 +63,8 @@ def test_rejoining_with_a_new_key_installs_the_tick_schedule(
     laptop.env |= FakeSchedulerTools(peer.base / "tools").environment
     joined = laptop("join", str(peer.share), "--name", "scout", "--rekey", "--json")
     assert "`peer network show`" in joined.stderr, "the command that shows the root"
-    assert joined.json["every"] == "*/5 * * * *"
-    assert laptop("config", "schedule", "show", "--json").json["installed"]
+    assert joined.json["every"] == "5m"
+    assert laptop("config", "schedule", "--json").json["every"]
 
 
 @pytest.mark.integration
@@ -221,7 +221,7 @@ def test_replacement_machine_is_told_to_install_the_sandbox(peer: PeerCli, lapto
 @pytest.mark.posix
 def test_doctor_warns_if_the_schedule_needs_a_stopped_cron_daemon(peer: PeerCli) -> None:
     peer.env |= FakeSchedulerTools(peer.base / "tools").environment
-    peer("config", "schedule", "install", "--scheduler", "cron", *CORE)
+    peer("config", "schedule", "5m", "--scheduler", "cron", *CORE)
     checks = {
         row["check"]: row["severity"] for row in peer.run(["doctor", "--json"]).json["checks"]
     }

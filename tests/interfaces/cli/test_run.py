@@ -28,7 +28,7 @@ from peer.service.daemon.supervisor import (
 from soma_protocol.messages import Note
 from tests.support.daemon_process import DaemonProcess, read_processed_texts, start_daemon
 from tests.support.logs import read_log
-from tests.support.peer_cli import PeerCli, make_network
+from tests.support.peer_cli import NAMES, PeerCli, make_network
 from tests.support.polling import WAIT_TIMEOUT_S, wait_until
 
 pytestmark = pytest.mark.integration
@@ -43,12 +43,11 @@ def cli(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
-def test_two_daemons_exchange_messages_and_exit_cleanly_on_signal(
+def test_one_service_runs_all_peers_and_exits_cleanly_on_signal(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
     """RUN-3, RUN-6."""
-    core = start_daemon(cli, "--as", "core", "--json").wait_until_ready()
-    librarian = start_daemon(cli, "--as", "librarian").wait_until_ready()
+    core = start_daemon(cli, "--json").wait_until_ready()
     for index in range(3):
         cli("send", "--as", "core", "librarian", f"to you {index}")
         cli("send", "--as", "librarian", "core", f"and back {index}")
@@ -60,26 +59,25 @@ def test_two_daemons_exchange_messages_and_exit_cleanly_on_signal(
         )
     )
     assert read_processed_texts(cli, "librarian") == [f"core: to you {index}" for index in range(3)]
-    wait_until(lambda: sum(tick["processed"] for tick in core.ticks) == 3)
-    wait_until(lambda: "processed" in librarian.out)
+    wait_until(lambda: sum(tick["processed"] for tick in core.ticks) == 6)
     child_pids = core.list_child_pids()
-    assert len(child_pids) == 1
-    assert (core.stop(), librarian.stop(signal.SIGINT)) == (0, 0)
+    assert len(child_pids) == 3
+    assert core.stop() == 0
     assert not [pid for pid in child_pids if os.path.exists(f"/proc/{pid}")]
     assert {"peer", "seq", "received", "state", "peers", "problems", "at", "trigger"} <= set(
         core.ticks[0]
     )
     assert core.ticks[0]["trigger"] == "start"
-    assert core.err.count("\n") == librarian.err.count("\n") == 1, core.err + librarian.err
-    assert "Traceback" not in core.err + librarian.err
+    assert core.err.count("\n") == 3, core.err
+    assert "Traceback" not in core.err
 
 
-def test_run_all_skips_damaged_identity_and_runs_the_others(
+def test_run_skips_damaged_identity_and_runs_the_others(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
     damaged = cli.get_peer_dir("scout") / "identity.json"
     damaged.write_text("{")
-    daemon = start_daemon(cli, "--all", "--json")
+    daemon = start_daemon(cli, "--json")
     wait_until(lambda: {tick["peer"] for tick in daemon.ticks} == {"core", "librarian"})
     assert str(damaged) in daemon.err
     cli("send", "--as", "core", "librarian", "hello")
@@ -108,19 +106,19 @@ def test_second_run_is_rejected_until_the_supervisor_is_killed_and_its_daemon_ex
     librarian = start_daemon(cli, "--as", "librarian").wait_until_ready()
     assert "`peer run" in cli("run", "--as", "librarian", code=1).stderr
     cli("tick", "--as", "librarian")
-    [child_pid] = librarian.list_child_pids()
+    child_pids = librarian.list_child_pids()
     librarian.process.kill()
     librarian.process.wait()
-    wait_until(lambda: not os.path.exists(f"/proc/{child_pid}"))
+    wait_until(lambda: not any(os.path.exists(f"/proc/{pid}") for pid in child_pids))
     again = start_daemon(cli, "--as", "librarian").wait_until_ready()
     assert again.stop() == 0
 
 
 def test_run_rejects_invalid_options_and_impossible_schedule(cli: PeerCli) -> None:
     assert "--cron" in cli("run", "--as", "core", "--cron", "every day", code=2).stderr
-    cli("run", code=2)
     cli("run", "--as", "nobody", code=3)
-    (cli.get_peer_dir("core") / "settings.toml").write_text('[schedule]\ncron = "0 3 30 2 *"\n')
+    for name in NAMES:
+        (cli.get_peer_dir(name) / "settings.toml").write_text('[schedule]\ncron = "0 3 30 2 *"\n')
     result = cli("run", "--as", "core", code=2)
     assert "0 3 30 2 *" in result.stderr
 
@@ -130,11 +128,9 @@ def test_daemon_applies_changed_schedule_to_next_heartbeat(
 ) -> None:
     """RUN-2."""
     core = start_daemon(cli, "--as", "core", "--json").wait_until_ready()
-    wait_until(lambda: core.ticks)
-    (cli.get_peer_dir("core") / "settings.toml").write_text(
-        '[schedule]\ncron = "* * * * *"\nspread_s = 0\n'
-    )
-    wait_until(lambda: len(core.ticks) >= 2)
+    wait_until(lambda: len({tick["peer"] for tick in core.ticks}) == len(NAMES))
+    (cli.get_peer_dir("core") / "settings.toml").write_text('[schedule]\ncron = "* * * * *"\n')
+    wait_until(lambda: sum(tick["peer"] == "core" for tick in core.ticks) >= 2)
     heartbeat = json.loads((cli.share / "peers/core/heartbeat.json").read_text())["signed"]
     assert heartbeat["next_tick_ms"] == 60_000
     assert core.stop() == 0
@@ -148,7 +144,7 @@ def test_manual_tick_keeps_the_heartbeat_interval_announced_by_the_running_daemo
     heartbeat = cli.share / "peers/core/heartbeat.json"
     cli.env |= {"PEER_RUN_WATCH": "polling", "PEER_RUN_POLL_S": "3600"}
     core = start_daemon(cli, "--as", "core", "--json", "--cron", "0 9 * * *")
-    wait_until(lambda: core.ticks)
+    wait_until(lambda: len({tick["peer"] for tick in core.ticks}) == len(NAMES))
     before = heartbeat.read_bytes()
     for command in ("send librarian hello", "tick"):
         cli(*command.split(), "--as", "core")
@@ -168,7 +164,7 @@ def test_daemon_waits_out_missing_shared_folder_without_writing(
     core = start_daemon(cli, "--as", "core").wait_until_ready()
     moved = cli.base / "elsewhere"
     cli.share.rename(moved)
-    wait_until(lambda: "the shared folder cannot be used" in core.err)
+    wait_until(lambda: "core: the shared folder cannot be used" in core.err)
     time.sleep(3)
     assert not cli.share.exists()
     cli.share.mkdir()
@@ -179,7 +175,7 @@ def test_daemon_waits_out_missing_shared_folder_without_writing(
     cli("send", "--as", "scout", "core", "hello")
     wait_until(lambda: read_processed_texts(cli, "core") == ["scout: hello"])
     wait_until(lambda: "working again" in core.err)
-    assert core.err.count("the shared folder cannot be used") == 1, core.err
+    assert core.err.count("core: the shared folder cannot be used") == 1, core.err
     assert core.stop() == 0
 
 
@@ -189,7 +185,7 @@ def test_daemon_resumes_watching_for_files_after_shared_folder_is_replaced(
     """RUN-3, RUN-5."""
     cli.env["PEER_RUN_WATCH"] = "native"
     core = start_daemon(cli, "--as", "core", "--json").wait_until_ready()
-    wait_until(lambda: core.ticks)
+    wait_until(lambda: len({tick["peer"] for tick in core.ticks}) == len(NAMES))
     cli.share.rename(cli.base / "elsewhere")
     time.sleep(0.2)
     subprocess.run(["cp", "-a", cli.base / "elsewhere", cli.share], check=True)
@@ -226,11 +222,11 @@ class SupervisorThread:
         command = list(DAEMON_COMMAND)
         if mode:
             command = [sys.executable, "-m", "tests.support.faulty_daemon", mode, str(cli.base)]
+        command = ["env", *(f"{key}={value}" for key, value in cli.env.items()), *command]
         self.supervisor = Supervisor(
             [DaemonSpec(name, folder, identity.share)],
             lambda spec, fields: self.events.append(fields),
             SystemClock(),
-            environment=cli.environment,
             command=command,
             timeouts=SupervisorTimeouts(**timeouts),
         )

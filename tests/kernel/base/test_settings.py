@@ -45,19 +45,16 @@ def test_environment_overrides_settings_file_and_file_overrides_default(folder: 
     )
     assert (resolved["run.watch"].value, resolved["run.watch"].origin) == ("auto", "default")
     assert settings.load_settings(folder, {}).run.poll_s == 5
-    assert settings.load_settings(None, {}).schedule.cron == "0 */6 * * *"
+    assert settings.load_settings(None, {}).schedule.cron == "6h"
     assert set(resolved) == set(settings.list_setting_names())
 
 
 def test_editing_a_setting_preserves_rest_of_file(folder: str) -> None:
     settings_editor.save_setting(folder, "schedule.cron", "17 4 * * *")
     assert read_settings_file(folder) == SETTINGS_TEXT.replace('"0 */2 * * *"', '"17 4 * * *"')
-    settings_editor.save_setting(folder, "schedule.spread_s", 0)
-    assert '"Europe/Berlin"\nspread_s = 0\n\n[run]' in read_settings_file(folder)
     settings_editor.save_setting(folder, "messages.attachments_mb", 3)
     assert read_settings_file(folder).endswith("poll_s = 5\n\n[messages]\nattachments_mb = 3\n")
     settings_editor.unset_setting(folder, "messages.attachments_mb")
-    settings_editor.unset_setting(folder, "schedule.spread_s")
     settings_editor.unset_setting(folder, "messages.attachments_mb")
     assert read_settings_file(folder) == SETTINGS_TEXT.replace('"0 */2 * * *"', '"17 4 * * *"')
 
@@ -140,45 +137,16 @@ def test_invalid_setting_from_environment_or_command_line_is_rejected(tmp_path: 
 
 
 @pytest.mark.parametrize(
-    ("before", "change", "suggestion"),
-    [
-        ("", {"schedule.cron": "0 9 30 2 *"}, 'schedule.cron "0 6'),
-    ],
-)
-def test_schedule_that_never_runs_is_rejected_with_working_suggestion(
-    tmp_path: Path, before: str, change: dict[str, str | None], suggestion: str
-) -> None:
-
-    file = tmp_path / settings.SETTINGS_FILE
-    file.write_text(f"[schedule]\n{before}\n")
-    with pytest.raises(UsageError) as caught:
-        settings_editor.update_settings(str(tmp_path), change)
-    assert file.read_text() == f"[schedule]\n{before}\n"
-    assert suggestion in str(caught.value)
-    suggested_cron = str(caught.value).split('"')[1]
-    settings_editor.update_settings(str(tmp_path), change | {"schedule.cron": suggested_cron})
-    settings.load_settings(str(tmp_path), {}).schedule.build_timetable("core@lab")
-
-
-def test_other_settings_can_be_saved_even_if_the_configured_schedule_never_runs(
-    folder: str,
-) -> None:
-    (Path(folder) / settings.SETTINGS_FILE).write_text('[schedule]\ncron = "0 9 30 2 *"\n')
-    settings_editor.save_setting(folder, "messages.attachments_mb", 2)
-    assert settings.load_settings(folder, {}).messages.attachments_mb == 2
-
-
-@pytest.mark.parametrize(
     ("before", "after"),
     [
         ("[run]\npoll_s = 5\n", ""),
         ("# mine\n\n[run]\npoll_s = 5\n", "# mine\n"),
-        ("[run]\n\npoll_s = 5\n\n[schedule]\nspread_s = 2\n", "[schedule]\nspread_s = 2\n"),
-        ("[schedule]\nspread_s = 2\n\n[run]\npoll_s = 5\n", "[schedule]\nspread_s = 2\n"),
+        ("[run]\n\npoll_s = 5\n\n[schedule]\ncron = '2m'\n", "[schedule]\ncron = '2m'\n"),
+        ("[schedule]\ncron = '2m'\n\n[run]\npoll_s = 5\n", "[schedule]\ncron = '2m'\n"),
         ("[run] # mine\npoll_s = 5\n", "[run] # mine\n"),
         ("[run]\n# mine\npoll_s = 5\n", "[run]\n# mine\n"),
         ('[run]\nwatch = "auto"\npoll_s = 5\n', '[run]\nwatch = "auto"\n'),
-        ("[run]\n\n[schedule]\nspread_s = 2\n", "[run]\n\n[schedule]\nspread_s = 2\n"),
+        ("[run]\n\n[schedule]\ncron = '2m'\n", "[run]\n\n[schedule]\ncron = '2m'\n"),
     ],
 )
 def test_unsetting_last_setting_of_a_section_removes_the_section_unless_it_has_comments(

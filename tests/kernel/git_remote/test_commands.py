@@ -11,11 +11,11 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.base.clock import SystemClock
 from peer.kernel.base.git_remote.access import check_move_destination
 from peer.kernel.storage import open_home_in, state_keys
 from peer.kernel.storage.paths import Identity, read_identity
-from peer.service.scheduling.spread import compute_jitter_ms
+from peer.service.scheduling import service
+from peer.service.ticks.scheduled import find_tick_delay_ms
 from soma_protocol.errors import UsageError
 from soma_registry.git.url import DEFAULT_REF
 from tests.support import homes
@@ -283,11 +283,10 @@ def test_join_after_a_move_keeps_the_given_protocol_and_the_trusted_root(
     assert team.scout("status", "--json").json["share"] == ssh_url
 
 
-def test_scheduled_tick_waits_for_its_turn(team: GitTeam, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_scheduled_tick_waits_for_its_turn(team: GitTeam) -> None:
     """GIT-12."""
     [folder] = map(str, team.scout.home.glob("peers/scout*"))
     with closing(open_home_in(folder)) as home:
         homes.set_value(home, state_keys.TURN_OFFSET_MS, 135_000)
-    monkeypatch.setattr(SystemClock, "wall_ms", lambda self: 301_000)
-    monkeypatch.setenv("PEER_SCHEDULE_SPREAD_S", "60")
-    assert compute_jitter_ms(folder, read_identity(folder)) == 134_000
+    service.set_mark(folder, service.SCHEDULED)
+    assert find_tick_delay_ms(folder, read_identity(folder), 301_000) == 134_000

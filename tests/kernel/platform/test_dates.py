@@ -8,7 +8,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from peer.kernel.base.config.settings import ScheduleSettings
+from peer.kernel.base.schedule import Schedule
 from peer.kernel.base.text import format_timestamp
 from peer.kernel.platform.dates import MAX_TIMESTAMP_MS, convert_to_local_time
 from soma_protocol import DAY_MS, HOUR_MS
@@ -25,7 +25,6 @@ def test_any_timestamp_can_be_shown_in_utc_and_local_time(timestamp_ms: int) -> 
 
 
 @pytest.mark.parametrize("zone", ["", "Europe/Berlin"])
-def test_default_schedule_has_a_next_tick(zone: str) -> None:
+def test_cron_schedule_has_a_next_tick(zone: str) -> None:
     now_ms = 1_800_000_000_000
-    slot = ScheduleSettings(zone=zone).build_timetable("kay@lab").next_slot(now_ms)
-    assert now_ms < slot.at_ms <= now_ms + 6 * HOUR_MS
+    assert now_ms < Schedule("0 */6 * * *", zone).next_ms(now_ms) <= now_ms + 6 * HOUR_MS

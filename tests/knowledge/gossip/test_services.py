@@ -120,7 +120,7 @@ def test_every_insight_reaches_every_cluster_although_a_bridge_is_killed(
     wait_for_insights([sites[2]], upstream)
     assert victim.list_authors().isdisjoint(upstream), "the killed bridge forwards nothing"
 
-    victim.peer("tick", "--spread", env={"PEER_SCHEDULE_SPREAD_S": "0"})  # The scheduled job.
+    victim.peer("tick", "--scheduled")  # The scheduled job.
     published |= victim.start_turns(victim.agents[1:])
     assert len(published) == CLUSTER_COUNT * AGENT_COUNT
     wait_for_insights(sites, published)

@@ -13,7 +13,6 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from peer.kernel.base import lock
-from peer.kernel.base.config.settings import ScheduleSettings, Settings
 from peer.kernel.delivery import download
 from peer.kernel.mail.attachments import AttachmentSource
 from peer.kernel.storage import state_keys
@@ -63,15 +62,12 @@ def test_idle_daemon_ticks_on_schedule_and_writes_only_heartbeats(network: Netwo
 
 
 @pytest.mark.integration
-def test_scheduled_tick_starts_after_a_fixed_per_peer_delay(network: Network) -> None:
+def test_scheduled_tick_starts_after_a_fixed_per_peer_delay(
+    network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
     set_local_time(network, "2026-11-21T05:00:00")
-    harness = LoopHarness(network)
-    harness.peer.settings = Settings(schedule=ScheduleSettings(zone=BERLIN, spread_s=3600))
-    harness.loop = harness.build_loop()
-    delay = harness.peer.settings.schedule.build_timetable(harness.peer.address).jitter_ms()
-    assert delay > 0
-    [_, (reason, time_ms)] = harness.run_for(3 * HOUR_MS)
-    assert (reason, time_ms) == ("schedule", HOUR_MS + delay)
+    monkeypatch.setattr("peer.kernel.base.local_peer.compute_jitter_ms", lambda identity: 7_000)
+    assert LoopHarness(network).run_for(3 * HOUR_MS)[1:] == [("schedule", HOUR_MS + 7_000)]
 
 
 @pytest.mark.integration
@@ -115,29 +111,25 @@ def test_one_tick_makes_up_for_all_ticks_missed_while_the_machine_slept(network:
     ]
 
 
-@pytest.mark.integration
-def test_clock_set_back_one_hour_repeats_no_scheduled_tick(network: Network) -> None:
-    """RUN-1."""
-    set_local_time(network, "2026-11-21T05:50:00")
-    harness = LoopHarness(network, cron="0 * * * *")
-    harness.actions[30 * MINUTE_MS] = lambda: network.clock.shift_wall_clock(-HOUR_MS)
-    ticks = harness.run_for(3 * HOUR_MS)
-    # After the 06:00 tick the clock returns to 05:20, so the next new slot is 07:00.
-    assert [time_ms for reason, time_ms in ticks if reason == "schedule"][:2] == [
-        10 * MINUTE_MS,
-        (30 + 100) * MINUTE_MS,
-    ]
-    assert homes.get_value(harness.peer, state_keys.LAST_SCHEDULE_SLOT) == "2026-11-21T07:00"
+def test_request_of_a_waiting_process_causes_one_tick(network: Network) -> None:
+    set_local_time(network, "2026-11-21T07:00:00")
+    harness = LoopHarness(network)
+
+    def request() -> None:
+        homes.set_value(harness.peer, state_keys.TICK_REQUESTED_AT, network.clock.wall_ms())
+
+    harness.actions[MINUTE_MS] = request
+    assert [reason for reason, _ in harness.run_for(5 * MINUTE_MS)] == ["start", "change"]
 
 
 @pytest.mark.integration
-def test_clock_set_back_a_day_delays_ticks_by_at_most_two_intervals(network: Network) -> None:
+def test_clock_set_back_a_day_delays_no_tick(network: Network) -> None:
     """RUN-1."""
     set_local_time(network, "2026-11-21T05:50:00")
     harness = LoopHarness(network, cron="0 * * * *")
     harness.actions[30 * MINUTE_MS] = lambda: network.clock.shift_wall_clock(-23 * HOUR_MS)
     ticks = [time_ms for reason, time_ms in harness.run_for(12 * HOUR_MS) if reason == "schedule"]
-    assert max(b - a for a, b in pairwise(ticks)) <= 2 * HOUR_MS + 5_000
+    assert max(b - a for a, b in pairwise(ticks)) <= HOUR_MS
 
 
 def test_critical_alert_wakes_daemon_once_and_other_published_items_do_not(

@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+import signal
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import psutil
 import pytest
 
 from peer.kernel.platform.processes import is_process_running
-from peer.service.daemon.supervisor import hold_daemon_lock
 from peer.service.scheduling import service
+from tests.support.daemon_process import DaemonProcess, start_daemon
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 from tests.support.scheduler_tools import FakeSchedulerTools
 
 pytestmark = [pytest.mark.integration, pytest.mark.posix]
+
+__all__ = ["start_daemon"]  # A fixture.
 
 
 @pytest.fixture
@@ -29,7 +32,7 @@ def tools(tmp_path: Path) -> FakeSchedulerTools:
 
 @pytest.fixture
 def peer(tmp_path: Path, tools: FakeSchedulerTools) -> Iterator[PeerCli]:
-    variables = {"LOGNAME": "kay", "PEER_SCHEDULE_SPREAD_S": "0", "XDG_DATA_HOME": str(tmp_path)}
+    variables = {"LOGNAME": "kay", "XDG_DATA_HOME": str(tmp_path)}
     cli = PeerCli(tmp_path, tools.environment | variables)
     (tools.base / "account/.claude").mkdir(parents=True)
     assert cli("setup", "--yes", "--no-passphrase", "--json").json["service"]
@@ -37,17 +40,21 @@ def peer(tmp_path: Path, tools: FakeSchedulerTools) -> Iterator[PeerCli]:
     cli("uninstall", "--yes")
 
 
-def test_service_yields_to_another_daemon_and_is_replaced_if_it_hangs(peer: PeerCli) -> None:
+def test_service_yields_to_peer_run_and_is_replaced_if_it_hangs(
+    peer: PeerCli, start_daemon: Callable[..., DaemonProcess]
+) -> None:
     """SERVICE-1, SERVICE-3."""
     folder = str(peer.get_peer_dir("kay"))
-    with hold_daemon_lock(folder, "kay"):
-        wait_until(lambda: service.read_service_status(folder).state == "standby")
+    pid = service.read_service_status(folder).pid
+    foreground = start_daemon(peer).wait_until_ready()
+    wait_until(lambda: not is_process_running(pid))
+    assert foreground.stop(signal.SIGINT) == 0
     wait_until(lambda: service.read_service_status(folder).state == "syncing")
     process = psutil.Process(service.read_service_status(folder).pid)
     process.suspend()
     wait_until(lambda: process.status() == psutil.STATUS_STOPPED)
-    os.utime(os.path.join(folder, service.STATUS_FILE), (0, 0))
-    peer("tick", "--spread")
+    os.utime(peer.home / service.STATUS_FILE, (0, 0))
+    peer("tick", "--scheduled")
     assert service.wait_for_service(folder).state == "syncing"
     assert not is_process_running(process.pid)
 

@@ -80,12 +80,12 @@ def test_join_with_code_installs_periodic_sync(kay: Machine, tmp_path: Path) -> 
     output = laptop("join", share, "--code", code).stdout
     assert "5 minutes" in output
     assert "peer setup\n" in output, "one invitation covers all agents of a machine"
-    assert laptop("config", "schedule", "show", "--json").json["cron"] == "*/5 * * * *"
+    assert laptop("config", "schedule", "--json").json["every"] == "5m"
     kay("tick")
     laptop("tick")
     assert (kay.share / "peers" / "codex" / "heartbeat.json").exists()
     assert laptop("join", share, "--code", code, "--every", "never", "--json").json["every"] is None
-    assert not laptop("config", "schedule", "show", "--json").json["installed"]
+    assert not laptop("config", "schedule", "--json").json["every"]
 
 
 @pytest.mark.integration
@@ -96,7 +96,7 @@ def test_init_installs_periodic_sync_for_the_stewards_own_peer(tmp_path: Path) -
     kay.env |= tools.environment
     init_output = kay("init", str(kay.share), "--no-passphrase").stdout
     assert "5 minutes" in init_output
-    assert kay("config", "schedule", "show", "--json").json["installed"]
+    assert kay("config", "schedule", "--json").json["every"]
 
 
 @pytest.mark.integration
@@ -111,7 +111,7 @@ def test_scheduled_inviter_runs_its_service_until_the_code_is_used(tmp_path: Pat
         assert (kay.share / "peers" / "codex" / "heartbeat.json").exists()
         wait_until(lambda: read_service_status(str(kay.get_peer_dir("kay"))).state == "stopped")
     finally:
-        kay("config", "schedule", "remove")
+        kay("config", "schedule", "never")
 
 
 @pytest.mark.integration

@@ -13,7 +13,6 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.service.hooks import VariableKind
 
 _KINDS: dict[str, VariableKind] = {
-    **{program.shell_variable: "shell" for program in list_programs()},
     **{name: "path" for name, _ in list_path_variables()},
     **{name: "general" for program in list_programs() for name in program.general_variables},
 }
@@ -40,9 +39,9 @@ _SECRET_NAME = re.compile(
 )
 
 
-def classify_variables(peer: LocalPeer) -> dict[str, VariableKind]:
+def classify_variables(peer: LocalPeer | None) -> dict[str, VariableKind]:
     """Return the kind of each of this process's variables that matters to an engine."""
-    declared = select_variables(os.environ, peer.settings[WORK].secrets.split())
+    declared = select_variables(os.environ, peer.settings[WORK].secrets.split() if peer else ())
     kinds: dict[str, VariableKind] = {}
     for name in filter(os.environ.get, os.environ):
         if name in _KINDS:

@@ -19,6 +19,8 @@ from peer.kernel.platform.shell import split_command
 
 # If a git hook runs `peer do`, the git variables name the hook's repository.
 _DROPPED_VARIABLES = ("PEER_NAME", "GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_PREFIX")
+# A shell may still have this after the extension that declares it as a secret was removed.
+_FORMER_SECRETS = ("TELEGRAM_TOKEN",)
 
 
 def build_unconfined_environment(peer: LocalPeer, *, is_trusted: bool) -> dict[str, str]:
@@ -29,7 +31,7 @@ def build_unconfined_environment(peer: LocalPeer, *, is_trusted: bool) -> dict[s
     if not is_trusted:
         allowed = allowed_environment(os.environ, peer.settings[WORK].env.split())
         return remove_stored_tokens(peer.folder, allowed)
-    dropped = (*_DROPPED_VARIABLES, *list_secret_sources(peer.settings))
+    dropped = (*_DROPPED_VARIABLES, *_FORMER_SECRETS, *list_secret_sources(peer.settings))
     return {
         name: value
         for name, value in strip_privileged_variables(os.environ).items()

@@ -26,7 +26,7 @@ from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, WORK
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_files import remove_stored_tokens
 from peer.kernel.base.text import one_line
-from peer.service.environment import PROXY_VARIABLES, override_environment
+from peer.service.environment import override_environment
 
 _PLACEHOLDER = "{}"  # Some of the variables are parsed as JSON.
 
@@ -60,7 +60,6 @@ def list_missing_secrets(
         if name in (*peer.settings[CUSTOM_ENGINES], *peer.settings[ACP_AGENTS]):
             login |= select_variables(os.environ, peer.settings[WORK].secrets.split())
         login |= select_variables(os.environ, get_program(name).login_overrides)
-        login |= select_variables(os.environ, PROXY_VARIABLES)
         withheld = list_withheld_keys(peer, engine)
     return sorted(key for key in absent if login.get(key) == _PLACEHOLDER and key not in withheld)
 

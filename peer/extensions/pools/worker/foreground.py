@@ -39,7 +39,6 @@ from peer.service.daemon.supervisor import (
     EventFields,
     Supervisor,
     SupervisorTimeouts,
-    hold_daemon_lock,
 )
 from peer.trust.membership.pending_join import JoinRefusedError
 from soma_protocol.errors import HumanNeededError, ShareError, SomaError, TimedOutError
@@ -167,8 +166,7 @@ class PoolWorker:
         os.environ.update(preflight.exclude_engines(peer, list(logged_out)))
         if peer.settings.schedule.cron == ScheduleSettings().cron:
             # A killed worker keeps its place until it has missed several heartbeats.
-            minutes = "*/5" if is_git_url(spec.share) else "*"
-            os.environ[environment_name("schedule.cron")] = f"{minutes} * * * *"
+            os.environ[environment_name("schedule.cron")] = "5m" if is_git_url(spec.share) else "1m"
         peer.settings = load_settings(spec.folder, os.environ)
         work = peer.settings[WORK]
         engines = ", ".join(list_offered_engines(peer)) or "none"
@@ -224,8 +222,7 @@ class PoolWorker:
 
         timeouts = SupervisorTimeouts(stop_ms=_DAEMON_STOP_MS)
         self._supervisor = Supervisor([spec], on_event, self._clock, timeouts=timeouts)
-        with hold_daemon_lock(spec.folder, spec.name):
-            self._supervisor.run(should_stop)
+        self._supervisor.run(should_stop)
         for task in peer.home[TaskStore].list_foreign(peer.address):
             if task.runs_here:
                 self._notify(spec, f"stopping; handing back task {task.id[:8]}")

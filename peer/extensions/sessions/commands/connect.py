@@ -25,9 +25,9 @@ from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.cli.scheduling import EVERY_OPTION, schedule_and_tick
 from peer.interfaces.formatting import output
 from peer.kernel.base import keys
+from peer.kernel.base.schedule import describe_schedule
 from peer.kernel.platform.shell import join_command
 from peer.kernel.storage import paths
-from peer.service.scheduling.install import describe_cron
 from soma_protocol.errors import NotFoundError, SomaError
 
 Json = dict[str, Any]
@@ -165,7 +165,9 @@ def _format_results(results: list[Json]) -> Iterator[str]:
             continue
         verb = "would be" if result["dry_run"] else "is"
         state = "no longer connected" if result.get("removed") else "connected"
-        schedule = f", and syncs {describe_cron(result['every'])}" if result.get("every") else ""
+        schedule = (
+            f", and syncs {describe_schedule(result['every'])}" if result.get("every") else ""
+        )
         address = f"{result['peer']}/{result['agent']}"
         yield f"{title} {verb} {state} as {output.bold(address)}{schedule}"
         if is_unchanged:

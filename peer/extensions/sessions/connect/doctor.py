@@ -29,7 +29,6 @@ from peer.extensions.sessions.connect.connections import (
 )
 from peer.extensions.sessions.connect.manual_steps import check_search_path, list_manual_steps
 from peer.extensions.sessions.connect.plugin_folder import build_plugin
-from peer.extensions.sessions.hooks.receiver import is_receiving
 from peer.extensions.sessions.runtime.registry import list_live_sessions
 from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.storage.agent_sessions import AgentSession
@@ -45,6 +44,7 @@ from peer.service.findings import (
     finding_ok,
     finding_warn,
 )
+from peer.service.scheduling.service import is_served
 from soma_protocol.errors import SomaError
 
 
@@ -170,10 +170,10 @@ def check_sessions(identities: Iterable[tuple[str, Identity]]) -> Findings:
             yield _check_session(
                 f"session {identity.name}/{session.name}", session, folder, settings
             )
-        if sessions and not is_receiving(folder):
+        if sessions and not is_served(folder):
             yield finding_warn(
                 f"sessions of {identity.name}",
-                "no daemon runs for the open sessions, so messages arrive only with a tick",
+                "no service runs for the open sessions, so messages arrive only with a tick",
                 "if this lasts for a minute, run `peer run` to see the cause",
             )
 

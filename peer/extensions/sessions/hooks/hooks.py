@@ -39,7 +39,7 @@ from peer.extensions.sessions.runtime.inbox import mark_shown_as_read
 from peer.extensions.sessions.runtime.instructions import SESSION_INSTRUCTIONS
 from peer.extensions.sessions.runtime.withheld import take_user_notice
 from peer.extensions.sessions.settings import SESSIONS
-from peer.extensions.sessions.state_keys import AGENT_LIFECYCLE, HOOK_TICK_AT, IS_LEARNING
+from peer.extensions.sessions.state_keys import AGENT_LIFECYCLE, IS_LEARNING
 from peer.extensions.sessions.storage.agent_sessions import (
     AgentSession,
     AgentSessionStore,
@@ -50,11 +50,7 @@ from peer.kernel.base.caller import UNREGISTERED, Caller
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
-from peer.kernel.base.version import PEER_COMMAND
 from peer.kernel.extension_points import list_hooks
-from peer.kernel.platform.process_trees import (
-    start_background_process,
-)
 from peer.kernel.platform.processes import find_host_pid
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import get_home_root
@@ -565,19 +561,9 @@ def describe_halt(peer: LocalPeer) -> str | None:
 
 
 def _start_background_tick(peer: Peer) -> None:
-    """Start a tick in the background unless one started within the last minute."""
-    state = peer.home.state
-    now_ms = peer.local.clock.wall_ms()
-    if (
-        0
-        <= now_ms - max(state.get(state_keys.TICK_STARTED_AT), state.get(HOOK_TICK_AT))
-        < SYNC_INTERVAL_MS
-    ):
-        return
-    with peer.home.transaction(durable=False):
-        state.put(HOOK_TICK_AT, now_ms)
-    home = get_home_root(peer.folder)
-    command = [*PEER_COMMAND, "tick", "--home", home, "--as", peer.address]
-    # The session may have inherited another agent's name, under which this tick would be refused.
-    environment = {**os.environ, "PEER_AGENT": peer.address, "PEER_TASK": ""}
-    start_background_process([*command, "--network", peer.identity.share], peer.folder, environment)
+    """Have the service run the peer, unless a tick has started within the last minute."""
+    started_ms = peer.home.state.get(state_keys.TICK_STARTED_AT)
+    if not 0 <= peer.local.clock.wall_ms() - started_ms < SYNC_INTERVAL_MS:
+        from peer.service.ticks.request import request_tick
+
+        request_tick(peer.local, in_background=True)

@@ -1,7 +1,7 @@
 """Keep an agent's session registered, and wake it when mail arrives (SESS-30 to SESS-33).
 
 The watcher is a thread of the session's MCP server, which every agent program starts. It holds the
-session's lock, and makes sure that a daemon receives the peer's mail (`receiver`). After each
+session's lock, and has the service receive the peer's mail (`request_tick`). After each
 change to the home, and every few seconds, it takes one step:
 
 1. It registers or ends the session, according to the program's waker.
@@ -22,7 +22,6 @@ from contextlib import suppress
 
 from peer.extensions.engines.base.waker import ProgramState, WakeError, WakeMechanism, Waker
 from peer.extensions.sessions.hooks.current_session import NAME_VARIABLE
-from peer.extensions.sessions.hooks.receiver import Receiver
 from peer.extensions.sessions.runtime import registry, waking
 from peer.extensions.sessions.runtime.exchange import PresenceSync, publish_presence
 from peer.extensions.sessions.runtime.routing import route_messages
@@ -34,9 +33,9 @@ from peer.kernel.base.clock import Clock, SystemClock
 from peer.kernel.base.local_peer import LocalPeer, open_peer, stat_identity_files
 from peer.kernel.base.safe_call import call_safely
 from peer.kernel.platform.processes import describe_process, find_host_pid
-from peer.service.daemon.supervisor import DaemonSpec
 from peer.service.daemon.upgrade import is_installation_replaced
 from peer.service.daemon.waiter import EventWaiter
+from peer.service.ticks.request import request_tick
 from soma_protocol.errors import HomeError
 from soma_protocol.records import record
 
@@ -269,7 +268,7 @@ def _get_silence_ms(peer: LocalPeer, session: AgentSession) -> int:
 
 
 class SessionWatcher:
-    """The thread that runs a `SessionController` and a `Receiver` for as long as the MCP server."""
+    """The thread that runs a `SessionController` for as long as the MCP server."""
 
     def __init__(self, locator: Locator, waker: Waker) -> None:
         self._locator = locator
@@ -329,7 +328,6 @@ class SessionWatcher:
         folder, identity = self._locator.identity()
         files = stat_identity_files(folder)
         peer = open_peer(folder, identity, clock=self._clock)
-        receiver = Receiver(DaemonSpec(identity.name, folder, identity.share), self._waiter.wake)
         version: int | None = None
         step_at_ms = 0
         try:
@@ -342,17 +340,16 @@ class SessionWatcher:
                         if is_installation_replaced():  # The program itself keeps running.
                             registry.record_exit(peer, self._controller.session_id)
                         return
-                    wait_ms = self._step(peer, receiver)
+                    wait_ms = self._step(peer)
                     step_at_ms = self._clock.monotonic_ms() + wait_ms
                 self._waiter.wait(HOME_POLL_INTERVAL_MS)
             if self._controller.session_id != UNREGISTERED:
                 self._controller.end(peer)
                 publish_presence(peer)
         finally:
-            receiver.stop()
             peer.home.close()
 
-    def _step(self, peer: LocalPeer, receiver: Receiver) -> int:
+    def _step(self, peer: LocalPeer) -> int:
         """Take one step, and return the time until the next one in milliseconds."""
         uptime_ms = self._clock.monotonic_ms() - self._started_ms
         wake_from_ms = self._wake_from_ms
@@ -361,10 +358,9 @@ class SessionWatcher:
         self._has_started.set()
         self._last_error = ""
         if self._controller.session_id == UNREGISTERED:
-            receiver.stop()
             self._presence.step(peer)  # The session may just have ended.
             return 0 if uptime_ms < _EAGER_IDENTIFY_MS else STEP_INTERVAL_MS
-        receiver.update()
+        request_tick(peer, in_background=True)
         wait_ms = min(self._presence.step(peer), STEP_INTERVAL_MS)
         return wait_ms if may_wake else 0
 

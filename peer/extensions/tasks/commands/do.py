@@ -98,7 +98,7 @@ _Preparer = Callable[[LocalPeer, NewTask], PreparedTasks]
 )
 @number_option("--priority", 0, 4, default=2, help="From 0 (most urgent) to 4")
 @click.option("--after", default="", metavar="ID,ID", help="Start after these tasks are done")
-@click.option("--every", default="", metavar="CRON", help="Repeat the task on this schedule")
+@click.option("--every", default="", metavar="SCHEDULE", help="Repeat it: 6h, or a cron expression")
 @click.option("--key", metavar="KEY", help="Unique key; repeating it adds no second task")
 @click.option(
     "--attach",

@@ -100,7 +100,7 @@ def start_worker(peer: LocalPeer) -> bool:
         *options,
     ]
     try:
-        process = start_user_process(peer, command)
+        process = start_user_process(home, command, peer.folder)
     except OSError:
         return False  # The next tick tries again.
     _started_workers.append((process, marker))

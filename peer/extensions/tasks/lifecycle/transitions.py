@@ -35,7 +35,7 @@ from peer.extensions.tasks.wire import tasks
 from peer.extensions.tasks.wire.tasks import Event, ReasonCode, State
 from peer.kernel.base.departure import DEPARTURE_REASON
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.schedule import Timetable, check_cron
+from peer.kernel.base.schedule import Schedule, parse_schedule
 from peer.kernel.base.text import one_line
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol import DAY_MS
@@ -95,23 +95,18 @@ def check_dependencies(method: str, dependencies: Sequence[Task]) -> None:
             )
 
 
-def next_occurrence_ms(peer: LocalPeer, cron: str, after_ms: int) -> int:
+def next_occurrence_ms(peer: LocalPeer, every: str, after_ms: int) -> int:
     """Return the next time at which a recurring task is due, in Unix milliseconds.
 
     Args:
         peer: The local peer, whose settings give the time zone.
-        cron: The task's cron expression.
+        every: The task's schedule.
         after_ms: The time after which to search.
 
     Raises:
-        UsageError: The expression is invalid.
+        UsageError: The schedule is invalid.
     """
-    try:
-        check_cron(cron)
-        zone = peer.settings.schedule.zone
-        return Timetable(cron, zone, 0, peer.address).next_slot(after_ms).at_ms
-    except ValueError as error:
-        raise UsageError(f"invalid --every {cron!r}: {error}") from error
+    return Schedule(parse_schedule(every), peer.settings.schedule.zone).next_ms(after_ms)
 
 
 def finish_attempt(

@@ -14,10 +14,8 @@ from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.cli.scheduling import EVERY_OPTION, schedule_and_tick
 from peer.interfaces.cli.signing import new_passphrase_options
 from peer.interfaces.formatting import output
+from peer.kernel.base.schedule import describe_schedule
 from peer.service.installation.network import get_login_name, name_cluster
-from peer.service.scheduling.install import (
-    describe_cron,
-)
 
 
 @click.command(
@@ -69,7 +67,7 @@ def _format_network(network: dict[str, Any]) -> Iterator[str]:
     """Yield a summary of the new network and the next steps."""
     steward = network["steward"]
     yield f"created the network {output.bold(network['cluster'])} in {network['share']}"
-    schedule = f" that syncs {describe_cron(network['every'])}" if network["every"] else ""
+    schedule = f" that syncs {describe_schedule(network['every'])}" if network["every"] else ""
     yield f"you are {steward}, with an inbox{schedule}: `peer inbox`"
     yield "next, add an agent: peer agent add NAME DIR"
     yield "or another machine: peer member invite NAME"

@@ -22,11 +22,9 @@ from peer.interfaces.cli.scheduling import (
 )
 from peer.interfaces.formatting import output
 from peer.kernel.base.clock import SystemClock, SystemEntropy
+from peer.kernel.base.schedule import describe_schedule
 from peer.kernel.extension_points import list_hooks
 from peer.service.hooks import ServiceHooks
-from peer.service.scheduling.install import (
-    describe_cron,
-)
 from peer.trust.governance.ticket_codes import is_code
 from peer.trust.membership.join import JoinResult, join_by_code, join_network, request_new_key
 from peer.trust.membership.pending_join import check_join
@@ -195,10 +193,10 @@ def _format_join(
     yield f"{output.bold(joined.identity.address)}  {joined.fingerprint}"
     if joined.admit_command is None:
         if joined.pending is None:
-            yield f"{name} is a member" + (f", and syncs {describe_cron(cron)}" if cron else "")
+            yield f"{name} is a member" + (f", and syncs {describe_schedule(cron)}" if cron else "")
         elif cron:
             yield joined.pending.text
-            yield f"it then joins by itself, and syncs {describe_cron(cron)}"
+            yield f"it then joins by itself, and syncs {describe_schedule(cron)}"
         else:
             yield joined.pending.text
             yield "after that, any command here completes the join, such as `peer status`"
@@ -210,6 +208,6 @@ def _format_join(
             yield "to add this machine's agents and the service: peer setup"
     else:
         if cron:
-            yield f"syncs {describe_cron(cron)} once the peer is admitted"
+            yield f"syncs {describe_schedule(cron)} once the peer is admitted"
             yield "to run agents here after that: `peer setup`"
         yield f"{_ADMIT_STEP} {joined.admit_command}"

@@ -1,11 +1,9 @@
-"""`peer run`: run peers as a daemon that ticks on schedule and when messages arrive."""
+"""`peer run`: run the service, which ticks on schedule and when messages arrive."""
 
 from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime
 from typing import Any
 
@@ -15,22 +13,16 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.ticks import format_tick_report, label_identities
-from peer.interfaces.locator import Identities
-from peer.kernel.base.agent_config import find_host_folder
-from peer.kernel.base.clock import SystemClock
 from peer.kernel.base.config.settings import environment_name, parse_setting
 from peer.kernel.base.text import format_timestamp
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.platform.system import list_stop_signals
+from peer.kernel.storage.paths import list_identities
 from peer.service.daemon.service import Service
 from peer.service.daemon.supervisor import (
     DaemonSpec,
     EventFields,
-    Supervisor,
-    hold_daemon_lock,
-    run_hand_back,
 )
-from peer.service.daemon.upgrade import restart_after_upgrade
 from soma_protocol.errors import HomeError
 
 _ACTIVITY_COUNTERS = ("received", "processed", "quarantined", "delivered", "published")
@@ -49,26 +41,26 @@ EVENT_MESSAGES = {
 
 
 @click.command(
-    cls=PeerCommand,
-    examples=[
-        "peer run",
-        "peer run --as core --json",
-        'peer run --all --cron "0 * * * *"',
-    ],
+    cls=PeerCommand, examples=["peer run", "peer run --json", 'peer run --cron "0 * * * *"']
 )
-@click.option("--all", "all_peers", is_flag=True, help="Run every peer of this home")
 @click.option("--cron", metavar="TEXT", help="When to sync, as in the setting schedule.cron")
-@click.option("--service", "is_service", is_flag=True, hidden=True)
-def command(invocation: Invocation, *, all_peers: bool, cron: str | None, is_service: bool) -> None:
-    """Keep running, and sync on schedule and as soon as messages arrive.
+@click.option("--service", "is_background", is_flag=True, hidden=True)
+def command(invocation: Invocation, *, cron: str | None, is_background: bool) -> None:
+    """Keep running, and sync every peer of this home on schedule and as soon as messages arrive.
 
     Prints one line for each tick that did something; with --json, one JSON line for every tick. It
     waits while the shared folder is unreachable or a human has to act. SIGTERM or Ctrl-C stops it
-    after the current message; a second signal stops it at once. The service of `peer setup` stands
-    by while this runs. SIGTERM also hands shared work to the other machines.
+    after the current message; a second signal stops it at once. It replaces the service in the
+    background while it runs. SIGTERM also hands shared work to the other machines.
     """
     override_schedule(cron)
-    _run_peers(invocation, all_peers=all_peers, is_service=is_service)
+    service = Service(invocation.home) if is_background else _create_service(invocation)
+    for number in list_stop_signals():
+        is_restart = number == signal.SIGINT and is_background
+        # nohup ignores SIGHUP, and that must be preserved.
+        if is_restart or signal.getsignal(number) is not signal.SIG_IGN:
+            signal.signal(number, lambda got, _: service.stop(hand_back=got == signal.SIGTERM))
+    raise click.exceptions.Exit(service.run())
 
 
 def override_schedule(cron: str | None) -> None:
@@ -78,66 +70,18 @@ def override_schedule(cron: str | None) -> None:
         os.environ[environment_name("schedule.cron")] = cron
 
 
-def _run_peers(invocation: Invocation, *, all_peers: bool, is_service: bool) -> None:
-    """Supervise the daemons of this home's peers."""
+def _create_service(invocation: Invocation) -> Service:
+    """Return a service that prints its events. A damaged peer does not stop the others."""
     errors: list[HomeError] = []
-    identities = invocation.identities(errors) if all_peers else [invocation.identity()]
-    if errors and not identities:
+    selected = invocation.identities(errors)
+    if not selected:
         raise errors[0]
-    for error in errors:  # A damaged peer does not stop the others.
+    for error in errors:
         output.print_warning(str(error))
-    jobs = [
-        DaemonSpec(identity.name, os.path.abspath(folder), identity.share)
-        for folder, identity in identities
-        if find_host_folder(folder) not in dict(identities)  # Its host's daemon ticks an agent.
-    ]
-    if is_service:
-        service = Service(jobs[0])
-        with _handle_signals(service, jobs):
-            code = service.run()
-        raise click.exceptions.Exit(code)
-    with ExitStack() as locks:
-        for job in jobs:
-            locks.enter_context(hold_daemon_lock(job.folder, job.name))
-        supervisor = Supervisor(
-            jobs,
-            EventPrinter(_label_by_absolute_path(identities), invocation).print_event,
-            SystemClock(),
-        )
-        locks.enter_context(_handle_signals(supervisor, jobs))
-        code = supervisor.run()
-    if supervisor.outdated:
-        output.print_note(
-            "peer: the installation has changed; restarting when the upgrade is complete"
-        )
-        restart_after_upgrade(should_stop=lambda: not supervisor.outdated)
-    raise click.exceptions.Exit(code)
-
-
-def _label_by_absolute_path(identities: Identities) -> dict[str, str]:
-    """Map each peer's absolute directory to its display name."""
-    return {
-        os.path.abspath(folder): label for folder, label in label_identities(identities).items()
-    }
-
-
-@contextmanager
-def _handle_signals(supervisor: Supervisor | Service, jobs: list[DaemonSpec]) -> Iterator[None]:
-    """Stop the supervisor on a termination signal. After SIGTERM, hand back the jobs' work."""
-    received: list[int] = []
-
-    def stop(number: int, frame: object) -> None:
-        received.append(number)
-        supervisor.stop()
-
-    for number in list_stop_signals():
-        is_restart = number == signal.SIGINT and isinstance(supervisor, Service)
-        # nohup ignores SIGHUP, and that must be preserved.
-        if is_restart or signal.getsignal(number) is not signal.SIG_IGN:
-            signal.signal(number, stop)
-    yield
-    if received == [signal.SIGTERM]:
-        run_hand_back(jobs)
+    names = label_identities(list_identities(invocation.home, "peers", errors=[]))
+    labels = {os.path.abspath(folder): label for folder, label in names.items()}
+    printer = EventPrinter(labels, invocation)
+    return Service(invocation.home, printer.print_event, selected if invocation.network else ())
 
 
 class EventPrinter:

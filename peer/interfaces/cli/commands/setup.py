@@ -8,6 +8,7 @@ from collections.abc import Iterator
 
 import click
 
+from peer.kernel.base.schedule import describe_schedule
 from peer.interfaces.cli.arguments import parse_name, parse_shared_folder
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.invitation_code import CODE_OPTION, can_ask_for_code, read_code
@@ -42,7 +43,6 @@ from peer.service.installation.setup import (
     plan_setup,
 )
 from peer.service.installation.setup_steps import SetupResult
-from peer.service.scheduling.install import describe_cron
 from peer.trust.governance.ticket_codes import is_code
 from soma_protocol.errors import UsageError
 
@@ -198,7 +198,7 @@ def _describe_working_parts(home: str, result: SetupResult) -> Iterator[tuple[st
         yield "key", result.fingerprint  # The inviter is asked to compare it.
     yield from result.working
     if result.has_service:
-        watchdog = f", and checked {describe_cron(result.cron)}" if result.cron else ""
+        watchdog = f", and checked {describe_schedule(result.cron)}" if result.cron else ""
         yield "service", f"running{watchdog}"
 
 

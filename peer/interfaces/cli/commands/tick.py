@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.cli.progress import Progress
@@ -20,8 +19,9 @@ from peer.interfaces.formatting.ticks import (
     label_identities,
 )
 from peer.kernel.base.agent_config import find_host_folder
-from peer.kernel.base.clock import sleep_ms
-from peer.service.ticks.runner import is_active_here
+from peer.kernel.base.clock import SystemClock, sleep_ms
+from peer.service.environment import apply_user_environment
+from peer.service.ticks import scheduled
 from soma_protocol.errors import HomeError, SomaError
 
 if TYPE_CHECKING:
@@ -36,49 +36,45 @@ EXIT_HUMAN_NEEDED = 6
     cls=PeerCommand, examples=["peer tick", "peer tick --as core --json", "peer tick --all"]
 )
 @click.option("--all", "all_peers", is_flag=True, help="Sync every peer of this home in turn")
-@click.option(
-    "--spread", is_flag=True, help="Add a per-peer delay, so that peers do not sync at once"
-)
-def command(invocation: Invocation, all_peers: bool, spread: bool) -> None:
+@click.option("--scheduled", "is_background", is_flag=True, hidden=True)
+def command(invocation: Invocation, *, all_peers: bool, is_background: bool) -> None:
     """Sync with the shared folder once: receive, process, deliver and publish a heartbeat.
 
     A tick can safely be repeated or killed. With --all, peers that have left are skipped
     and the highest exit code is returned; --json then prints a list of reports, with an `error`
-    field for each peer that failed. --spread is meant for schedulers (setting `schedule.spread_s`).
-    It restarts a dead or hung service, and leaves the sync to one that works.
-    It also syncs your agents on this machine, and starts their turns. A bridge also syncs its
-    identity in each linked cluster.
+    field for each peer that failed. It also syncs your agents on this machine, and starts their
+    turns. A bridge also syncs its identity in each linked cluster.
     """
-    if all_peers:
-        _tick_all(invocation, spread)
+    apply_user_environment(invocation.home, keep_own=not is_background)
+    if all_peers or is_background:
+        _tick_all(invocation, is_job=is_background)
         return
     folder, identity = invocation.identity()
-    if spread:
-        [(delay_ms, _, _)] = _order_by_delay([(folder, identity)], spread)
-        if _watch_service(invocation.home, folder, identity) and not invocation.json:
-            return
-        sleep_ms(delay_ms)
     report = _run_tick(folder, identity)
     output.print_committed(invocation, report, lambda: format_tick_report(report))
     raise click.exceptions.Exit(_report_exit_code(report))
 
 
-def _tick_all(invocation: Invocation, spread: bool) -> None:
-    """Tick every active peer of the home and exit with the highest exit code."""
+def _tick_all(invocation: Invocation, *, is_job: bool) -> None:
+    """Tick every active peer, or for the job those that are due. Exit with the highest code."""
     reports: list[dict[str, Any]] = []
     linked_reports: dict[str, TickReport] = {}
     exit_code = waited_ms = 0
     errors: list[HomeError] = []
-    identities = [entry for entry in invocation.identities(errors) if is_active_here(entry[0])]
+    identities = [
+        entry for entry in invocation.identities(errors) if scheduled.is_active_here(entry[0])
+    ]
     labels = label_identities(identities)
-    agents = [(0, *entry) for entry in identities if find_host_folder(entry[0])]
-    hosts = [entry for entry in identities if not find_host_folder(entry[0])]
-    for delay_ms, folder, identity in (*_order_by_delay(hosts, spread), *agents):
+    hosts_first = sorted(identities, key=lambda entry: bool(find_host_folder(entry[0])))
+    plan = (
+        _plan_job(invocation.home, identities) if is_job else [(0, *each) for each in hosts_first]
+    )
+    for delay_ms, folder, identity in plan:
         sleep_ms(max(delay_ms - waited_ms, 0))
         waited_ms = delay_ms
         peer_fields = {"peer": identity.name, "network": identity.network}
         try:
-            report = linked_reports.get(folder) or _run_tick(folder, identity)
+            report = linked_reports.get(folder) or _run_tick(folder, identity, is_job=is_job)
         except (SomaError, OSError) as error:
             code = getattr(error, "exit_code", 1)
             reports.append(peer_fields | {"error": str(error)})
@@ -101,37 +97,43 @@ def _tick_all(invocation: Invocation, spread: bool) -> None:
     raise click.exceptions.Exit(exit_code)
 
 
-def _watch_service(home: str, folder: str, identity: Identity) -> bool:
-    """Start a peer's service if necessary, and return whether it already does the syncing."""
-    from peer.service.scheduling.install import install_squad_service
-    from peer.service.scheduling.service import read_service_status, revive_service
+def _plan_job(home: str, identities: Identities) -> list[tuple[int, str, Identity]]:
+    """Revive the service, and return the delay, directory and identity of each peer to tick."""
+    from peer.service.scheduling.service import revive_service
 
+    scheduled.trim_log(home)
     try:
-        install_squad_service(home, folder, identity)
-        revive_service(folder)
-        return read_service_status(folder).state == "syncing"
+        revive_service(home)
     except SomaError as error:
         output.print_warning(str(error))
-        return False
+    now_ms = SystemClock().wall_ms()
+    delays = {
+        folder: scheduled.find_tick_delay_ms(folder, each, now_ms) for folder, each in identities
+    }
+    return sorted(
+        (delay_ms, folder, identity)
+        for folder, identity in identities
+        if (delay_ms := delays[folder]) is not None
+    )
 
 
-def _order_by_delay(identities: Identities, spread: bool) -> list[tuple[int, str, Identity]]:
-    """Return the delay in milliseconds, directory and identity of each peer, earliest first."""
-    if not spread:
-        return [(0, folder, identity) for folder, identity in identities]
-    from peer.service.scheduling.spread import prepare_scheduled_ticks
+def _run_tick(folder: str, identity: Identity, *, is_job: bool = False) -> TickReport:
+    """Run one tick, with a progress line at a terminal. The job then starts a needed service."""
+    from peer.interfaces.api.peer import Peer
 
-    return prepare_scheduled_ticks(identities)
-
-
-def _run_tick(folder: str, identity: Identity) -> TickReport:
-    """Run one tick, showing a progress line at a terminal."""
+    peer = Peer(folder, identity, exit_on_hang=True)
     with Progress() as progress:
-        return Peer(folder, identity, exit_on_hang=True).tick(
+        report = peer.tick(
             lambda done, total, unit: progress.update(
                 f"{identity.name}  {done:,} of {total:,} {unit}"
             )
         )
+    if is_job:
+        from peer.service.scheduling.demand import enable_squad_service, update_service_demand
+
+        enable_squad_service(peer.local)
+        update_service_demand(peer.local)
+    return report
 
 
 def _report_exit_code(report: TickReport, label: str | None = None) -> int:

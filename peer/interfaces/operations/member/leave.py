@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Result, operation
 from peer.kernel.base.local_peer import LocalPeer
@@ -10,10 +11,9 @@ from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.shell import quote_argument
 from peer.kernel.storage.paths import get_home_root
 from peer.service.hooks import ServiceHooks
-from peer.service.scheduling.install import (
-    format_removal_reminder,
-)
+from peer.service.scheduling.install import remove_schedule
 from peer.trust.membership.join import leave_network, require_no_agents
+from soma_protocol.errors import SomaError
 
 
 @operation("member leave", examples=["peer member leave --as core"])
@@ -32,6 +32,8 @@ def leave(peer: LocalPeer) -> Result[Row]:
         hooks.hand_back_work(peer)
     seq = leave_network(peer)
     warnings = [text for hooks in extensions for text in hooks.list_departure_warnings(peer)]
+    with suppress(SomaError):  # The job skips a peer that has left.
+        remove_schedule(folder)
     value = {"peer": peer.name, "seq": seq, "state": "left", "warnings": warnings}
     rejoin_command = f"peer join {quote_argument(peer.identity.share)} --name {peer.name}"
     return Result(
@@ -40,7 +42,6 @@ def leave(peer: LocalPeer) -> Result[Row]:
             f"{output.bold(peer.name)} has left the network",
             "its key can read publications until a steward runs `peer member revoke`",
             *map(output.sanitize_line, warnings),
-            *format_removal_reminder(get_home_root(folder), folder, peer.identity),
             f"to rejoin: {rejoin_command}",
         ],
     )

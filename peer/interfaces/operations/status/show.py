@@ -16,7 +16,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_minute
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.tick.receiving import fetch_presence
-from peer.service.scheduling.select import find_tick_runner
+from peer.service.scheduling.install import is_synced_in_background
 from soma_protocol.errors import HomeError
 from soma_protocol.records import replace
 
@@ -48,7 +48,7 @@ def show(peer: LocalPeer) -> Result[Status]:
     """
     fetch_updates(peer)
     status = build_status(peer)
-    unscheduled = peer.folder is None or find_tick_runner(peer.folder, peer.identity) is None
+    unscheduled = peer.folder is None or not is_synced_in_background(peer.folder)
     value = replace(status, next_tick=None, next_tick_s=None) if unscheduled else status
     return Result(value, format_status(status, unscheduled=unscheduled))
 

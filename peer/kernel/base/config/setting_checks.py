@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 
+from soma_protocol.errors import UsageError
+
 is_custom_name = re.compile(r"[a-z0-9][a-z0-9_-]{0,39}").fullmatch
 
 
@@ -39,18 +41,25 @@ def check_url(value: str) -> None:
         raise ValueError("remove the user name and password from the URL")
 
 
-def check_cron_expression(value: str) -> None:
-    """Accept a cron expression."""
-    from peer.kernel.base.schedule import check_cron
+def check_schedule(value: str) -> None:
+    """Accept an interval or a cron expression."""
+    from peer.kernel.base.schedule import parse_schedule
 
-    check_cron(value)
+    try:
+        parse_schedule(value)
+    except UsageError as error:
+        raise ValueError(error.remedy) from error
 
 
 def check_time_zone(value: str) -> None:
     """Accept the name of a time zone."""
-    from peer.kernel.base.schedule import check_zone
+    from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-    check_zone(value)
+    try:
+        if value:
+            ZoneInfo(value)
+    except (ZoneInfoNotFoundError, ValueError) as error:
+        raise ValueError("unknown time zone; use a name such as Europe/Berlin or UTC") from error
 
 
 def check_command(value: str) -> None:

@@ -12,13 +12,14 @@ discovered a week later.
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple, TypeVar
 
 from peer.kernel.base.caller import AGENT_MARKERS
 from peer.kernel.base.config.setting_checks import (
-    check_cron_expression,
+    check_schedule,
     check_time_zone,
     in_range,
     one_of,
@@ -26,18 +27,13 @@ from peer.kernel.base.config.setting_checks import (
 from peer.kernel.base.config.setting_sections import Section, SettingValue, define_setting
 from peer.kernel.base.config.settings_file import describe_line, read_settings_text
 from peer.kernel.extension_points import ExtensionPoint
-from soma_protocol import HOUR_MS
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
-
-if TYPE_CHECKING:
-    from peer.kernel.base.schedule import Timetable
 
 # A file of version 0.4 may have these sections. They are ignored.
 _REMOVED_SECTIONS = ("answer", "brain", "mentor")
 SETTINGS_FILE = "settings.toml"
 SETTINGS_LOCK = "settings.lock"
-_SCHEDULE_CHECK_TIME_MS = 946_684_800_000  # The year 2000. Windows has no local time at 0.
 _EXTENSION_SECTIONS = ExtensionPoint[Section[Any]]("settings")
 T = TypeVar("T")
 Origin = Literal["default", "file", "environment"]
@@ -48,46 +44,13 @@ class ScheduleSettings:
     """The `[schedule]` settings, which determine when the peer ticks."""
 
     cron: str = define_setting(
-        "0 */6 * * *", "when to tick, as a five-field cron expression", check_cron_expression
+        "6h", "when to sync: an interval such as 5m, or a cron expression", check_schedule
     )
     zone: str = define_setting(
         "",
         "time zone for schedules; empty uses the machine's time zone",
         check_time_zone,
     )
-    spread_s: int = define_setting(
-        60,
-        "maximum delay in seconds added to each tick, so that peers do not all tick at once",
-        in_range(0, 3600),
-    )
-
-    def build_timetable(self, address: str) -> Timetable:
-        """Build the tick timetable of the peer with the given full address.
-
-        Raises:
-            UsageError: The schedule would never run.
-        """
-        from peer.kernel.base.schedule import Timetable
-
-        timetable = Timetable(self.cron, self.zone, self.spread_s, address)
-        try:
-            timetable.next_slot(_SCHEDULE_CHECK_TIME_MS)
-        except ValueError as error:
-            suggestion = 'try `peer config set schedule.cron "0 6 * * *"`'
-            raise UsageError(str(error), suggestion) from error
-        return timetable
-
-    def announced_interval_ms(self, address: str, now_ms: int) -> int:
-        """Return the time until the next tick that a heartbeat written now should announce.
-
-        The default schedule is answered without croniter, so most ticks do not import it.
-
-        Raises:
-            UsageError: The schedule would never run.
-        """
-        if self == _DEFAULTS.schedule:
-            return _DEFAULT_PERIOD_MS
-        return self.build_timetable(address).announced_interval_ms(now_ms)
 
 
 @record(kw_only=True)
@@ -175,7 +138,6 @@ _CORE_SECTIONS: dict[str, Section[Any]] = {
     "checks": Section("checks", CheckSettings),
 }
 _DEFAULTS = Settings()
-_DEFAULT_PERIOD_MS = 6 * HOUR_MS
 _DEFAULT_ORIGIN: Origin = "default"
 
 
@@ -203,9 +165,16 @@ def environment_name(name: str) -> str:
 
 
 def strip_privileged_variables(environment: Mapping[str, str]) -> dict[str, str]:
-    """Remove the variables for the settings of extensions, which control commands and costs."""
-    prefixes = tuple(environment_name(f"{name}.") for name in _EXTENSION_SECTIONS.list_names())
-    return {name: value for name, value in environment.items() if not name.startswith(prefixes)}
+    """Remove the variables for the settings of extensions, which control commands and costs.
+
+    The section need not be installed, because the variables of a removed one may hold secrets.
+    """
+    core_prefixes = tuple(environment_name(f"{name}.") for name in _CORE_SECTIONS)
+    return {
+        name: value
+        for name, value in environment.items()
+        if not re.match(r"PEER_\w+_", name) or name.startswith(core_prefixes)
+    }
 
 
 def effective_environment(environment: Mapping[str, str]) -> Mapping[str, str]:
@@ -231,8 +200,7 @@ def list_secret_settings() -> list[str]:
 def load_settings(folder: str | None, environment: Mapping[str, str]) -> Settings:
     """Load a peer's settings from `settings.toml` and the environment.
 
-    A schedule that never runs is not an error here, because most commands do not need one. An
-    extension's section is imported only if the file or the environment has a value for it.
+    An extension's section is imported only if the file or the environment has a value for it.
 
     Args:
         folder: The peer's directory. None uses only the defaults and the environment.

@@ -61,7 +61,7 @@ def update_settings(folder: str, changes: Mapping[str, SettingValue | None]) -> 
         changes: The new values by setting name. None removes a setting.
 
     Raises:
-        UsageError: The file or a new value is invalid, or the new schedule would never run.
+        UsageError: The file or a new value is invalid.
     """
     for name, value in changes.items():
         settings.get_definition(name)
@@ -73,9 +73,7 @@ def update_settings(folder: str, changes: Mapping[str, SettingValue | None]) -> 
         old_text = read_settings_text(path)
         settings.parse_settings_text(path, old_text)
         new_text = _apply_changes(path, old_text, changes)
-        values = settings.parse_settings_text(path, new_text)
-        if any(name.startswith("schedule.") for name in changes):
-            settings.build_settings(values).schedule.build_timetable("")
+        settings.parse_settings_text(path, new_text)
         if new_text != old_text:
             write_private(path, new_text.encode())
     return path

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
@@ -35,8 +36,6 @@ _GUESS_TIMEOUT_S = 5.0
 # These settings locate and verify a server. Other `http` settings may carry a login.
 _CONNECTION_SETTING = r"http\.(?:ssl(?:cainfo|capath|verify|backend)|schannel\w+|proxy|curlopt\w+)"
 _LOGIN_VARIABLES = ("GIT_CONFIG_", "GIT_SSL_CERT", "GIT_SSL_KEY", "NETRC", "XDG_CONFIG_HOME")
-# A scheduler sets none of these.
-_SESSION_VARIABLE = r"(?:SSH|GIT|GCM|DBUS)_.*|.*(?:TOKEN|DISPLAY|PASSWORD)|XDG_RUNTIME_DIR"
 
 
 def require_private(location: GitLocation) -> None:
@@ -120,31 +119,26 @@ def _build_anonymous_environment(empty_home: str) -> dict[str, str]:
 
 
 @converting_local_errors()
-def check_push(location: GitLocation, *, is_unattended: bool) -> None:
+def check_push(location: GitLocation, environment: Mapping[str, str] = os.environ) -> None:
     """Log in for a push without changing anything, and raise `GitError` if that fails.
 
     Args:
         location: The remote.
-        is_unattended: Do without the SSH agent, keyring and tokens of the user's login session.
+        environment: The variables with which git runs.
     """
     with open_temporary_repository(location) as repository:
-        if is_unattended:
-            repository.environment = {
-                name: value
-                for name, value in os.environ.items()
-                if not re.fullmatch(_SESSION_VARIABLE, name)
-            }
+        repository.environment = environment
         new_objects: dict[str, bytes] = {}
         commit = objects.add_commit(new_objects, objects.add_tree(new_objects, {}), "", 0, "")
         repository.store_objects(new_objects)
         repository.push([f"{commit}:{location.ref}-check"], "--dry-run")
 
 
-def describe_unattended_problem(share: str) -> str | None:
-    """Return a warning if a shared folder is a git remote to which scheduled ticks cannot push."""
+def describe_unattended_problem(share: str, environment: Mapping[str, str]) -> str | None:
+    """Return a warning if a push to a git remote fails with the variables of a scheduled tick."""
     try:
         if is_git_url(share):
-            check_push(parse_git_location(share), is_unattended=True)
+            check_push(parse_git_location(share), environment)
     except GitError as error:
         return (
             "scheduled ticks cannot push without your login session's SSH agent or tokens: "

@@ -7,7 +7,6 @@ from typing import Any
 
 import click
 
-from peer.agents.turns.schedule import NEVER
 from peer.interfaces.cli.arguments import parse_directory, parse_name
 from peer.interfaces.cli.commands.agent import group
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
@@ -19,6 +18,7 @@ from peer.interfaces.parameters import parse_line
 from peer.kernel.base.agent_config import AgentConfig
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.schedule import NEVER
 from peer.kernel.base.text import format_count, format_exact_duration, format_usd
 from peer.kernel.storage.paths import list_identities
 from peer.service.environment import record_user_environment

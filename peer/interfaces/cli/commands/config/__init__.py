@@ -10,8 +10,7 @@ group = PackageGroup(
     __doc__,
     examples=[
         "peer config show",
-        'peer config set schedule.cron "0 */2 * * *"',
-        "peer config schedule install",
+        "peer config set run.poll_s 5",
+        "peer config schedule 10m",
     ],
-    main_module="settings",
 )

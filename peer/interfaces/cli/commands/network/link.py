@@ -8,6 +8,8 @@ from contextlib import closing, contextmanager
 
 import click
 
+from peer.service.scheduling.install import is_synced_in_background
+from peer.service.scheduling.service import is_served
 from peer.interfaces.api.links import list_links_with_agents
 from peer.interfaces.cli.arguments import parse_shared_folder
 from peer.interfaces.cli.commands.network import group
@@ -31,7 +33,6 @@ from peer.knowledge.gossip.status import (
     list_unused_bridges,
 )
 from peer.service.scheduling.demand import update_service_demand
-from peer.service.scheduling.install import describe_cron, find_installed_cron
 from peer.service.scheduling.service import should_service_run
 from peer.trust.stewards.admission import link_cluster, list_foreign_guests, unlink_cluster
 from peer.trust.stewards.delegation import resolve_keys, revoke_keys
@@ -138,17 +139,13 @@ def _find_steward(
 def _schedule_bridge(invocation: Invocation) -> str:
     """Make sure that the user's peer, which ticks the bridge, runs; return when it forwards."""
     folder, identity = invocation.identity()
-    cron = find_installed_cron(folder, identity)
-    is_running = lock.is_held(folder, lock.DAEMON_LOCK)
-    if not (cron or is_running):
-        cron = schedule_new_peer(invocation, identity, None)
+    if not is_synced_in_background(folder):
+        schedule_new_peer(invocation, identity, None)
     host = open_peer(folder, identity)
     with closing(host.home):
         update_service_demand(host)
-    if is_running or should_service_run(folder):
+    if is_served(folder) or should_service_run(folder):
         return "this machine runs the bridge, and forwards within seconds while it is on"
-    if cron:
-        return f"this machine forwards {describe_cron(cron)}, or at once while `peer run` is open"
     return "this machine forwards only when you run `peer tick` or `peer run`"
 
 
