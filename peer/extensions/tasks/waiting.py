@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import suppress
 
 from peer.extensions.tasks import syncing
 from peer.extensions.tasks.dispatch.launcher import start_worker
@@ -18,8 +17,8 @@ from peer.extensions.tasks.views.tasks import summarize_task
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.mailbox import poll_for_changes
-from soma_protocol.errors import ShareError, SomaError, TimedOutError
+from peer.service.ticks.request import request_tick
+from soma_protocol.errors import SomaError, TimedOutError
 from soma_protocol.records import replace
 
 _MAIL_CHECK_INTERVAL_MS = 2_000
@@ -55,7 +54,6 @@ def wait_for_tasks(
     mail_checked_ms = started_ms - _MAIL_CHECK_INTERVAL_MS
     active: list[Task] = []
     stamp: object = None
-    changes: object = None
     stall = None
     while True:
         if (current := peer.home.db.get_change_stamp("task")) != stamp:
@@ -78,7 +76,7 @@ def wait_for_tasks(
         is_remote = any(task.options.is_remote or task.state == "reviewing" for task in active)
         if is_remote and now_ms - mail_checked_ms >= _MAIL_CHECK_INTERVAL_MS:
             mail_checked_ms = now_ms
-            changes = _tick_if_changed(peer, changes)
+            request_tick(peer)
         sleep_ms(syncing.POLL_INTERVAL_MS)
     tasks = [*map(peer.home[TaskStore].get, ids)]
     syncing.offer_results(peer, tasks)
@@ -120,16 +118,6 @@ def _describe_timeout(peer: LocalPeer, active: Sequence[Task]) -> TimedOutError:
         f"task {short_id} has not finished yet",
         f"follow it with `peer task log --follow {short_id}`",
     )
-
-
-def _tick_if_changed(peer: LocalPeer, last_changes: object) -> object:
-    """Tick if the shared folder changed, and return the value to pass in the next call."""
-    with suppress(ShareError):
-        changes = poll_for_changes(peer.home, peer.identity).changes
-        is_due = changes != last_changes or syncing.is_check_due(peer)
-        if is_due and syncing.run_tick(peer) != "busy":
-            return changes
-    return last_changes
 
 
 def wait_for_start(

@@ -14,7 +14,6 @@ from contextlib import ExitStack, closing, suppress
 from functools import partial
 from itertools import product
 
-from peer.service.scheduling.install import list_jobs, remove_schedule
 from peer.agents.turns.launcher import end_dead_turn
 from peer.kernel.base import keys, lock
 from peer.kernel.base.agent_access import FORMER_HOME
@@ -35,6 +34,7 @@ from peer.service.installation.network import (
 )
 from peer.service.scheduling import service, systemd
 from peer.service.scheduling.host import Host
+from peer.service.scheduling.install import list_jobs, remove_schedule
 from peer.trust.stewards.known_admissions import inspect_reach
 from peer.trust.stewards.steward_keys import delete_keychain_entries, list_keychain_entries
 from soma_protocol.errors import HomeError, HumanNeededError, SomaError

@@ -129,6 +129,7 @@ def install_schedule(
     """
     job = build_job(get_home_root(folder))
     require_printable(job.command)
+    settings.load_settings(folder, os.environ)  # Invalid settings must change nothing.
     with wait_for_lock(os.path.dirname(folder), "schedule.lock", lambda: None):
         scheduler = select_scheduler(job.home, scheduler_name)
         make_private_file(job.log)  # The scheduler would create it readable by everyone.

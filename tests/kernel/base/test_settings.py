@@ -89,7 +89,10 @@ def test_unsetting_a_setting_without_settings_file_creates_no_file(tmp_path: Pat
     ("content", "message"),
     [
         ('[schedule]\ncorn = ""\n', r"line 2: .*schedule\.corn.*schedule\.cron"),
-        ('[schedule]\n\ncron = "0 0 * *"\n', "line 3: schedule.cron .*'0 0 \\* \\*'.*five"),
+        (
+            '[schedule]\n\ncron = "0 0 * *"\n',
+            "line 3: schedule.cron .*'0 0 \\* \\*'.*cron expression",
+        ),
         ("[run]\npoll_s = true\n", "line 2: run.poll_s must be a whole number"),
         ("[run]\npoll_s = 0\n", "whole number from 1 to 3600"),
         ("[schedule]\ncron = 5\n", 'a string in "quotes"'),

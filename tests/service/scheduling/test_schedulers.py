@@ -163,7 +163,12 @@ def test_systemd_units_preserve_unusual_arguments_and_are_valid(
     get_scheduler("systemd").install(job)
     assert get_scheduler("systemd").list_jobs() == {job.label: job.command}
     if SYSTEMD_ANALYZE:
-        command = [SYSTEMD_ANALYZE, "verify", "--user", *tools.base.glob("account/**/soma-*")]
+        command = [
+            SYSTEMD_ANALYZE,
+            "verify",
+            "--user",
+            *map(str, tools.base.glob("account/**/soma-*")),
+        ]
         environment = {"XDG_RUNTIME_DIR": str(tmp_path), "HOME": str(tmp_path)}
         process = subprocess.run(command, capture_output=True, env=environment, timeout=60)
         assert (process.returncode, process.stderr) == (0, b"")

@@ -8,7 +8,6 @@ from collections.abc import Iterator
 
 import click
 
-from peer.kernel.base.schedule import describe_schedule
 from peer.interfaces.cli.arguments import parse_name, parse_shared_folder
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.invitation_code import CODE_OPTION, can_ask_for_code, read_code
@@ -29,6 +28,7 @@ from peer.interfaces.formatting.hints import complete_hints
 from peer.interfaces.formatting.terminal import wrap_advice
 from peer.kernel.base.clock import SystemEntropy
 from peer.kernel.base.keys import is_key_encrypted
+from peer.kernel.base.schedule import describe_schedule
 from peer.kernel.platform.terminal import is_terminal
 from peer.kernel.storage.paths import list_identities
 from peer.service.installation.network import (

@@ -8,8 +8,6 @@ from contextlib import closing, contextmanager
 
 import click
 
-from peer.service.scheduling.install import is_synced_in_background
-from peer.service.scheduling.service import is_served
 from peer.interfaces.api.links import list_links_with_agents
 from peer.interfaces.cli.arguments import parse_shared_folder
 from peer.interfaces.cli.commands.network import group
@@ -25,7 +23,6 @@ from peer.interfaces.cli.signing import (
 )
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.links import format_links, format_unused_bridges
-from peer.kernel.base import lock
 from peer.kernel.base.local_peer import open_peer
 from peer.kernel.platform.terminal import is_terminal
 from peer.knowledge.gossip.bridges import OpenSteward, create_link
@@ -33,7 +30,8 @@ from peer.knowledge.gossip.status import (
     list_unused_bridges,
 )
 from peer.service.scheduling.demand import update_service_demand
-from peer.service.scheduling.service import should_service_run
+from peer.service.scheduling.install import is_synced_in_background
+from peer.service.scheduling.service import is_served, should_service_run
 from peer.trust.stewards.admission import link_cluster, list_foreign_guests, unlink_cluster
 from peer.trust.stewards.delegation import resolve_keys, revoke_keys
 from peer.trust.stewards.signing import SigningSession, load_admitted_roster
