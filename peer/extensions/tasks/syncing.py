@@ -16,6 +16,7 @@ from peer.kernel.base.clock import sleep_ms
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
 from soma_protocol.errors import SomaError, TimedOutError
+from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.storage.rows import Task
@@ -56,25 +57,17 @@ def is_check_due(peer: LocalPeer) -> bool:
     )
 
 
-def run_tick(peer: LocalPeer) -> str:
-    """Tick, and return the state of the report. The items that it sends are no session's."""
-    from peer.interfaces.api.peer import Peer
-
-    caller, peer.caller = peer.caller, Caller()
-    try:
-        return Peer(peer.folder or "", peer.identity, local=peer).tick().state
-    finally:
-        peer.caller = caller
-
-
 def complete_tick(peer: LocalPeer) -> None:
     """Tick after any running tick, which is likely on a machine that has just woken.
 
     Raises:
         SomaError: The other tick takes too long, or this one could not process its input.
     """
+    from peer.service.ticks.runner import tick_peer
+
+    peer = replace(peer, caller=Caller())  # Items that a tick sends are no session's.
     deadline_ms = peer.clock.monotonic_ms() + _RUNNING_TICK_WAIT_MS
-    while (state := run_tick(peer)) == "busy":
+    while (state := tick_peer(peer).state) == "busy":
         if peer.clock.monotonic_ms() >= deadline_ms:
             raise TimedOutError("a tick is still running; try again in a moment")
         sleep_ms(POLL_INTERVAL_MS)

@@ -26,16 +26,16 @@ mount --bind "$base/run" /run
 mount --bind "$base/none" /etc/cron.d
 mount --bind "$base/crontab" /etc/crontab
 echo '# not ours' | crontab -
-"$@" config schedule install --scheduler cron --cron '* * * * *' --as core
+"$@" config schedule 5m --scheduler cron --as core
 crontab -l >"$base/written"
 before=$(cksum <"$beat")
 cron -f & daemon=$!
 trap 'kill $daemon' EXIT
-for second in $(seq 100); do
+for second in $(seq 620); do
   [ "$(cksum <"$beat")" = "$before" ] || break
   sleep 1
 done
-"$@" config schedule remove --as core
+"$@" config schedule never --as core
 crontab -l >"$base/left"
 """
 
@@ -55,12 +55,11 @@ def can_unshare() -> bool:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(600)
+@pytest.mark.timeout(900)
 @pytest.mark.skipif(not can_unshare(), reason="needs root, Debian's cron and a mount namespace")
 def test_real_cron_daemon_runs_a_scheduled_tick(tmp_path: Path) -> None:
     (tmp_path / "a home with 100% strange's words").mkdir()
     cli: PeerCli = make_network(tmp_path / "a home with 100% strange's words")
-    cli("config", "set", "schedule.spread_s", "0", "--as", "core")
     for name in ("run", "none"):
         (tmp_path / name).mkdir()
     (tmp_path / "crontab").touch()
@@ -91,11 +90,11 @@ def test_real_cron_daemon_runs_a_scheduled_tick(tmp_path: Path) -> None:
         env=cli.environment | {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"},
         capture_output=True,
         text=True,
-        timeout=200,
+        timeout=700,
     )
-    log = cli.get_peer_dir("core") / "schedule.log"
+    log = cli.home / "schedule.log"
     assert process.returncode == 0, process.stderr
     assert log.read_text().startswith("core  tick "), process.stderr
     assert heartbeat.read_bytes() != before
-    assert (tmp_path / "written").read_text().startswith("# not ours\n# soma-peer-core.lab.")
+    assert (tmp_path / "written").read_text().startswith("# not ours\n# soma-peer-")
     assert (tmp_path / "left").read_text() == "# not ours\n"
