@@ -30,9 +30,8 @@ from typing import TYPE_CHECKING, Any, Self
 
 from peer.interfaces.handle import PeerHandle
 from peer.interfaces.locator import Locator
-from peer.kernel.base.agent_config import list_agent_folders
 from peer.kernel.base.caller import UNREGISTERED, Caller, get_agent_name
-from soma_protocol.errors import ShareError, ShareUnavailableError
+from soma_protocol.errors import ShareError
 from soma_protocol.records import replace
 
 

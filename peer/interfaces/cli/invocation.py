@@ -10,13 +10,13 @@ import os
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
-from peer.service.environment import refresh_connection
 from peer.interfaces.handle import PeerHandle
 from peer.interfaces.locator import Locator
 from peer.kernel.base.caller import TURN_VARIABLE, UNREGISTERED, Caller, get_agent_name
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.mail.hooks import MailHooks
 from peer.kernel.storage.join_files import ADMITTER_FILE, REQUEST_FILE, list_marked_folders
+from peer.service.environment import refresh_connection
 from soma_protocol.errors import SomaError
 
 if TYPE_CHECKING:

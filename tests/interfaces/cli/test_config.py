@@ -128,10 +128,6 @@ def test_invalid_settings_file_stops_tick_with_explanation(peer: PeerCli) -> Non
     assert heartbeat.read_bytes() != before
 
 
-
-
-
-
 @pytest.mark.integration
 def test_invalid_settings_are_reported_by_log_and_doctor(peer: PeerCli) -> None:
     file = peer.get_peer_dir("core") / "settings.toml"

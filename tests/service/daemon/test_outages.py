@@ -19,7 +19,6 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.shared_folder import WatchdogShare
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.health.log import LogEntry
-from peer.kernel.storage import state_keys
 from peer.kernel.tick import phases
 from peer.service.daemon.bootstrap import run_daemon
 from peer.service.daemon.outages import record_hang, record_killed_daemon
@@ -54,7 +53,10 @@ def list_entries(peer: LocalPeer, *events: str) -> list[LogEntry]:
 
 
 def list_failed_slots(peer: LocalPeer) -> list[str]:
-    return [f"{datetime.fromisoformat(entry['slot']).astimezone(ZoneInfo(BERLIN)):%H:%M}" for entry in list_entries(peer, "failure")]
+    return [
+        f"{datetime.fromisoformat(entry['slot']).astimezone(ZoneInfo(BERLIN)):%H:%M}"
+        for entry in list_entries(peer, "failure")
+    ]
 
 
 @pytest.mark.integration
