@@ -22,7 +22,6 @@ from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.extensions.tasks.syncing import (
     offer_results,
     refresh_results,
-    run_tick,
     start_worker_for,
     sync_tasks,
 )
@@ -333,10 +332,11 @@ def move_tasks(
         The moved tasks that had neither failed nor been cancelled.
     """
     from peer.extensions.tasks.replication import takeover
+    from peer.service.ticks.runner import tick_peer
 
     ended_ids = {task.id for task in peer.home[TaskStore].list_by_state(("failed", "cancelled"))}
     with suppress(ShareError):
-        run_tick(peer)  # The shared folder may hold later records of the old coordinator.
+        tick_peer(peer)  # The shared folder may hold later records of the old coordinator.
     tasks = start_worker_for(peer, takeover.move_tasks(peer, source, destination))
     lines = [
         f"{bold(task.id[:ID_CHARS])}  {'was sent' if task.state == 'submitted' else 'moved'} to "
