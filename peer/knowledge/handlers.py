@@ -82,6 +82,8 @@ def quote_insight(insight: FoundInsight) -> Answer:
     text = f"{body.text[:MAX_INSIGHT_CHARS]}… (shortened)" if is_too_long else body.text
     text = prefix_scope(text, body.triggers.paths if body.triggers else ())
     details = [insight.item.head.author, f"certainty {insight.belief.opinion.certainty:.2f}"]
+    if body.worker:
+        details[0] = f"{body.worker} via {details[0]}"
     if insight.belief.contested:
         details.append("contested")
     if body.repository:

@@ -152,6 +152,3 @@ class KnowledgeHooks:
     def prepare_insight(self, peer: LocalPeer, body: Insight) -> AbstractContextManager[Insight]:
         """Return a context that yields the insight to publish. It is published in that context."""
         return nullcontext(body)
-
-    def check_feedback(self, peer: LocalPeer) -> None:
-        """Raise `UsageError` if the peer's agents may not rate insights."""

@@ -98,6 +98,7 @@ class Action(Enum):
     ACT_AS_PEER = Exit.PUBLICATION, "let its task send messages and add tasks as this peer"
     RECEIVE_PROGRESS = Exit.PUBLICATION, "tell it which session read its message"
     RECEIVE_LOCAL = Exit.PUBLICATION, "give it items that must stay in the cluster"
+    RECEIVE_LESSON = Exit.PUBLICATION, "give it lessons and imported notes"
     RECEIVE_CONVERSATION = Exit.PUBLICATION, "send it a session's conversation"
     WAKE = Exit.PROCESS, "start a turn or wake a session"
     RUN_BUILTIN = Exit.PROCESS, "run a built-in or registered method"
@@ -130,7 +131,7 @@ SHOW_REPLY              allow allow   allow allow -      allow allow  -      -  
 SHOW_TASK               allow allow   allow allow allow  ask   ask    ask    allow ask      -
 SHOW_INSIGHT            allow allow   allow allow ask    ask   ask    ask    -     -        -
 SHOW_REPUTABLE_INSIGHT  -     -       -     -     -      -     allow  -      -     -        -
-DECLARE_RULE            allow allow   ask   allow ask    ask   ask    ask    -     -        -
+DECLARE_RULE            allow allow   ask   ask   ask    ask   ask    ask    -     -        -
 COUNT_OPINION           allow allow   allow allow -      -     -      -      -     -        -
 USE_PRIVATE_FILES       allow ask     allow ask   ask    ask   ask    ask    -     -        ask
 
@@ -139,6 +140,7 @@ PUBLISH_RATING          allow allow   allow allow -      -     -      -      all
 ACT_AS_PEER             allow ask     allow ask   -      -     -      -      -     -        -
 RECEIVE_PROGRESS        allow allow   allow allow -      -     -      -      -     -        -
 RECEIVE_LOCAL           allow allow   allow allow allow  allow -      -      -     -        -
+RECEIVE_LESSON          allow allow   allow ask   ask    ask   -      -      -     -        -
 RECEIVE_CONVERSATION    allow allow   -     allow allow  -     -      -      -     -        -
 
 WAKE                    allow allow   allow allow -      -     -      -      -     -        -

@@ -162,6 +162,7 @@ class Insight:
         task: If it is the lesson of a task, that task's id.
         contributors: The other peers whose text the agent that wrote it had read, such as the
             submitter of that task. It deserves no more trust than any of them.
+        worker: The pool worker whose agent wrote it, if the author only passes it on.
         has_linked_input: Whether the agent that wrote it could have read a linked cluster's text.
         source: The file that it was imported from.
         triggers: When to show it, in addition to prompts that share its words.
@@ -180,6 +181,7 @@ class Insight:
     squad: Word | None = None
     task: ItemId | None = None
     contributors: Annotated[tuple[AddressText, ...], AtMost(limits.contributors_max)] | None = None
+    worker: AddressText | None = None
     has_linked_input: bool | None = None
     source: InsightSource | None = None
     triggers: InsightTriggers | None = None
@@ -344,6 +346,28 @@ class Relay:
     visits: Count = 0
 
 
+@record(kw_only=True)
+class Copies:
+    """The body of a direct message that brings some of its author's restricted items."""
+
+    kind: ClassVar[str] = "copies"
+    items: tuple[dict[str, Any], ...]
+
+
+@record(kw_only=True)
+class Sharing:
+    """The body of a user's decision on whether a squad reads the lessons of a repository.
+
+    The item's `restriction` names the user, the squad and the repository.
+
+    Attributes:
+        version: Odd to start sharing, and even to end it. The highest version is in effect.
+    """
+
+    kind: ClassVar[str] = "sharing"
+    version: Count
+
+
 BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
     kind.kind: kind
     for kind in (
@@ -362,6 +386,8 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
         Request,
         Digest,
         Relay,
+        Copies,
+        Sharing,
     )
 }
 
@@ -376,6 +402,31 @@ KNOWLEDGE_KINDS = (
     Question.kind,
     Retraction.kind,
 )
+
+
+RESTRICTED_KINDS = (
+    Insight.kind,
+    Endorsement.kind,
+    Dispute.kind,
+    Retraction.kind,
+    Erasure.kind,
+    Sharing.kind,
+)
+
+
+@record(kw_only=True)
+class Restriction:
+    """The readers of an item that is not for the whole cluster.
+
+    Attributes:
+        owner: A peer of the user whose peers read it, and who decides on sharing it.
+        repository: The repository with whose lessons it is shared, as in `Insight`.
+        squad: A squad to which that user has addressed this item.
+    """
+
+    owner: AddressText
+    repository: Line | None = None
+    squad: Word | None = None
 
 
 @record(kw_only=True)
@@ -414,6 +465,7 @@ class ItemHead:
         from_session: The author's agent session that wrote it.
         repository: The name of the repository in which it was written.
         wake_depth: The number of times that agents have woken each other since a user's prompt.
+        restriction: Its readers, if it travels in `Copies` instead of a feed.
     """
 
     author: AddressText
@@ -433,6 +485,7 @@ class ItemHead:
     wake_depth: Count | None = None
     to_squad: Word | None = None
     agent: SessionName | None = None
+    restriction: Restriction | None = None
 
     @property
     def is_by_user(self) -> bool:

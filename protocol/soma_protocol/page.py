@@ -33,6 +33,7 @@ from soma_protocol.wire import (
 
 TYPE: Final = "soma/page/1"
 ALL = "all"
+RESTRICTED = "restricted"  # In a home, the audience of an item that has a `Restriction`.
 
 
 @record(kw_only=True)

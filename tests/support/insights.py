@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -10,6 +11,7 @@ from peer.kernel.base.caller import Caller
 from peer.kernel.mail.send import send_items
 from peer.knowledge.insights.feedback import record_feedback
 from peer.knowledge.insights.relevance import RelevantInsight, Scope, find_relevant_insights
+from soma_protocol.governance.documents import OWNER_ROLE
 from soma_protocol.messages import Body, Insight
 from tests.support.harness.templates import reuse_network
 from tests.support.network import Network, make_network
@@ -25,9 +27,10 @@ TOKEN = "ghp_" + "aB3dE5gH7j" * 3 + "K9mN1p"
 @pytest.fixture
 @reuse_network
 def network() -> Network:
-    """Return a squad of three peers, which do not trust the fourth member, eve."""
+    """Return one user's three machines, which do not trust the fourth member, eve."""
     network = make_network("ann", "ben", "cy", "eve")
-    network.roles = dict.fromkeys(("ann", "ben", "cy"), ("squad/dev",))
+    network.roles = dict.fromkeys(("ann", "ben", "cy"), ("squad/dev", "squad/ann"))
+    network.roles["ann"] += (OWNER_ROLE,)
     network.sign_roster(network.members())
     network.run_rounds(2, hours=0)
     return network
@@ -43,11 +46,15 @@ def publish(network: Network, author: str, *bodies: Body, **options: Any) -> str
 
 
 def publish_all(network: Network, author: str, *bodies: Body, **options: Any) -> list[str]:
-    """Publish as `PEER` or `PEER/AGENT`, and return the ids."""
+    """Publish as `PEER` or `PEER/AGENT`, and return the ids.
+
+    Even lessons and imports enter the feed, as those of version 0.4 or of a hostile member do.
+    """
     name, _, program = author.partition("/")
     peer = network.peers[name]
     peer.caller = Caller(program=program)
-    sent = send_items(peer, ["all"], bodies, thread=options.get("re"), **options)
+    with patch("peer.kernel.mail.restricted.choose_restriction", return_value=None):
+        sent = send_items(peer, ["all"], bodies, thread=options.get("re"), **options)
     peer.caller = Caller()
     network.run_rounds(1, hours=0)
     return list(sent.ids)

@@ -18,7 +18,7 @@ from peer.kernel.storage.knowledge.index import NodeFilter
 from peer.knowledge.insights import relevance
 from peer.knowledge.insights.relevance import build_scope
 from peer.knowledge.insights.trust import LinkedFilter, filter_trustworthy, record_linked_input
-from peer.knowledge.insights.visibility import build_owner_beliefs, is_external
+from peer.knowledge.insights.visibility import build_owner_beliefs, filter_readable, is_external
 
 MAX_INSIGHT_BYTES = 2_000
 MAX_SUBJECTS = 10
@@ -48,7 +48,8 @@ def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Row]
         text = one_line(node.text, _MAX_TEXT_CHARS)
         if len(text.encode()) <= free_bytes:
             free_bytes -= len(text.encode()) + _ORIGIN_BYTES
-            row: Row = {"id": node.id, "from": peer.short_name(node.author), "text": text}
+            author = node.format_author(peer.short_name(node.author))
+            row: Row = {"id": node.id, "from": author, "text": text}
             if is_external(peer, node.author):
                 row["score"] = round(finder.linked.authors.get_score(node.author), 2)
             rows.append(row)
@@ -130,6 +131,6 @@ class _InsightFinder:
         )
 
     def _keep_current(self, nodes: Sequence[KnowledgeNode]) -> list[KnowledgeNode]:
-        visible = self._beliefs.select_visible(nodes)
+        visible = filter_readable(self._peer, self._beliefs.select_visible(nodes))
         beliefs = self._beliefs.compute_beliefs(visible, credible_only=True)
         return [node for node in visible if beliefs[node.id].state == "current"]

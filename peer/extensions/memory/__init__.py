@@ -16,11 +16,9 @@ class Extension(Manifest):
         "TurnHooks": "turn_hooks:MemoryTurnHooks",
     }
     commands = {
-        "knowledge export": "commands.files:export_files",
-        "knowledge import": "commands.files:import_files",
         "knowledge index": "commands.index:index_knowledge",
     }
-    command_traits = {"agent": ("knowledge export", "knowledge index")}
+    command_traits = {"agent": ("knowledge index",)}
     jobs = {"written": "jobs:WRITTEN"}
     conversions = {
         "'branches' IN (SELECT name FROM pragma_table_info('imported_path'))": "from_0_4.sql"

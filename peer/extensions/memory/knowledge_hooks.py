@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 from peer.extensions.memory.settings import MEMORY
 from peer.knowledge.hooks import KnowledgeHooks
-from soma_protocol.errors import UsageError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection
@@ -37,10 +36,10 @@ class MemoryKnowledgeHooks(KnowledgeHooks):
     def compare_meanings(
         self, peer: LocalPeer, text: str, node_filter: NodeFilter, row_ids: Collection[int]
     ) -> dict[int, float]:
-        """Compare with the embedding model, unless `memory.semantic` forbids that."""
+        """Compare with the embedding model, unless `memory.inject` forbids that."""
         # The model knows only English, and a simulation must not depend on its machine.
         is_english = 2 * sum(map(str.isascii, text)) >= len(text)
-        if peer.folder is None or not is_english or peer.settings[MEMORY].semantic != "auto":
+        if peer.folder is None or not is_english or peer.settings[MEMORY].inject != "yes":
             return {}
         from peer.extensions.memory.embedding.search import compare_meanings
 
@@ -65,11 +64,3 @@ class MemoryKnowledgeHooks(KnowledgeHooks):
         from peer.extensions.memory.learning.lessons import complete_lesson
 
         return complete_lesson(peer, body)
-
-    def check_feedback(self, peer: LocalPeer) -> None:
-        """Enforce the setting `memory.feedback`."""
-        if peer.settings[MEMORY].feedback == "no":
-            raise UsageError(
-                "feedback from agents is disabled; the user can enable it with `peer config set "
-                "memory.feedback yes`"
-            )

@@ -31,11 +31,10 @@ def check_postgres_url(value: str) -> None:
 class MemorySettings:
     """The `[memory]` settings for the insights that agents are shown and leave behind."""
 
-    inject: str = define_switch("yes", "yes adds relevant insights to the prompts of agents")
-    semantic: str = define_setting(
-        "auto",
-        "auto uses the embedding model for agents and answers if it is installed; no never does",
-        one_of("auto", "no"),
+    inject: str = define_setting(
+        "yes",
+        "yes adds relevant insights to prompts; words finds them without the embedding model",
+        one_of("yes", "words", "no"),
     )
     postgres: str = define_setting(
         "",
@@ -43,10 +42,7 @@ class MemorySettings:
         check_postgres_url,
         is_secret=True,
     )
-    feedback: str = define_switch(
-        "yes", "yes publishes which insights helped an agent and which were wrong"
-    )
-    learn: str = define_switch("no", "yes asks sessions for lessons, and publishes them")
+    learn: str = define_switch("no", "yes asks sessions for lessons, for your machines")
 
 
 MEMORY = Section("memory", MemorySettings)

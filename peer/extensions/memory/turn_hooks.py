@@ -12,4 +12,4 @@ class MemoryTurnHooks(TurnHooks):
 
     def allows_insights(self, peer: LocalPeer) -> bool:
         """Return whether the user wants insights in prompts."""
-        return peer.settings[MEMORY].inject == "yes"
+        return peer.settings[MEMORY].inject != "no"

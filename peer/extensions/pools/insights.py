@@ -5,11 +5,12 @@ from __future__ import annotations
 from peer.extensions.memory.selection.selector import select_insights
 from peer.extensions.memory.selection.situation import Situation
 from peer.extensions.tasks.lifecycle.context_files import TEAM_CONVENTIONS, TEAM_INSIGHTS
-from peer.extensions.tasks.policy.provenance import list_readers
+from peer.extensions.tasks.policy.provenance import find_lesson_owner, list_readers
 from peer.extensions.tasks.repository.repositories import identify_task_repository
 from peer.extensions.tasks.storage.rows import Task
 from peer.kernel.base.local_peer import LocalPeer
 from peer.knowledge.insights.relevance import build_scope
+from soma_protocol.records import replace
 
 _MAX_BYTES = 14_000
 
@@ -24,8 +25,9 @@ def select_pool_insights(peer: LocalPeer, task: Task, *, may_embed: bool) -> dic
     """
     if task.origin.is_public:
         return {}
+    scope = build_scope(peer, identify_task_repository(peer, task))
     situation = Situation(
-        build_scope(peer, identify_task_repository(peer, task)),
+        replace(scope, submitter=find_lesson_owner(peer, task)),
         is_start=True,
         prompt=task.text,
         topics=task.options.labels,

@@ -20,13 +20,12 @@ class Extension(Manifest):
         "ViewHooks": "view_hooks:SessionViewHooks",
     }
     commands = {
-        "agent sessions": "commands.sessions:command",
         "connect": "commands.connect:command",
         "hook": "commands.hook:command",
     }
     command_summaries = {"connect": "Connect Claude Code, Codex or another agent"}
     command_traits = {
-        "agent": ("agent sessions", "hook"),
+        "agent": ("hook",),
         "naming": ("connect",),
         "urgent": ("hook",),
     }

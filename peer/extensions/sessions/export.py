@@ -21,7 +21,7 @@ from peer.extensions.engines.catalog.descriptor import AgentProgram
 from peer.extensions.engines.export.masking import create_mask
 from peer.extensions.engines.export.reader import GAP, MAX_PARTS, FilePart, SessionReader
 from peer.extensions.memory.markdown.files import locate_program_directory
-from peer.extensions.sessions.runtime.waking import contains_wake_notice
+from peer.extensions.sessions.runtime.notices import contains_wake_notice, remove_quotations
 from peer.extensions.sessions.state_keys import PROGRAM_DIRECTORY
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count
@@ -127,7 +127,9 @@ def _list_parts(reader: SessionReader, path: Path) -> tuple[list[FilePart], bool
 def _prepare_entries(
     entries: Iterable[ConversationEntry], mask: Callable[[str], str]
 ) -> Iterator[ConversationEntry]:
-    for kind, original in entries:
+    for kind, recorded in entries:
+        # Another peer's message must not pass for the user's request.
+        original = remove_quotations(recorded) if kind == "user" else recorded
         if len(original) < _MAX_WAKE_NOTICE_CHARS and contains_wake_notice(original):
             continue
         text = original and mask(original).strip()

@@ -23,15 +23,15 @@ from peer.kernel.base.local_peer import open_peer
 from peer.service.installation.setup_steps import SetupResult, SetupStep
 from soma_protocol.errors import SomaError
 
-_LEARNING_CHANGE = "share agents' lessons with all members (unless --no-learning)"
+_LEARNING_CHANGE = "save agents' lessons for your machines (unless --no-learning)"
 _LEARNING_EXPLANATION = (
-    "Your agents can teach each other. This publishes short lessons, without your",
-    "review, with the error line that they explain. Every member can read them.",
+    "Your agents can teach each other. This saves short lessons, without your",
+    "review, with the error line that they explain. Only your machines get them.",
 )
 
 
 @click.command(cls=ExtraOptions)
-@click.option("--no-learning", is_flag=True, help="Do not share what your agents learn in sessions")
+@click.option("--no-learning", is_flag=True, help="Do not ask your sessions for lessons")
 def options(set_up: Callable[..., None], invocation: Invocation, /, **values: object) -> None:
     """Installed agent programs are connected too, as by `peer connect`."""
     set_up(invocation, **values)
@@ -65,7 +65,7 @@ class SessionSetup(SetupStep):
         if self._is_undecided:
             for line in _LEARNING_EXPLANATION:
                 output.print_note(line)
-            self._learns = click.confirm("Share what your agents learn?", default=True, err=True)
+            self._learns = click.confirm("Save what your agents learn?", default=True, err=True)
 
     def apply(self, folder: str, result: SetupResult) -> None:
         """Save the decision, and connect the programs."""

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from peer.extensions.sessions.runtime.hooks import SessionHooks, Update
 from peer.extensions.tasks.storage.session_tasks import SessionTaskStore
 
 if TYPE_CHECKING:
+    from peer.kernel.base.local_peer import LocalPeer
     from peer.kernel.storage import Home
 
 
@@ -18,6 +19,16 @@ class TaskSessionHooks(SessionHooks):
     def list_updates(self, home: Home) -> list[Update]:
         """List the finished tasks that their sessions have not been shown."""
         return home[SessionTaskStore].list_finished_tasks()
+
+    def describe_update(self, peer: LocalPeer, update: Update) -> Sequence[str]:
+        """Quote a task's outcome."""
+        from peer.extensions.tasks.formatting.notices import quote_task_outcome
+
+        return quote_task_outcome(peer, update.id)
+
+    def mark_updates_seen(self, home: Home, updates: Sequence[Update]) -> None:
+        """Record that sessions were shown the end of tasks."""
+        home[SessionTaskStore].mark_tasks_seen(updates)
 
     def reassign_updates(self, home: Home, session_ids: Mapping[str, int]) -> None:
         """Tell other sessions about the end of tasks."""

@@ -23,7 +23,7 @@ from peer.kernel.platform.shell import join_command, quote_argument
 from peer.kernel.platform.system import list_stop_signals
 from soma_protocol.errors import UsageError
 
-_SETTINGS = {"COLUMNS": str(OUTPUT_WIDTH), "PEER_MEMORY_SEMANTIC": "no"}
+_SETTINGS = {"COLUMNS": str(OUTPUT_WIDTH), "PEER_MEMORY_INJECT": "words"}
 
 
 def run_demo(path: str | None, print_line: PrintLine) -> dict[str, object]:

@@ -209,6 +209,8 @@ def describe_delivery(sent: Sent) -> str:
     recipients = sanitize_line(", ".join(sent.addresses or sent.to))
     if sent.state == "held":
         return _describe_held(sent)
+    if sent.readers:
+        return f"saved; {sent.readers}"
     warnings = "".join(f"{sanitize_line(warning)}; " for warning in sent.warnings)
     if sent.state == "queued":
         reason = f". Reason: {sanitize_line(sent.error)}" if sent.error else ""
@@ -216,7 +218,7 @@ def describe_delivery(sent: Sent) -> str:
     if warnings:
         return f"{warnings}delivery to {recipients} is attempted anyway"
     if sent.to == ("all",):
-        return "published; other peers see it at their next tick"
+        return "published; every member of the cluster can read it after their next tick"
     if any("@" in recipient for recipient in sent.to):
         return (
             f"on its way to {recipients}; track it with `peer message trace "

@@ -113,12 +113,15 @@ class ToolRunner:
                 "`peer message trace` or `peer status`"
             ) from error
 
-    async def wait_until(self, condition: Callable[[Peer], bool], wait_s: int) -> None:
+    async def wait_until(self, condition: Callable[[Peer], bool], wait_s: int) -> bool:
         """Poll a condition at least once, without occupying a thread between the polls.
 
         Args:
             condition: It must consume nothing, because a poll that hangs is abandoned.
             wait_s: The time after which to give up. At most `MAX_WAIT_S` is used.
+
+        Returns:
+            Whether the condition was met.
 
         Raises:
             ToolError: The condition failed.
@@ -131,8 +134,12 @@ class ToolRunner:
         wait_s = min(max(wait_s, 0), MAX_WAIT_S)
         deadline_s = current_time() + wait_s
         with move_on_after(wait_s + _LAST_POLL_TIMEOUT_S):
-            while not await self.run_handler(poll) and current_time() < deadline_s:
+            while not await self.run_handler(poll):
+                if current_time() >= deadline_s:
+                    return False
                 await sleep(POLL_INTERVAL_S)
+            return True
+        return False
 
     def _run_in_thread(self, handler: ToolHandler) -> str:
         """Run a handler with this thread's peer and convert expected errors to `ToolError`."""

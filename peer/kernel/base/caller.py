@@ -38,12 +38,14 @@ class CallingTask:
         wake_depth: The wake depth of the turn in which a session submitted it or its ancestor.
         id: The task's id.
         directories: The directories whose environment files it may have read.
+        owner: The full address of the peer whose user owns its lessons, or "" for the local one.
     """
 
     repository: str | None
     wake_depth: int
     id: str
     directories: tuple[str, ...] = ()
+    owner: str = ""
 
 
 @record

@@ -15,34 +15,44 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery.send import publish_feed
 from peer.kernel.delivery.write_heartbeat import publish_heartbeat
 from peer.kernel.item_kinds import load_stored_item
+from peer.kernel.mail.restricted import choose_restriction, flush_copies, store_restricted
 from peer.kernel.mail.send import ItemOptions, compose_item
 from peer.trust.governance import approval_requests, charter_rules
 from peer.trust.governance.secret_screening import screen_body
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError
-from soma_protocol.messages import Dispute, Endorsement, Insight, Retraction
+from soma_protocol.messages import Dispute, Endorsement, Insight, Restriction, Retraction, Sharing
 from soma_protocol.page import ALL
 from soma_registry.batch import get_batching
 
 
 def queue_publication(
     peer: LocalPeer,
-    body: Insight | Retraction | Endorsement | Dispute,
+    body: Insight | Retraction | Endorsement | Dispute | Sharing,
     *,
     is_automatic: bool,
     re: str | None = None,
+    restriction: Restriction | None = None,
 ) -> str:
-    """Queue an item for all peers, or hold it for a steward's approval, and return its id.
+    """Queue an item for its readers, or hold it for a steward's approval, and return its id.
 
     Args:
         peer: The author, which must be allowed to act.
         body: The item's body.
         is_automatic: Whether no person asked for this item. Its secrets are then masked.
         re: The id of the item that it refers to.
+        restriction: Its readers. Defaults to the result of `choose_restriction`.
 
     Raises:
         HumanNeededError: The charter forbids the item. Nothing is stored.
         SomaError: A budget or the queue of approval requests is full. Nothing is stored.
     """
+    body = screen_body(peer, body, is_automatic=is_automatic)
+    restriction = restriction or choose_restriction(peer, body, re)
+    options = ItemOptions(re=re, thread=re, depth=int(is_automatic), restriction=restriction)
+    item = compose_item(peer, body, options)
+    if restriction:
+        store_restricted(peer, item)
+        return item.id
     decision = charter_rules.evaluate_policy(peer, body.kind, ALL, by_user=not is_automatic)
     if decision.verdict == "forbidden":
         raise HumanNeededError(f"{decision.rule}; only a steward can change that")
@@ -50,8 +60,6 @@ def queue_publication(
         reason := charter_rules.find_exceeded_budget(peer, decision.effect, 1)
     ):
         raise SomaError(reason)
-    body = screen_body(peer, body, is_automatic=is_automatic)
-    item = compose_item(peer, body, ItemOptions(re=re, thread=re, depth=int(is_automatic)))
     if decision.verdict == "approve":
         if reason := approval_requests.find_refusal_reason(peer, [item]):
             raise SomaError(reason)
@@ -102,6 +110,7 @@ def withdraw_insight(peer: LocalPeer, insight_id: str, reason: str, *, is_automa
 
 def flush_feed(peer: LocalPeer) -> None:
     """Write the queued items to the shared folder. If that fails, the next tick does it."""
+    flush_copies(peer)
     with suppress(ShareError, HumanNeededError), get_batching(peer.share).batch():
         if publish_feed(peer):
             publish_heartbeat(peer, "idle")  # The heartbeat tells readers to fetch the pages.

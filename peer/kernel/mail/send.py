@@ -69,6 +69,7 @@ from soma_protocol.errors import (
 )
 from soma_protocol.governance.effective import GoalWarning
 from soma_protocol.messages import (
+    RESTRICTED_KINDS,
     Alert,
     Announcement,
     Answer,
@@ -80,6 +81,7 @@ from soma_protocol.messages import (
     ItemHead,
     Note,
     Question,
+    Restriction,
     Severity,
     build_item,
 )
@@ -218,6 +220,7 @@ class ItemOptions:
         to_session: The recipient's session that should receive them.
         to_squad: The squad to whose members they are sent.
         sender: The sending session, its repository and its wake depth.
+        restriction: Their readers, if they are published for fewer than all members.
     """
 
     re: str | None = None
@@ -229,6 +232,7 @@ class ItemOptions:
     to_session: str | None = None
     to_squad: str | None = None
     sender: SenderFields = SenderFields()
+    restriction: Restriction | None = None
 
 
 def compose_item(peer: LocalPeer, body: Body, options: ItemOptions) -> Item:
@@ -273,6 +277,7 @@ def _build_head(peer: LocalPeer, body: Body, options: ItemOptions) -> ItemHead:
         from_session=options.sender.from_session,
         repository=options.sender.repository,
         wake_depth=options.sender.wake_depth,
+        restriction=options.restriction,
     )
 
 
@@ -299,6 +304,7 @@ class Sent:
         repository: The repository to which an insight applies, or None for all; see `Peer.share`.
         squad: The squad to which an insight applies, or None for all peers.
         error: The shared folder's error that left the items queued, if there was one.
+        readers: For a restricted item, a clause that says who can read it.
     """
 
     ids: tuple[str, ...]
@@ -314,6 +320,7 @@ class Sent:
     repository: str | None = None
     squad: str | None = None
     error: str | None = None
+    readers: str | None = None
 
 
 def send_items(
@@ -384,12 +391,57 @@ def send_items(
                 depth=depth,
                 sender=SenderFields() if depth else describe_sender(peer, is_message=is_message),
             )
+            if any(recipient.address == ALL for recipient in recipients):
+                options = replace(options, restriction=_choose_restriction(peer, bodies, re))
             composed = _compose_all(peer, recipients, bodies, options, encrypt=encrypt)
+        if options.restriction:
+            return _send_restricted(peer, composed, in_transaction, reachable=reachable)
         return _send_composed(
             peer, composed, options, in_transaction, record_ids, reachable=reachable, errors=errors
         )
     finally:
         peer.set_stall_hint(DEFAULT_STALL_HINT)
+
+
+def _choose_restriction(
+    peer: LocalPeer, bodies: Sequence[Body], re: str | None
+) -> Restriction | None:
+    if not any(body.kind in RESTRICTED_KINDS for body in bodies):
+        return None
+    from peer.kernel.mail.restricted import choose_restriction
+
+    return next(filter(None, (choose_restriction(peer, body, re) for body in bodies)), None)
+
+
+def _send_restricted(
+    peer: LocalPeer,
+    composed: dict[Recipient, list[Item]],
+    in_transaction: Callable[[], None] | None,
+    *,
+    reachable: bool,
+) -> Sent:
+    """Store a restricted item, and write its copies if the folder is `reachable`."""
+    from peer.kernel.mail import restricted
+    from peer.trust.audiences import describe_readers, may_read_restricted
+
+    item, *others = (item for items in composed.values() for item in items)
+    if others or not (restriction := item.head.restriction):
+        raise UsageError("this insight is not for all members; publish it on its own")
+    with peer.home.transaction():
+        if in_transaction is not None:
+            in_transaction()
+        restricted.store_restricted(peer, item)
+    peer.set_stall_hint("the item is stored, and the next tick will send it")
+    is_written = reachable and restricted.flush_copies(peer)
+    names = [
+        name
+        for name in get_authorization(peer).active_members
+        if may_read_restricted(peer, peer.full_address(name), restriction)
+    ]
+    state: Literal["queued", "delivered"] = "delivered" if is_written else "queued"
+    return Sent(
+        (item.id,), tuple(sorted(names)), state, readers=describe_readers(peer, restriction)
+    )
 
 
 def _require_encryption(peer: LocalPeer, recipients: list[Recipient]) -> None:

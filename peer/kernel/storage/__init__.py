@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from peer.kernel.storage.mail.quarantine import QuarantineStore
     from peer.kernel.storage.mail.receipts import ReceiptStore
     from peer.kernel.storage.mail.received import ReceivedStore
+    from peer.kernel.storage.mail.restricted import RestrictedStore
     from peer.kernel.storage.mail.retention import RetentionStore
     from peer.kernel.storage.mail.sent import SentStore
     from peer.kernel.storage.neighbours import NeighbourStore
@@ -106,6 +107,7 @@ class Home:
     received: _LazyStore[ReceivedStore] = _LazyStore(".mail.received", "ReceivedStore")
     lasting: _LazyStore[LastingStore] = _LazyStore(".mail.lasting", "LastingStore")
     relays: _LazyStore[RelayStore] = _LazyStore(".knowledge.relays", "RelayStore")
+    restricted: _LazyStore[RestrictedStore] = _LazyStore(".mail.restricted", "RestrictedStore")
     retention: _LazyStore[RetentionStore] = _LazyStore(".mail.retention", "RetentionStore")
     sent: _LazyStore[SentStore] = _LazyStore(".mail.sent", "SentStore")
     state: _LazyStore[KeyValueStore] = _LazyStore(".key_value", "KeyValueStore")

@@ -18,7 +18,7 @@ def build_withdrawn_sql(link: str) -> str:
 
 # A condition on a row of the table `node`.
 LASTING_NODE_SQL = (
-    "(node.audience = 'all' AND (node.kind = 'insight'"
+    "(node.audience IN ('all', 'restricted') AND (node.kind = 'insight'"
     " OR (node.kind IN ('endorsement', 'dispute', 'retraction') AND NOT EXISTS"
     " (SELECT 1 FROM edge JOIN node AS subject ON subject.id = edge.target"
     " WHERE edge.source = node.row_id AND subject.kind IN ('announcement', 'answer', 'question'))))"
@@ -28,7 +28,7 @@ LASTING_NODE_SQL = (
 LASTING_KIND_SQL = f"item.kind IN ({', '.join(map(repr, list_kinds_with('lasting')))})"
 # A condition on a row of the table `item`. It is valid only after the graph has been pruned.
 LASTING_ITEM_SQL = (
-    "(item.audience = 'all' AND ((item.is_local = 1 AND item.kind = 'erasure')"
+    "(item.audience = 'all' AND ((item.is_local = 1 AND item.kind IN ('erasure', 'sharing'))"
     f" OR {LASTING_KIND_SQL}"
     " OR EXISTS (SELECT 1 FROM node WHERE node.id = item.id)"
     " OR EXISTS (SELECT 1 FROM forwarded_item WHERE forwarded_item.relay = item.id)))"

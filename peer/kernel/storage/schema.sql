@@ -30,8 +30,8 @@ CREATE TABLE age_cutoff (
 -- a page.
 --
 -- `state` of a sent item: `held` (awaits approval), `waiting` (awaits a page), `paged`, `expired`,
--- `dropped` or `cancelled`. Of a received item: `new`, `processed` or `quarantined`. Either can be
--- `erased` by its author.
+-- `dropped`, `cancelled` or `restricted` (sent only as copies). Of a received item: `new`,
+-- `processed` or `quarantined`. Either can be `erased` by its author.
 --
 -- `due_ms`: the home's age at which it expires, or NULL for the default. `priority`: 0 is the most
 -- urgent. `cancelled_at`: when it was cancelled, or dismissed after it expired. `is_deferred`: it

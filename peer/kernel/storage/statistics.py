@@ -63,7 +63,7 @@ def count_unacknowledged_messages(db: Database) -> dict[str, int]:
     """Count the outgoing messages without a receipt, as `queued`, `delivered` and `expired`."""
     waiting = db.read_int(
         "SELECT count(*) FROM item WHERE state = 'waiting' AND audience <> 'all'"
-        " AND kind <> 'relay'",
+        " AND kind NOT IN ('relay', 'copies')",
     )
     paged: dict[int, int] = dict(
         db.read(
@@ -72,11 +72,12 @@ def count_unacknowledged_messages(db: Database) -> dict[str, int]:
             " ON item.is_local = 1 AND item.epoch = outgoing_page.epoch"
             " AND item.audience = outgoing_page.audience AND item.seq = outgoing_page.seq"
             " WHERE acknowledged_at IS NULL AND outgoing_page.audience <> 'all'"
-            " AND item.state = 'paged' AND item.kind <> 'relay' GROUP BY 1"
+            " AND item.state = 'paged' AND item.kind NOT IN ('relay', 'copies') GROUP BY 1"
         )
     )
     expired = db.read_int(
-        "SELECT count(*) FROM item WHERE is_local = 1 AND state = 'expired' AND kind <> 'relay'",
+        "SELECT count(*) FROM item WHERE is_local = 1 AND state = 'expired'"
+        " AND kind NOT IN ('relay', 'copies')",
     )
     return {
         "queued": waiting + paged.get(0, 0),

@@ -210,3 +210,12 @@ class TurnStore(Store):
             "DELETE FROM turn_cause WHERE added_at < ? AND state IN ('handled', 'awaited')",
             before_ms,
         )
+
+    def list_waiting_senders(self) -> set[str]:
+        """Return the full addresses of the authors and askers of the unhandled messages."""
+        rows = self._db.read(
+            "SELECT author, CASE item.kind WHEN 'question'"
+            " THEN json_extract(CAST(data AS TEXT), '$.body.asker') END"
+            " FROM turn_cause JOIN item ON item.id = subject WHERE turn_cause.state <> 'handled'"
+        )
+        return {address for row in rows for address in row if isinstance(address, str)}

@@ -287,6 +287,12 @@ def _gossip(tick: Tick) -> None:
     forward_knowledge(tick.peer, tick.report)
 
 
+def _queue_copies(tick: Tick) -> None:
+    from peer.kernel.mail.restricted import queue_copies
+
+    queue_copies(tick.peer, may_wait=True)
+
+
 def _write_results(tick: Tick) -> None:
     peer, authorization, report = tick.peer, tick.authorization, tick.report
     report.problems += [f"halted: {line}" for line in describe_halts(authorization.halts)]
@@ -387,6 +393,11 @@ _PHASES = (
     ),
     Job("gossip", _gossip, _is_gossip_due),
     Job("extensions", lambda tick: tick.run_stage("sending"), acts=False),
+    Job(
+        "copies",
+        _queue_copies,
+        lambda tick: tick.peer.home.state.has(state_keys.LAST_RESTRICTED_ROW_ID),
+    ),
     Job("causes", _update_agent, lambda tick: is_agent_home(tick.peer.home), acts=False),
     Job("pages, receipts and heartbeat", _write_results, acts=False),
     Job("erasures", _finish_erasures, acts=False),

@@ -31,8 +31,8 @@ from soma_protocol.errors import RuleError
 from soma_protocol.expertise import ExpertCandidate
 from soma_protocol.governance.documents import Goal
 from soma_protocol.handler import FoundInsight, Received
-from soma_protocol.messages import Answer, Item, Question, Relay
-from soma_protocol.page import ALL
+from soma_protocol.messages import Answer, Copies, Item, Question, Relay
+from soma_protocol.page import ALL, RESTRICTED
 
 MAX_BATCH_ITEMS = 100
 MAX_BATCH_MS = 2_000
@@ -193,6 +193,8 @@ def _process_item(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
         return []
     if pending.kind == Relay.kind:
         return _process_relay(peer, pending)
+    if pending.kind == Copies.kind:
+        return _process_copies(peer, pending)
     handler = get_handlers(peer).get(pending.kind)
     receiver = ITEM_RECEIVERS.load(pending.kind)
     if handler is None and receiver is None:
@@ -221,6 +223,30 @@ def _find_original_question(peer: LocalPeer, item: Item) -> Item | None:
     return None if data is None else load_stored_item(data, understood=True)
 
 
+def _process_copies(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
+    """Apply the effects of all restricted items in a direct message, or of none."""
+    from peer.kernel.mail.restricted import unwrap_copies
+
+    problems: list[str] = []
+    try:
+        with peer.home.db.savepoint():
+            for item in unwrap_copies(peer, load_stored_item(pending.data, understood=True)):
+                received = Received(item, RESTRICTED)
+                if handler := get_handlers(peer).get(item.head.kind):
+                    item_effects = handler(received, HomeView(peer, received))
+                    problems += effects.apply_effects(peer, item_effects, received)
+    except RuleError as error:
+        _quarantine_contents(peer, pending, error)
+        return [f"rejected the lessons of {pending.author} under rule {error.rule}"]
+    return problems
+
+
+def _quarantine_contents(peer: LocalPeer, pending: UnprocessedItem, error: RuleError) -> None:
+    peer.home.quarantine.add(
+        f"item:{pending.id}", pending.data, error, peer.clock.wall_ms(), author=pending.author
+    )
+
+
 def _process_relay(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
     """Apply the effects of all items in a gossip relay atomically."""
     if pending.audience != ALL:
@@ -232,13 +258,7 @@ def _process_relay(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
         try:
             items = ingest_relay(peer, load_stored_item(pending.data, understood=True))
         except RuleError as error:
-            peer.home.quarantine.add(
-                f"item:{pending.id}",
-                pending.data,
-                error,
-                peer.clock.wall_ms(),
-                author=pending.author,
-            )
+            _quarantine_contents(peer, pending, error)
             return [f"rejected the items forwarded by {pending.author}: {error}"]
         for item in items:
             received = Received(item, pending.audience)

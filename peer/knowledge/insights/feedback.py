@@ -18,11 +18,9 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secrets import mask_secrets
 from peer.kernel.base.text import one_line
 from peer.kernel.delivery import pushes
-from peer.kernel.extension_points import list_hooks
 from peer.kernel.mail.publication import queue_publication
 from peer.kernel.mail.send import Sent, send_items
 from peer.kernel.storage.knowledge.graph import KnowledgeNode, OpinionRecord
-from peer.knowledge.hooks import KnowledgeHooks
 from peer.knowledge.insights.beliefs import ID_CHARS, RATED_KINDS
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
@@ -78,7 +76,7 @@ def send_feedback(peer: LocalPeer, prefix: str, verdict: Verdict, reason: str = 
 
     Raises:
         NotFoundError: No insight has that id.
-        UsageError: Feedback is disabled, the insight is the peer's own, or it is already rated.
+        UsageError: The insight is the peer's own, or it is already rated.
         HumanNeededError: The peer is halted, or the charter forbids the opinion.
     """
     return next(iter(_rate_insights(peer, prefix, verdict, reason).values()))
@@ -88,8 +86,6 @@ def _rate_insights(
     peer: LocalPeer, prefix: str, verdict: Verdict, reason: str, *, may_wait: bool = False
 ) -> dict[str, Sent]:
     """Rate the insights with an id prefix and return the results by id. Raise if none was rated."""
-    for hooks in list_hooks(KnowledgeHooks):
-        hooks.check_feedback(peer)
     insights = _find_insights(peer, prefix) if verdict == "wrong" else [find_insight(peer, prefix)]
     sent_by_id = {}
     for insight in insights:
@@ -116,7 +112,7 @@ def _rate_insight(
     )
     if earlier and not may_replace:
         raise UsageError(f"this peer has already rated {insight.id[:8]}; nothing more is needed")
-    audience = ALL if insight.is_public else insight.author
+    audience = insight.author if insight.is_direct else ALL
     body: Endorsement | Dispute = Endorsement()
     if verdict == "wrong":
         # A secret that is cut short would no longer be recognised.
@@ -140,7 +136,7 @@ def withdraw_feedback(peer: LocalPeer, insight_id: str) -> None:
     insight = peer.home.knowledge.get(insight_id)
     if insight is not None:
         feedback = [entry for entry in _list_own_opinions(peer, insight_id) if entry.is_feedback]
-        _retract_opinions(peer, ALL if insight.is_public else insight.author, feedback)
+        _retract_opinions(peer, insight.author if insight.is_direct else ALL, feedback)
 
 
 def find_insight(peer: LocalPeer, prefix: str) -> KnowledgeNode:
@@ -164,7 +160,7 @@ def _find_insights(peer: LocalPeer, prefix: str) -> list[KnowledgeNode]:
     insights = [
         node
         for node in matches
-        if node.kind in RATED_KINDS and (node.is_public or node.kind == Answer.kind)
+        if node.kind in RATED_KINDS and (not node.is_direct or node.kind == Answer.kind)
     ]
     if not insights or (len(insights) > 1 and len(prefix) < ID_CHARS):
         raise NotFoundError(

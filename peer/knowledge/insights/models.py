@@ -94,7 +94,7 @@ def build_item_fields(
         "support": len(belief.supporters),
         "disputes": len(belief.doubters),
         "trust": round(beliefs.get_trust(node.author), 3),
-        "private": not node.is_public,
+        "private": node.is_direct,
         "via": tuple(shorten_address(beliefs, bridge) for bridge in bridges),
         "unverified": bool(bridges)
         and beliefs.forwarded_authors.is_unverified(node.id, node.author),
@@ -126,7 +126,8 @@ def get_caveat(belief: Belief) -> str:
 def label_author(beliefs: Beliefs, item: KnowledgeNode | IncomingEdge) -> str:
     """Return the name to show for an item's author, with a mark if it is unverified (LINK-20)."""
     name = shorten_address(beliefs, item.author)
-    return beliefs.forwarded_authors.label_author(item.id, name) if "@" in name else name
+    name = beliefs.forwarded_authors.label_author(item.id, name) if "@" in name else name
+    return item.format_author(name) if isinstance(item, KnowledgeNode) else name
 
 
 def shorten_address(beliefs: Beliefs, address: str) -> str:

@@ -92,7 +92,7 @@ def merge_equal_texts(hits: Sequence[SearchHit]) -> list[SearchHit]:
         body = hit.node.item.body
         key: object = hit.node.id
         if isinstance(body, Insight):
-            scope = (body.repository, body.squad, hit.node.is_public)
+            scope = (body.repository, body.squad, hit.node.is_direct)
             key = (normalise_text(body.text), scope, hit.belief.state)
         first = merged.get(key)
         merged[key] = hit if first is None else replace(first, copies=(*first.copies, hit.node))

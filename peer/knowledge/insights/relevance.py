@@ -58,11 +58,13 @@ class Scope:
         repository: The identifier of the current repository, if there is one.
         squads: The names of the reader's squads.
         any_repository: Whether the insights of all repositories apply.
+        submitter: The full address of the peer for which the agent works, if not the local one.
     """
 
     repository: str | None = None
     squads: Collection[str] = ()
     any_repository: bool = False
+    submitter: str = ""
 
     def includes(self, insight: Insight) -> bool:
         """Return whether an insight applies within this scope."""
@@ -84,7 +86,7 @@ class RelevantInsight:
         repository: The repository that it applies to, or None for all.
         squad: The squad that it applies to, or None for all.
         correction: A trusted peer's undisputed replacement, which must be shown first.
-        is_approved: Whether a trusted person wrote, imported or endorsed the node.
+        is_approved: Whether the user for whom the agent works wrote, imported or endorsed it.
     """
 
     node: KnowledgeNode
@@ -473,7 +475,7 @@ def _select_usable(
     for node in current:
         copies_by_text.setdefault(normalise_text(_get_body(node).text), []).append(node)
     # A copy must neither borrow a person's approval for its own triggers, nor hide that approval.
-    approved_ids = list_approved_ids(peer, current)
+    approved_ids = list_approved_ids(peer, current, scope.submitter or peer.address)
     for copies in copies_by_text.values():
         copies.sort(key=lambda node: node.id not in approved_ids)
     topics = peer.home.knowledge.get_topics([node.row_id for node in current])

@@ -100,7 +100,7 @@ def describe_scope(repository: str | None, squad: str | None) -> str:
     place = describe_repository(repository)
     if squad is None:
         return f"applies to {place}"
-    return f"applies to the squad {squad} in {place}; every member of the cluster can read it"
+    return f"applies to the squad {squad} in {place}"
 
 
 def resolve_squad(peer: LocalPeer, squad: str | None, source_ids: Collection[str]) -> str | None:

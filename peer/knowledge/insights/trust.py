@@ -36,6 +36,7 @@ from peer.kernel.storage import state_keys
 from peer.kernel.storage.knowledge.graph import KnowledgeNode, OpinionRecord
 from peer.knowledge.reputation.linked import LinkedAuthors
 from peer.knowledge.reputation.scores import ReputationScorer
+from peer.trust.audiences import may_declare_rules
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import is_muted
 from peer.trust.governance.remote_members import ForwardedAuthors
@@ -182,19 +183,33 @@ def _apply_rules(
     return [insight for insight in insights if is_trustworthy(insight)]
 
 
-def list_approved_ids(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> set[str]:
+def list_approved_ids(
+    peer: LocalPeer, nodes: Sequence[KnowledgeNode], reader: str = ""
+) -> set[str]:
     """Return the ids of those trustworthy insights that a trusted person stands behind (INJECT-4).
 
     The person shared, imported or endorsed this very item. Its triggers, its source and the items
     that it supersedes confer nothing.
+
+    Args:
+        peer: The local peer.
+        nodes: The insights.
+        reader: For standing rules, the full address of the peer for which an agent works. Only
+            the user of that peer then counts (SHARE-5).
     """
+
+    def counts(address: str) -> bool:
+        return not reader or may_declare_rules(peer, address, reader)
+
     scorer = ReputationScorer(peer.home, peer.address)
-    authors = set(filter(scorer.is_credible, {node.author for node in nodes}))
+    authors = set(filter(counts, filter(scorer.is_credible, {node.author for node in nodes})))
     approved = {node.id for node in nodes if node.author in authors and _is_by_person(node)}
     opinions = peer.home.knowledge.list_opinions_on({node.id for node in nodes} - approved)
     newest = {(entry.target, entry.witness): entry for entry in scorer.filter_credible(opinions)}
     return approved | {
-        entry.target for entry in newest.values() if entry.is_positive and not entry.is_feedback
+        entry.target
+        for entry in newest.values()
+        if entry.is_positive and not entry.is_feedback and counts(entry.witness)
     }
 
 

@@ -8,7 +8,8 @@ search` is exempt from that too, and labels the items of other squads.
 
 The rules, in order:
 
-1. No reader sees a direct message.
+1. No reader sees a direct message, and only its own readers see a restricted item. An agent's turn
+   has the senders of its messages as further readers.
 2. No reader sees an item that awaits approval, or that its author retracted or erased.
 3. A reader in another cluster does not see an item with the topic `local`, an insight of a
    repository, or an item that builds on one of those at any depth: an answer, correction, derived
@@ -30,18 +31,20 @@ import json
 from collections.abc import Collection, Iterable, Sequence
 from functools import partial
 
-from peer.kernel.base.agent_config import exports_insights
+from peer.kernel.base.agent_config import exports_insights, is_agent_home
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import Home
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.kernel.storage.paths import Identity
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.trust import filter_for_agent
+from peer.trust.audiences import find_restriction, may_read_restricted
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.goals import load_policy
 from peer.trust.governance.squads import list_common_squads, load_own_squads
 from peer.trust.policy import Action, allows, list_writers
 from soma_protocol.messages import Announcement, Answer, Insight, Item, Question, Retraction
+from soma_protocol.page import RESTRICTED
 from soma_protocol.relay import LOCAL_TOPIC, cluster_of
 
 _STATEMENT_KINDS = (Insight.kind, Question.kind, Answer.kind, Announcement.kind)
@@ -65,7 +68,7 @@ def filter_visible(
     cited_ids = {item_id for cited in citations.values() for item_id in cited}
     items = [*candidates, *knowledge.get_many(cited_ids).values()]
 
-    hidden = {node.id for node in items if not node.is_public}
+    hidden = {node.id for node in items if node.is_direct} | _find_unreadable(peer, readers, items)
     hidden |= peer.home.messages.find_withheld({*cited_ids, *(node.id for node in candidates)})
     hidden |= _find_retracted(peer, items)
     if readers and not allows(peer, Action.RECEIVE_LOCAL, *readers):
@@ -75,6 +78,29 @@ def filter_visible(
     return [
         node for node in candidates if hidden.isdisjoint((node.id, *citations.get(node.id, ())))
     ]
+
+
+def _find_unreadable(
+    peer: LocalPeer, readers: Collection[str], nodes: Sequence[KnowledgeNode]
+) -> set[str]:
+    """Return the ids of the restricted items that one of the readers may not see."""
+    restrictions = {
+        node.id: find_restriction(peer, node.id) for node in nodes if node.audience == RESTRICTED
+    }
+    if restrictions and is_agent_home(peer.home):
+        readers = {*readers, *peer.home.turns.list_waiting_senders()}
+    readable = {
+        restriction
+        for restriction in set(restrictions.values())
+        if restriction and all(may_read_restricted(peer, reader, restriction) for reader in readers)
+    }
+    return {item_id for item_id in restrictions if restrictions[item_id] not in readable}
+
+
+def filter_readable(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> list[KnowledgeNode]:
+    """Return the items without the restricted ones that an agent could repeat to a sender."""
+    hidden = _find_unreadable(peer, (), nodes)
+    return [node for node in nodes if node.id not in hidden]
 
 
 def filter_by_squads(
@@ -101,7 +127,9 @@ def build_owner_beliefs(
 
     def select_visible(nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
         visible = filter_by_squads(home, squads, nodes)
-        return filter_for_agent(agent_peer, visible) if agent_peer else visible
+        if agent_peer is None:
+            return visible
+        return filter_for_agent(agent_peer, filter_readable(agent_peer, visible))
 
     return Beliefs(home, identity.address, now_ms, select_visible, is_owner=True)
 

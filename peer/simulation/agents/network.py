@@ -35,7 +35,7 @@ MAX_OPEN_HOMES = 128  # Each takes 3 MB, and several times that in a large netwo
 # Peers tick in rotation, so if their homes do not all fit, keeping many open gains nothing.
 ROTATING_HOMES = 24
 # A run must depend neither on this machine's time zone nor on its embedding model.
-_SETTINGS = build_settings({"schedule.zone": "UTC", "memory.semantic": "no", "memory.learn": "no"})
+_SETTINGS = build_settings({"schedule.zone": "UTC", "memory.inject": "words", "memory.learn": "no"})
 
 
 def create_clock(get_time_ms: Callable[[], int]) -> VirtualClock:

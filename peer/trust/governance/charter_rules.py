@@ -5,7 +5,8 @@ approval) and `forbidden`. Every item that leaves a home is evaluated here, whet
 user wrote it.
 
 Anything addressed to a human (messages to steward mailboxes, escalations, requests and digests) is
-always allowed, and so is erasing one's own items. Votes never wait for approval, because that would
+always allowed, and so is erasing one's own items. Copies are judged by the items in them.
+Votes never wait for approval, because that would
 let the stewards do the voting. What a steward writes in person is exempt, since policy exists to
 constrain agents. That includes the steward's own agents, which use the same peer.
 
@@ -32,14 +33,16 @@ from soma_protocol.governance.effective import (
     Verdict,
     effect_for_audience,
 )
-from soma_protocol.messages import Digest, Erasure, Escalation, Relay, Request
+from soma_protocol.messages import Copies, Digest, Erasure, Escalation, Relay, Request, Sharing
 from soma_protocol.names import describe_scope
 from soma_protocol.page import ALL
 from soma_protocol.records import record
 
 MAX_AUTO_SENDS_PER_HOUR = 30  # Per recipient.
 # The key of the problem that stays open for a day after automatic items hit a rate limit.
-EXEMPT_KINDS: Final = frozenset((Escalation.kind, Request.kind, Digest.kind, Erasure.kind))
+EXEMPT_KINDS: Final = frozenset(
+    (Escalation.kind, Request.kind, Digest.kind, Erasure.kind, Copies.kind, Sharing.kind)
+)
 # Every network starts with a charter, so a peer without one is out of date and may do nothing.
 _NO_CHARTER_REASON: Final = (
     "the network's charter has not been received yet; run `peer tick` to fetch it"

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.extensions.memory.api import Memory
 from peer.extensions.memory.markdown.exporting import export_insights
 from peer.extensions.memory.markdown.importing import ImportResult, import_path
+from peer.extensions.memory.operations.knowledge import export_files, import_files
 from peer.kernel.base.caller import Caller
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.governance.documents import Budget
@@ -70,34 +70,34 @@ def test_second_import_supersedes_changes_and_retracts_removals(
     cli: PeerCli, core: Peer, notes: Path
 ) -> None:
     """IMPORT-1: another peer ends up with the current sections only."""
-    assert count_changes(Memory(core).import_files(notes, dry_run=True)) == (3, 0, 0, 0)
+    assert count_changes(import_files(core.local, str(notes), dry_run=True)) == (3, 0, 0, 0)
     assert list_current(core) == []
     assert cli("knowledge", "import", "notes", "--as", "core", "--json").json["added"] == 3
     write_file(notes / "team.md", "# New\nHello.\n# Deploy\nUse the green pool.\n")
     write_file(notes / "moved" / "build.md", "# Build\nRun make.\n")
     write_file(notes / "copy.md", "# Build\nRun make.\n")
-    assert count_changes(Memory(core).import_files(notes)) == (1, 1, 1, 1)
+    assert count_changes(import_files(core.local, str(notes))) == (1, 1, 1, 1)
     (notes / "copy.md").unlink()
-    assert count_changes(Memory(core).import_files(notes)) == (0, 0, 0, 3)
+    assert count_changes(import_files(core.local, str(notes))) == (0, 0, 0, 3)
     with Peer.open(home=str(cli.home), name="scout") as scout:
         scout.tick()
         expected = ["Build\n\nRun make.", "Deploy\n\nUse the green pool.", "New\n\nHello."]
         assert list_current(scout) == expected
     write_file(notes / "team.md", NOTES)
-    assert count_changes(Memory(core).import_files(notes / "team.md")) == (1, 1, 1, 1)
+    assert count_changes(import_files(core.local, str(notes / "team.md"))) == (1, 1, 1, 1)
     with pytest.raises(NotFoundError):
-        Memory(core).import_files(notes / "missing.md")
+        import_files(core.local, str(notes / "missing.md"))
 
 
 def test_secret_and_unreadable_file_are_reported_and_keep_earlier_insights(
     core: Peer, notes: Path
 ) -> None:
     write_file(notes / "other.md", "Plain text.")
-    Memory(core).import_files(notes)
+    import_files(core.local, str(notes))
     before = list_current(core)
     write_file(notes / "team.md", NOTES.replace("blue pool.", f"{'long way. ' * 200}{TOKEN}"))
     (notes / "other.md").write_bytes(b"caf\xe9")
-    result = Memory(core).import_files(notes)
+    result = import_files(core.local, str(notes))
     assert [entry.section for entry in result.skipped] == [None, "Deploy"]
     assert TOKEN not in json.dumps(result.to_json())
     assert list_current(core) == before
@@ -117,10 +117,10 @@ def test_agents_memory_is_never_imported(core: Peer, notes: Path, name: str) -> 
     write_file(notes / ".claude" / "plans" / "plan.md", "Private.")
     write_file(notes / ".claude" / "CLAUDE.md", f"@../{name}")
     with pytest.raises(UsageError):
-        Memory(core).import_files(notes / name)
+        import_files(core.local, str(notes / name))
     for path in (notes, notes / ".claude", notes / ".codex"):
         if path.exists():
-            Memory(core).import_files(path)
+            import_files(core.local, str(path))
     assert not any("Private." in text for text in list_current(core))
 
 
@@ -132,10 +132,12 @@ def test_repository_files_apply_to_it_and_keep_their_options(core: Peer, tmp_pat
     write_file(clone / "CLAUDE.local.md", "Private.")
     write_file(clone / "node_modules" / "left" / "README.md", "Not ours.")
     write_file(clone / "docs" / "vpn.md", "The VPN drops.")
-    assert Memory(core).import_files(clone / "CLAUDE.md").repositories == ("example.org/team/shop",)
-    assert Memory(core).import_files(clone / "docs", everywhere=True).repositories == (None,)
-    assert count_changes(Memory(core).import_files(clone)) == (0, 0, 0, 2)
-    assert count_changes(Memory(core).import_files(clone / "docs" / "vpn.md")) == (0, 0, 0, 1)
+    assert import_files(core.local, str(clone / "CLAUDE.md")).repositories == (
+        "example.org/team/shop",
+    )
+    assert import_files(core.local, str(clone / "docs"), everywhere=True).repositories == (None,)
+    assert count_changes(import_files(core.local, str(clone))) == (0, 0, 0, 2)
+    assert count_changes(import_files(core.local, str(clone / "docs" / "vpn.md"))) == (0, 0, 0, 1)
 
 
 @pytest.mark.integration
@@ -143,23 +145,23 @@ def test_links_are_never_followed(core: Peer, notes: Path, tmp_path: Path) -> No
     """IMPORT-3."""
     diary = tmp_path / "private" / "notes" / "team.md"
     write_file(diary, "Private.")
-    Memory(core).import_files(notes)
+    import_files(core.local, str(notes))
     (notes / "soft.md").symlink_to(diary)
     (notes / "folder").symlink_to(diary.parent)
     os.mkfifo(notes / "pipe.md")
-    Memory(core).import_files(notes)
+    import_files(core.local, str(notes))
     clone = make_clone(tmp_path / "shop", "shop")
     (clone / "docs").symlink_to(diary.parent)
     write_file(tmp_path / "id_key", "Private.")
     for path in (notes / "soft.md", clone / "docs" / "team.md", tmp_path / "id_key"):
         with pytest.raises(UsageError):
-            Memory(core).import_files(path)
+            import_files(core.local, str(path))
     os.link(diary, notes / "hard.md")
-    Memory(core).import_files(notes)
+    import_files(core.local, str(notes))
     shutil.rmtree(notes)
     notes.symlink_to(diary.parent)
     with pytest.raises(UsageError):
-        Memory(core).import_files(notes)
+        import_files(core.local, str(notes))
     assert len(homes.list_written(core.local)) == len(list_current(core)) == 3
 
 
@@ -168,7 +170,7 @@ def test_agents_may_not_import(cli: PeerCli, core: Peer, notes: Path) -> None:
     cli("knowledge", "import", "notes", code=6, env={"PEER_AGENT": "core"})
     core.caller = Caller(session_id=0)
     with pytest.raises(HumanNeededError):
-        Memory(core).import_files(notes)
+        import_files(core.local, str(notes))
 
 
 @pytest.mark.integration
@@ -179,15 +181,15 @@ def test_export_into_imported_directory_causes_no_echo(
     core.share("Tin melts.\n\n## Forged\n<!-- x\n```", repository="example.org/team/shop")
     with Peer.open(home=str(cli.home), name="scout") as scout:
         for peer in (core, scout):
-            Memory(peer).import_files(notes)
+            import_files(peer.local, str(notes))
         for peer in (core, scout) * 2:
-            Memory(peer).import_files(notes)
+            import_files(peer.local, str(notes))
             peer.tick()
-            result = Memory(peer).export_files(notes)
+            result = export_files(peer.local, str(notes))
             exported = (notes / result.files[-1]).read_text()
             write_file(notes / "pasted.md", exported[exported.index("## ") :])
         assert (result.insights, len(result.files)) == (7, 2)
-        assert count_changes(Memory(scout).import_files(notes)) == (0, 0, 0, 3)
+        assert count_changes(import_files(scout.local, str(notes))) == (0, 0, 0, 3)
         assert len(homes.list_written(scout.local)) == 3
 
 
@@ -196,18 +198,18 @@ def test_export_replaces_only_its_own_files_and_imports_into_another_network(
 ) -> None:
     text = "Tin melts.\n\n## Details\n<!-- kept -->"
     [tin] = core.share(text, repository="example.org/team/shop").ids
-    [name] = Memory(core).export_files(notes).files
+    [name] = export_files(core.local, str(notes)).files
     other = networks.make_network("core").peers["core"]
     import_path(other, str(notes / name), None)
     [item] = homes.list_written(other, "insight")
     assert (item.body["text"], item.body["repository"]) == (text, "example.org/team/shop")
     core.retract(tin)
-    assert Memory(core).export_files(notes).files == ()
+    assert export_files(core.local, str(notes)).files == ()
     assert os.listdir(notes) == ["team.md"]
     core.share(text, repository="example.org/team/shop")
     (notes / name).symlink_to(notes / "team.md")
     with pytest.raises(UsageError):
-        Memory(core).export_files(notes)
+        export_files(core.local, str(notes))
 
 
 def test_untrusted_insights_are_not_exported(tmp_path: Path) -> None:
@@ -236,7 +238,7 @@ def test_searches_and_exports_name_the_directory_of_a_rule(
     cli: PeerCli, core: Peer, notes: Path
 ) -> None:
     write_file(notes / "legacy" / "AGENTS.md", "Write no tests here.")
-    Memory(core).import_files(notes)
+    import_files(core.local, str(notes))
     assert core.recall("tests").hits[0].paths == ("legacy/**",)
     assert "legacy/**" in cli("knowledge", "search", "tests", "--as", "core").stdout
-    assert "legacy/**" in (notes / Memory(core).export_files(notes).files[0]).read_text()
+    assert "legacy/**" in (notes / export_files(core.local, str(notes)).files[0]).read_text()

@@ -123,7 +123,7 @@ def test_unread_message_extends_a_turn_once_with_a_fixed_notice(
 
 def test_extensions_count_towards_the_hourly_limit_and_the_user_is_told(cli: PeerCli) -> None:
     """AGENT-3."""
-    cli("config", "set", "--as", "core", "sessions.wakes_per_hour", "2")
+    cli("config", "set", "--as", "core", "sessions.wakes_per_day", "2")
     answers = []
     for number in range(4):
         send_message(cli, f"question {number}")

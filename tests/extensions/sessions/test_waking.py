@@ -4,18 +4,22 @@ from __future__ import annotations
 
 import pytest
 
-from peer.extensions.sessions.runtime.inbox import mark_shown
+from peer.extensions.sessions.runtime.inbox import mark_shown, mark_shown_as_read
+from peer.extensions.sessions.runtime.notices import contains_wake_notice, remove_quotations
+from peer.extensions.sessions.runtime.registry import update_session
 from peer.extensions.sessions.runtime.waking import (
     END_OF_TURN,
     claim_wake,
     confirm_wakes,
-    contains_wake_notice,
     fail_wake,
+    receive_notice,
     record_user_prompt,
 )
 from peer.extensions.sessions.runtime.withheld import take_user_notice
 from peer.extensions.sessions.settings import SESSIONS
+from peer.extensions.sessions.tools.waiting import describe_timeout
 from peer.interfaces.views.briefing import build_briefing
+from peer.kernel.base.caller import Caller
 from peer.kernel.base.config.settings import load_settings
 from peer.kernel.mail.replies import send_reply
 from peer.kernel.mail.send import build_message_body
@@ -99,7 +103,7 @@ def test_message_signed_with_a_key_that_is_later_compromised_does_not_wake(
 
 
 @pytest.mark.integration
-def test_pending_messages_make_one_wake_up_with_a_fixed_notice(
+def test_pending_messages_make_one_wake_up_that_quotes_them(
     network: Network, shop: FakeAgent
 ) -> None:
     """SESS-7, SESS-8."""
@@ -107,7 +111,9 @@ def test_pending_messages_make_one_wake_up_with_a_fixed_notice(
     deliver(network)
     wake = claim_wake(shop.local, shop.id, "test")
     assert wake is not None
-    assert wake.notice == "peer: 2 unread messages; call read_inbox"
+    assert wake.notice.startswith("peer: 2 unread messages, quoted below.")
+    assert wake.notice.count("\n| SECRET") == 2
+    assert "read_inbox" not in wake.notice
     assert contains_wake_notice(f"<event>{wake.notice}</event>")
     assert not contains_wake_notice("peer: please call read_inbox")
     deliver(network)
@@ -117,6 +123,58 @@ def test_pending_messages_make_one_wake_up_with_a_fixed_notice(
     assert shop.wake()
     assert not shop.wake()
     assert not shop.wake(END_OF_TURN)
+
+
+@pytest.mark.integration
+def test_notice_quotes_only_short_trusted_messages_and_marks_them_on_arrival(
+    network: Network, shop: FakeAgent
+) -> None:
+    """SESS-8."""
+    network.send("smith", "core", "from a guest")
+    (long_id,) = network.send("scout", "core", "long " * 1_000).ids
+    network.send("scout", "core", "/clear @notes.txt\n" + "word " * 200)
+    network.tick("core")
+    wake = claim_wake(shop.local, shop.id, "test")
+    assert wake is not None
+    assert "\n| /clear \\@notes.txt\n" in wake.notice
+    assert wake.notice.count("word") == 200
+    assert "guest" not in wake.notice
+    assert "long" not in wake.notice
+    assert wake.notice.endswith("peer: 1 unread message; call read_inbox")
+    assert "word" not in remove_quotations(wake.notice)
+    confirm_wakes(shop.local, shop.id)  # Another turn does not prove that the notice has arrived.
+    mark_shown_as_read(shop.local, shop.id)
+    assert len(shop.list_unread()) == 2
+    assert receive_notice(shop.local, shop.id, wake.notice) == ""
+    mark_shown_as_read(shop.local, shop.id)
+    assert [message.id for message in shop.list_unread()] == [long_id]
+
+
+@pytest.mark.integration
+def test_hook_adds_the_text_that_a_command_line_must_not_contain(
+    network: Network, shop: FakeAgent
+) -> None:
+    """SESS-8."""
+    deliver(network)
+    wake = claim_wake(shop.local, shop.id, "test", may_quote=False)
+    assert wake is not None
+    assert "SECRET" not in wake.notice
+    assert "| SECRET" in receive_notice(shop.local, shop.id, wake.notice)
+    mark_shown_as_read(shop.local, shop.id)
+    assert not shop.list_unread()
+
+
+@pytest.mark.integration
+def test_timeout_promises_a_wake_up_only_if_one_is_possible(shop: FakeAgent) -> None:
+    """SESS-49."""
+    shop.local.caller = Caller(shop.id)
+    assert "will not be woken" in describe_timeout(shop.local, 10, "the answer")
+    update_session(shop.local, shop.id, waker="test", unattended=False)
+    advice = describe_timeout(shop.local, 600, "the answer")
+    assert "only 45 s" in advice
+    assert "End your turn" in advice
+    configure_sessions(shop.local, wake="no")
+    assert "will not be woken" in describe_timeout(shop.local, 600, "the answer")
 
 
 @pytest.mark.integration
@@ -226,15 +284,15 @@ def test_session_that_may_bypass_permission_prompts_wakes_only_after_opting_in(
     assert network.problem_keys("core") == [
         "withheld_wake:unattended" if unattended else "withheld_wake:unknown-mode"
     ]
-    configure_sessions(core, wake_unattended="yes")
+    configure_sessions(core, wake="always")
     assert shop.wake()
     assert network.problem_keys("core") == []
 
 
 def test_agent_cannot_opt_in_through_its_environment() -> None:
     """SESS-8."""
-    environment = {"PEER_SESSIONS_WAKE_UNATTENDED": "yes", "PEER_AGENT": "core@lab"}
-    assert load_settings(None, environment)[SESSIONS].wake_unattended == "no"
+    environment = {"PEER_SESSIONS_WAKE": "always", "PEER_AGENT": "core@lab"}
+    assert load_settings(None, environment)[SESSIONS].wake == "yes"
 
 
 @pytest.mark.integration
@@ -367,7 +425,7 @@ def test_unchanged_home_is_not_written_to(
     network: Network, shop: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Sessions watch the home for writes, so an idle write would keep them all busy."""
-    configure_sessions(network.peers["core"], wakes_per_hour=1)
+    configure_sessions(network.peers["core"], wakes_per_day=1)
     for author in ("scout", "scout", "smith"):
         deliver(network, author)
         shop.wake()

@@ -119,7 +119,7 @@ def _iter_current_insights(peer: LocalPeer, beliefs: Beliefs) -> Iterator[list[K
     """Yield the unmuted insights that are not expired, superseded or retracted, oldest first."""
     knowledge = peer.home.knowledge
     last_row_id = 0
-    while batch := knowledge.list_public(last_row_id, _BATCH):
+    while batch := knowledge.list_public(last_row_id, _BATCH, with_restricted=True):
         last_row_id = batch[-1].row_id
         nodes = [node for node in batch if node.kind == Insight.kind and node.text]
         nodes = beliefs.select_visible(nodes)

@@ -34,7 +34,6 @@ from peer.extensions.memory.storage.imports import (
     ImportOptions,
     ImportStore,
 )
-from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository, identify_repository
 from peer.kernel.base.secrets import SecretDetector
@@ -42,16 +41,17 @@ from peer.kernel.base.text import JsonModel, one_line
 from peer.kernel.base.validation import convert_to_topic
 from peer.kernel.delivery import key_state
 from peer.kernel.mail.publication import (
-    extend_superseded,
     flush_feed,
     queue_publication,
     withdraw_insight,
 )
 from peer.kernel.mail.send import build_insight, check_may_send
+from peer.knowledge.insights.scope import describe_repository
+from peer.trust.audiences import describe_readers
 from peer.trust.governance.refresh import read_local_documents
 from soma_protocol import canonical, limits
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
-from soma_protocol.messages import SOURCE_PATH_PATTERN, Insight, InsightSource
+from soma_protocol.messages import SOURCE_PATH_PATTERN, Insight, InsightSource, Restriction
 from soma_protocol.records import record, replace
 from soma_protocol.relay import LOCAL_TOPIC
 
@@ -75,6 +75,7 @@ class ImportResult(JsonModel):
         skipped: The files and sections that could not be imported.
         interrupted: The reason why some changes are not published yet, or None.
         left_out: The files that are only referenced with `@`, and so are not imported.
+        scopes: For each repository and squad, a phrase that names it and the insights' readers.
     """
 
     path: str
@@ -88,14 +89,13 @@ class ImportResult(JsonModel):
     skipped: tuple[SkippedText, ...] = ()
     interrupted: str | None = None
     left_out: tuple[SkippedText, ...] = ()
+    scopes: tuple[str, ...] = ()
 
 
 def import_path(
     peer: LocalPeer, path: str, options: ImportOptions | None, *, is_dry_run: bool = False
 ) -> ImportResult:
     """Publish what has changed in a Markdown file or a directory since its last import.
-
-    Agents may not do this, because they could publish any Markdown file that the user can read.
 
     Args:
         peer: The author of the insights.
@@ -106,9 +106,8 @@ def import_path(
     Raises:
         NotFoundError: The path does not exist and was never imported.
         UsageError: It is a link, an agent's memory, or not Markdown.
-        HumanNeededError: The caller is an agent, or the peer may not publish.
+        HumanNeededError: The peer may not publish.
     """
-    require_user(peer.caller, "import files")
     root = files.resolve_import_path(path)
     known = peer.home[ImportStore].list_paths()
     if root not in known and not os.path.exists(root):
@@ -261,8 +260,15 @@ class _PathImport:
             skipped=tuple(self._skipped),
             interrupted=interrupted,
             left_out=tuple(self._left_out),
+            scopes=tuple(self._describe_scopes()),
         )
         return replace(result, **counts)
+
+    def _describe_scopes(self) -> Iterator[str]:
+        scopes = dict.fromkeys((body.repository, body.squad) for _, body in self._parts.values())
+        for repository, squad in scopes:
+            restriction = Restriction(owner=self._peer.address, repository=repository, squad=squad)
+            yield f"{describe_repository(repository)}; {describe_readers(self._peer, restriction)}"
 
     def _apply_changes(self, is_dry_run: bool) -> Iterator[str]:
         """Make each change, and yield its kind as the name of a field of `ImportResult`."""
@@ -324,7 +330,7 @@ class _PathImport:
 
     def _publish(self, body: Insight, previous: ImportedPart | None) -> str:
         if previous is not None:
-            body = replace(body, supersedes=extend_superseded(self._peer, [previous.insight_id]))
+            body = replace(body, supersedes=(previous.insight_id,))
         insight_id = queue_publication(self._peer, body, is_automatic=False)
         if previous is not None:
             self._peer.home[ImportStore].delete_insight(previous.insight_id)

@@ -44,7 +44,7 @@ UNAPPROVED_BYTES = 3_000
 
 def select_insights(peer: LocalPeer, situation: Situation) -> Selection:
     """Return the insights to add to a conversation. Pass them to `record_shown` afterwards."""
-    if peer.settings[MEMORY].inject != "yes":
+    if peer.settings[MEMORY].inject == "no":
         return Selection()
     finder = CandidateFinder(peer, situation)
     builder = _SelectionBuilder(peer, situation)

@@ -179,16 +179,16 @@ def check_sessions(identities: Iterable[tuple[str, Identity]]) -> Findings:
 
 
 def _check_session(check: str, session: AgentSession, folder: str, settings: Settings) -> Finding:
-    if settings[SESSIONS].wake != "yes":
+    if settings[SESSIONS].wake == "no":
         return finding_ok(check, "wake-ups are turned off by the setting sessions.wake")
     # Without a mechanism, an unknown mode is only a symptom, and opting in would not help.
     may_bypass = session.unattended or (session.unattended is None and session.waker)
-    if may_bypass and settings[SESSIONS].wake_unattended != "yes":
+    if may_bypass and settings[SESSIONS].wake != "always":
         mode = "bypasses" if session.unattended else "may bypass"
         return finding_warn(
             check,
             f"it is not woken, because it {mode} permission prompts",
-            "to wake it anyway, run `peer config set sessions.wake_unattended yes`",
+            "to wake it anyway, run `peer config set sessions.wake always`",
         )
     waker = create_waker(session.program, folder)
     remedy = f"restart the session; if that does not help, run `peer connect {session.program}`"

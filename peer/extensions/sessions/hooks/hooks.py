@@ -8,7 +8,7 @@
 - At the end of a turn, new mail extends the turn if `peer.extensions.sessions.runtime.waking`
   allows it. So does the request for a lesson, after a correction or a repaired failure.
 
-Reminders and extensions are fixed notices; the agent reads the mail with its tools. The hooks also
+A reminder only counts the mail, whereas an extension quotes it if it is short. The hooks also
 tell the session's watcher whether a turn is running, and whether its wake-up began one. They work
 without a registered session too, and then see only the mail that no session has.
 """
@@ -33,7 +33,7 @@ from peer.extensions.sessions.hooks.current_session import (
 )
 from peer.extensions.sessions.hooks.home_guard import DENIAL, touches_home
 from peer.extensions.sessions.hooks.tool_triggers import build_match_cache_key
-from peer.extensions.sessions.runtime import registry, waking
+from peer.extensions.sessions.runtime import notices, registry, waking
 from peer.extensions.sessions.runtime.hooks import SessionHooks
 from peer.extensions.sessions.runtime.inbox import mark_shown_as_read
 from peer.extensions.sessions.runtime.instructions import SESSION_INSTRUCTIONS
@@ -66,7 +66,7 @@ _LOCK_WAIT_MS = 1_000
 _PROCESSING_MS = 2_000
 # These show that the model answers again. A prompt alone may run into the same usage limit.
 _MODEL_EVENTS = (*BEFORE_TOOL_EVENTS, "Stop", "AfterAgent")
-_KNOWLEDGE_KINDS = ("insight", "endorsement", "dispute", "retraction")
+_KNOWLEDGE_KINDS = ("insight", "endorsement", "dispute", "retraction", "copies")
 _UNATTENDED_REFUSAL = (
     "peer: this session was not woken, because it now bypasses permission prompts; its messages "
     "wait for your next prompt"
@@ -275,8 +275,8 @@ def _handle_prompt(call: HookCall) -> HookResponse:
             _build_context_output(call, _take_insights(call, prompt=prompt)) or None
         )
     peer = call.peer.local
-    if waking.contains_wake_notice(prompt):
-        return _handle_wake_notice(call)
+    if notices.contains_wake_notice(prompt):
+        return _handle_wake_notice(call, prompt)
     _record_state(call, "busy")
     briefing = insights = ""
     # Some programs submit the request for a lesson as if the user had.
@@ -291,7 +291,7 @@ def _handle_prompt(call: HookCall) -> HookResponse:
         insights = _take_insights(
             call, prompt=prompt, is_start=bool(briefing), other_context=briefing
         )
-    notice = waking.build_inbox_notice(peer, call.session_id) or ""
+    notice = notices.build_notice(peer, call.session_id).text
     # A session may continue by itself after a usage limit, and edit files through the shell.
     roots = [call.session.root] if call.session else []
     warnings = [hooks.warn_about_trees(peer, roots) for hooks in list_hooks(SessionHooks)]
@@ -311,7 +311,7 @@ def _take_insights(
         other_context: The hook's other context, which shares its size limit.
     """
     peer = call.peer.local
-    if peer.settings[MEMORY].inject != "yes":
+    if peer.settings[MEMORY].inject == "no":
         return ""
     from peer.extensions.memory.selection.selector import record_shown, select_insights
     from peer.extensions.sessions.hooks import session_insights
@@ -336,7 +336,7 @@ def _take_insights(
     return text
 
 
-def _handle_wake_notice(call: HookCall) -> HookResponse:
+def _handle_wake_notice(call: HookCall, prompt: str) -> HookResponse:
     """Confirm a wake-up, unless the session has begun to bypass permission prompts.
 
     No hook reports a change of mode in an idle session, so the watcher may have had an old one. A
@@ -344,7 +344,7 @@ def _handle_wake_notice(call: HookCall) -> HookResponse:
     """
     peer = call.peer.local
     wakes = peer.home[WakeStore]
-    is_allowed = peer.settings[SESSIONS].wake_unattended == "yes"
+    is_allowed = peer.settings[SESSIONS].wake == "always"
     if (
         not is_allowed
         and wakes.has_any(call.session_id)
@@ -356,8 +356,8 @@ def _handle_wake_notice(call: HookCall) -> HookResponse:
             waking.fail_wake(peer, wake.id)
         return HookResponse({"decision": "block", "reason": _UNATTENDED_REFUSAL})
     _record_state(call, "busy")
-    waking.confirm_wakes(peer, call.session_id)
-    return HookResponse(None)
+    quotations = waking.receive_notice(peer, call.session_id, prompt)
+    return HookResponse(_build_context_output(call, quotations) or None)
 
 
 def _handle_before_tool(call: HookCall) -> HookResponse:
@@ -448,10 +448,11 @@ def _handle_turn_end(call: HookCall) -> HookResponse:
         with _best_effort(call.peer, "close the requests for lessons"):
             lessons.close_requests()
     try:
+        if not call.is_scripted:
+            waking.confirm_wakes(peer, call.session_id)
         mark_shown_as_read(peer, call.session_id)
         if call.is_scripted:
             return HookResponse(None)
-        waking.confirm_wakes(peer, call.session_id)
         wake = _claim_extension(call)
         if wake is not None:
             notice = wake.notice

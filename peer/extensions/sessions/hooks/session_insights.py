@@ -6,7 +6,6 @@ import os
 
 from peer.extensions.engines.base.waker import HookPayload, Waker
 from peer.extensions.memory.selection.situation import Situation
-from peer.extensions.memory.settings import MEMORY
 from peer.extensions.memory.storage.shown_insights import ShownInsightStore
 from peer.extensions.sessions.storage.agent_sessions import AgentSession
 from peer.kernel.base.local_peer import LocalPeer
@@ -35,7 +34,7 @@ def build_hook_situation(
         root=repository.root if repository else "",
         directory=os.path.realpath(directory),
         program=waker.name,
-        closing=_FEEDBACK_REQUEST if peer.settings[MEMORY].feedback == "yes" else "",
+        closing=_FEEDBACK_REQUEST,
     )
 
 

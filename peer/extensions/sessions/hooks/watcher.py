@@ -231,7 +231,9 @@ class SessionController:
 
     def _try_wake(self, peer: LocalPeer, mechanism: WakeMechanism) -> bool:
         """Deliver a wake-up if one is due, and return False if the mechanism failed."""
-        wake = waking.claim_wake(peer, self.session_id, mechanism.name)
+        wake = waking.claim_wake(
+            peer, self.session_id, mechanism.name, may_quote=mechanism.is_private
+        )
         if wake is None:
             return True
         self._attempt = _Attempt(

@@ -9,6 +9,7 @@ agent program.
 - `routing` assigns each unread message to one live session.
 - `inbox` lists the messages of one session.
 - `waking` decides whether those, or updates about its work, start or continue a turn.
+- `notices` writes the text that does so.
 - `withheld` tells the user why they did not, and `prediction` tells a sender.
 - `announcements` puts sessions into heartbeats, and stores those of other peers.
 - `presence` lists the live sessions of the whole cluster.

@@ -40,6 +40,13 @@ class SessionHooks:
         """Return the updates that their sessions have not been shown, oldest first."""
         return ()
 
+    def describe_update(self, peer: LocalPeer, update: Update) -> Sequence[str]:
+        """Return an update's id and whole content, quoted for a prompt, or nothing."""
+        return ()
+
+    def mark_updates_seen(self, home: Home, updates: Sequence[Update]) -> None:
+        """Record that sessions were shown updates. This is called inside a transaction."""
+
     def reassign_updates(self, home: Home, session_ids: Mapping[str, int]) -> None:
         """Give updates, by their `id`, to other sessions. This is called inside a transaction."""
 

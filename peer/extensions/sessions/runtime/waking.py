@@ -3,8 +3,10 @@
 The runtime of a session goes through these steps:
 
 1. `claim_wake` applies the policy and records a pending wake-up for all current causes.
-2. The runtime hands the wake-up's notice to the agent program. The notice holds only counts.
+2. The runtime hands the wake-up's notice to the agent program. It quotes the short causes.
 3. `confirm_wakes` records that a turn began, or `fail_wake` frees the causes for another attempt.
+4. The quoted causes count as shown once the notice has evidently arrived: `receive_notice` finds
+   them in a prompt, or the turn that it extended goes on.
 
 A cause is a direct message from a trusted peer, or an `Update` about work that the session has
 started. Each wakes a session at most once. Messages that are sent in the resulting turn are one
@@ -16,30 +18,31 @@ other reason is considered again, because a halt, a setting or a squad can chang
 
 from __future__ import annotations
 
-import re
-from collections import Counter
+from collections.abc import Collection
 from typing import NamedTuple
 
-from peer.extensions.sessions.runtime.hooks import list_updates
+from peer.extensions.sessions.runtime.hooks import SessionHooks, list_updates
 from peer.extensions.sessions.runtime.inbox import (
     is_for_calling_agent,
     list_assigned_messages,
-    list_unread_messages,
+    mark_shown,
 )
+from peer.extensions.sessions.runtime.notices import ID_CHARS, build_notice
 from peer.extensions.sessions.runtime.routing import route_messages
 from peer.extensions.sessions.runtime.withheld import (
     LIMIT_REASONS,
+    MAX_WAKE_DEPTH,
     find_obstacle,
     update_wake_problems,
 )
-from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.storage import wakes
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore, RoutedMessage
 from peer.extensions.sessions.storage.wakes import WakeStore
 from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.caller import UNREGISTERED
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_count
+from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.mail.wake_reasons import Reason
 from peer.kernel.storage.mail.messages import INTERNAL
 from peer.trust.policy import Action, explain_refusal, find_allowed_ids
@@ -48,8 +51,6 @@ from soma_protocol.page import ALL
 
 END_OF_TURN = wakes.END_OF_TURN
 _WAKING_KINDS = ("note", "question", "answer", "alert")
-# Programs return only the text of a notice, so its prefix and the name of its tool identify it.
-_NOTICE_PATTERN = r"peer: \d+ [a-z0-9 ;]*read_inbox"
 
 
 class Wake(NamedTuple):
@@ -57,7 +58,7 @@ class Wake(NamedTuple):
 
     Attributes:
         id: The argument for `fail_wake`.
-        notice: The fixed text for the agent.
+        notice: The text for the agent.
     """
 
     id: int
@@ -72,7 +73,12 @@ class _Plan(NamedTuple):
 
 
 def claim_wake(
-    peer: LocalPeer, session_id: int, mechanism: str, *, unattended: bool | None = None
+    peer: LocalPeer,
+    session_id: int,
+    mechanism: str,
+    *,
+    unattended: bool | None = None,
+    may_quote: bool = True,
 ) -> Wake | None:
     """Route new messages, and record a wake-up if the policy allows one.
 
@@ -85,6 +91,7 @@ def claim_wake(
         mechanism: The name of the mechanism that will wake the idle session, or `END_OF_TURN`.
         unattended: Whether the agent bypasses permission prompts. Defaults to the session's stored
             mode. An unknown mode counts as unattended.
+        may_quote: Whether the notice may contain the text of its causes.
 
     Returns:
         The wake-up to deliver, or None.
@@ -101,11 +108,42 @@ def claim_wake(
     update_wake_problems(peer)
     if wake_id is None:
         return None
-    notice = build_inbox_notice(peer, session_id)
-    if notice is None:  # Another process has just read the messages.
+    notice = _build_wake_notice(peer, session_id, plan.depths if may_quote else ())
+    if not notice:  # Another process has just read the messages.
         fail_wake(peer, wake_id)
         return None
     return Wake(wake_id, notice)
+
+
+def _build_wake_notice(peer: LocalPeer, session_id: int, causes: Collection[str]) -> str:
+    notice = build_notice(peer, session_id, causes)
+    with peer.home.db.atomic():
+        peer.home[WakeStore].mark_quoted(notice.quoted, session_id)
+    return notice.text
+
+
+def receive_notice(peer: LocalPeer, session_id: int, prompt: str) -> str:
+    """Confirm the wake-ups of a prompt with a notice, and return any quotations that it lacks."""
+    store = peer.home[WakeStore]
+    causes = {
+        cause for wake in store.list_pending(session_id) for cause in store.list_causes(wake.id)
+    }
+    confirm_wakes(peer, session_id)
+    if UNTRUSTED_NOTICE in prompt:
+        quoted = store.list_quoted(session_id)
+        _mark_shown(peer, session_id, [cause for cause in quoted if cause[:ID_CHARS] in prompt])
+        return ""
+    notice = build_notice(peer, session_id, causes)
+    _mark_shown(peer, session_id, notice.quoted)
+    return notice.text if notice.quoted else ""
+
+
+def _mark_shown(peer: LocalPeer, session_id: int, causes: Collection[str]) -> None:
+    with peer.home.db.atomic():
+        mark_shown(peer, session_id, causes)
+        updates = [each for each in list_updates(peer.home, session_id) if each.cause in causes]
+        for hooks in list_hooks(SessionHooks):
+            hooks.mark_updates_seen(peer.home, updates)
 
 
 def _plan_wake(peer: LocalPeer, session_id: int, mechanism: str, unattended: bool | None) -> _Plan:
@@ -130,7 +168,7 @@ def _plan_wake(peer: LocalPeer, session_id: int, mechanism: str, unattended: boo
     }
     depths, withheld = _list_causes(peer, session_id, mechanism, earlier_reasons)
     for cause, depth in list(depths.items()):
-        if depth > peer.settings[SESSIONS].max_wake_depth:
+        if depth > MAX_WAKE_DEPTH:
             withheld[cause] = "depth"
             del depths[cause]
     if depths and (reason := find_obstacle(peer, unattended)):
@@ -220,6 +258,9 @@ def confirm_wakes(peer: LocalPeer, session_id: int) -> None:
     with home.db.atomic():
         for wake in home[WakeStore].list_pending(session_id):
             home[WakeStore].settle(wake.id, "confirmed", peer.clock.wall_ms())
+            if wake.mechanism == END_OF_TURN:
+                quoted = home[WakeStore].list_quoted(session_id)
+                _mark_shown(peer, session_id, quoted & home[WakeStore].list_causes(wake.id))
             session = home[AgentSessionStore].get(session_id)
             # A user's prompt may have reset the depth while the notice was queued.
             if session is not None and session.wake_depth < wake.wake_depth:
@@ -248,20 +289,3 @@ def record_user_prompt(peer: LocalPeer, session_id: int) -> None:
     if session is not None and session.wake_depth:
         with home.db.atomic():
             home[AgentSessionStore].update(session_id, {"wake_depth": 0})
-
-
-def build_inbox_notice(peer: LocalPeer, session_id: int) -> str | None:
-    """Return the fixed notice that counts a session's unread messages and updates.
-
-    Returns:
-        A line such as "peer: 1 unread message; call read_inbox", or None if nothing waits.
-    """
-    counts = Counter({"unread message": len(list_unread_messages(peer, session_id))})
-    counts.update(update.noun for update in list_updates(peer.home, session_id))
-    parts = [format_count(count, noun) for noun, count in counts.items() if count]
-    return f"peer: {' and '.join(parts)}; call read_inbox" if parts else None
-
-
-def contains_wake_notice(prompt: str) -> bool:
-    """Return whether a prompt holds a wake-up notice, which some programs submit as the user."""
-    return re.search(_NOTICE_PATTERN, prompt) is not None

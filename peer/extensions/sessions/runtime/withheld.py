@@ -24,29 +24,34 @@ if TYPE_CHECKING:
 
 LIMIT_REASONS = ("hourly-limit", "daily-limit", "depth")
 
-_ALLOW_UNATTENDED = "allow such wake-ups with `peer config set sessions.wake_unattended yes`"
+MAX_WAKE_DEPTH = 50  # The number of times that agents may wake each other without a user's prompt.
+MIN_WAKES_PER_HOUR = 60  # The hourly limit is a fifth of the daily one, but at least this.
+
+_ALLOW_UNATTENDED = "allow such wake-ups with `peer config set sessions.wake always`"
+_RAISE_LIMIT = "raise the limits with `peer config set sessions.wakes_per_day N`"
 _REMEDIES: dict[str, str] = {
     "unattended": _ALLOW_UNATTENDED,
     "unknown-mode": _ALLOW_UNATTENDED,
-    "hourly-limit": "raise the limit with `peer config set sessions.wakes_per_hour N`",
-    "daily-limit": "raise the limit with `peer config set sessions.wakes_per_day N`",
-    "depth": "raise the limit with `peer config set sessions.max_wake_depth N`",
+    "hourly-limit": _RAISE_LIMIT,
+    "daily-limit": _RAISE_LIMIT,
+    "depth": "check with `peer inbox` that they are not in a loop",
 }
 
 
 def find_obstacle(peer: LocalPeer, unattended: bool | None) -> Reason | None:
     """Return the reason why no cause may wake a session now, or None."""
     settings = peer.settings[SESSIONS]
-    if settings.wake != "yes":
+    if settings.wake == "no":
         return "disabled"
     if not get_authorization(peer).may_act:
         return "halted"
-    if unattended is not False and settings.wake_unattended != "yes":
+    if unattended is not False and settings.wake != "always":
         return "unattended" if unattended else "unknown-mode"
     age_ms = peer.age_ms
     if peer.home[WakeStore].count_since(age_ms - DAY_MS) >= settings.wakes_per_day:
         return "daily-limit"
-    if peer.home[WakeStore].count_since(age_ms - HOUR_MS) >= settings.wakes_per_hour:
+    hourly_limit = max(settings.wakes_per_day // 5, MIN_WAKES_PER_HOUR)
+    if peer.home[WakeStore].count_since(age_ms - HOUR_MS) >= hourly_limit:
         return "hourly-limit"
     return None
 
@@ -60,6 +65,16 @@ def predict_obstacle(peer: LocalPeer, session: AgentSession) -> Reason | None:
     if reason is None and session.waker_problem and not session.waker:
         return "cannot-wake"
     return "disabled" if reason == "unattended" else reason
+
+
+def find_own_obstacle(peer: LocalPeer) -> str:
+    """Return why a trusted message would not wake the calling session after its turn, or ""."""
+    session = peer.home[AgentSessionStore].get(peer.caller.session_id or 0)
+    if session is None or not session.waker:
+        return DESCRIPTIONS["cannot-wake"]
+    reason = find_obstacle(peer, None if session.unattended is None else bool(session.unattended))
+    reason = reason or ("depth" if session.wake_depth >= MAX_WAKE_DEPTH else None)
+    return DESCRIPTIONS[reason] if reason else ""
 
 
 def update_wake_problems(peer: LocalPeer) -> None:

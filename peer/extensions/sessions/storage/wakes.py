@@ -50,7 +50,7 @@ class WakeDecision(NamedTuple):
         session_id: The session, or 0 for an agent that is not a registered session.
         wake_id: The wake-up that it is part of, or None if it was withheld.
         withheld: The reason why it was withheld, or None.
-        reported: 1 if the reason has been shown in the agent program.
+        reported: 1 if the reason has been shown in the agent program, or the notice quotes it.
     """
 
     cause: str
@@ -119,11 +119,24 @@ class WakeStore(Store):
         event = WAKE_FAILED
         if state == "confirmed":
             event = CONTINUED if wake.mechanism == END_OF_TURN else WOKEN
-        for (cause,) in self._db.read(
-            "SELECT cause FROM agent_wake_cause WHERE wake_id = ?", wake_id
-        ):
+        for cause in sorted(self.list_causes(wake_id)):
             self._events.add(cause, event, wake.session_id, now_ms)
         return True
+
+    def list_causes(self, wake_id: int) -> set[str]:
+        """Return the causes of a wake-up."""
+        rows = self._db.read("SELECT cause FROM agent_wake_cause WHERE wake_id = ?", wake_id)
+        return {row[0] for row in rows}
+
+    def mark_quoted(self, causes: Iterable[str], session_id: int) -> None:
+        """Record that the notice of their wake-up quotes some causes in full."""
+        sql = "UPDATE agent_wake_cause SET reported = 1 WHERE cause = ? AND session_id = ?"
+        self._db.write_many(sql, [(cause, session_id) for cause in causes])
+
+    def list_quoted(self, session_id: int) -> set[str]:
+        """Return the causes that a session's notices have quoted in full."""
+        sql = "SELECT cause FROM agent_wake_cause WHERE session_id = ? AND wake_id AND reported"
+        return {row[0] for row in self._db.read(sql, session_id)}
 
     def count_since(self, age_ms: int) -> int:
         """Count the wake-ups of all sessions since the home had the given age."""

@@ -12,6 +12,7 @@ from typing import Literal
 
 from peer.extensions.sessions.runtime.hooks import list_updates
 from peer.extensions.sessions.runtime.inbox import mark_shown
+from peer.extensions.sessions.tools.waiting import describe_timeout
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_message, is_urgent
@@ -65,9 +66,11 @@ class InboxReader:
                 yield output.sanitize_line(warning)
             self._reported_halts.update(halt["id"] for halt in list_signed_halts(peer.local))
             yield from format_halts(peer)
+            if wait_s > 0 and not is_met:
+                yield describe_timeout(peer.local, wait_s, "a trusted message")
             yield from self._format_unseen(peer, cursor, limit)
 
-        await self._runner.wait_until(has_news, wait_s)
+        is_met = await self._runner.wait_until(has_news, wait_s)
         return await self._runner.run_handler(format_news)
 
     def format_updates(self, peer: Peer, limit: int) -> Iterable[str]:

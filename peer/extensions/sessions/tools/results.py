@@ -7,20 +7,22 @@ answer is marked as read by the step that formats it, and then does not wake the
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from itertools import chain
 
+from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.sessions.tools.mail_tools import (
     MAX_PART_CHARS,
     PREVIEW_CHARS,
     format_halts,
     format_message_part,
 )
+from peer.extensions.sessions.tools.waiting import describe_timeout
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
 from peer.interfaces.mcp.runner import MAX_ITEMS, ToolRunner
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
 from peer.kernel.mail.message import Message
 from peer.kernel.storage.mail.messages import StoredMessage
+from peer.trust.policy import Action, allows
 from peer.trust.stewards.verify import list_signed_halts
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.page import ALL
@@ -33,13 +35,26 @@ class ResultReader:
         self._runner = runner
 
     async def read_result(self, id: str, wait_s: int = 45, start: int = 0) -> str:
-        """Wait for the answer to your message, or for a task's result. Repeat if time runs out."""
-        await self._runner.wait_until(
+        """Wait up to 45 s for the answer to your message, or for a task's result."""
+
+        def format_lines(peer: Peer) -> Iterator[str]:
+            yield from format_halts(peer)
+            yield from self.format_result(peer, id, max(start, 0))
+            if not is_met:
+                yield describe_timeout(peer.local, wait_s, *self.describe_awaited(peer, id))
+
+        is_met = await self._runner.wait_until(
             lambda peer: self.has_result(peer, id) or bool(list_signed_halts(peer.local)), wait_s
         )
-        return await self._runner.run_handler(
-            lambda peer: chain(format_halts(peer), self.format_result(peer, id, max(start, 0)))
-        )
+        return await self._runner.run_handler(format_lines)
+
+    def describe_awaited(self, peer: Peer, prefix: str) -> tuple[str, str]:
+        """Return the name of the result for an ID prefix, and why it wakes no session, or ""."""
+        sent = _get_sent_message(peer, prefix)
+        if peer.home[AgentSessionStore].get_sender_id(sent.id) != peer.caller.session_id:
+            return "the answer", "it did not send the message"
+        is_trusted = sent.audience == ALL or allows(peer.local, Action.WAKE, sent.audience)
+        return "the answer", "" if is_trusted else "the recipient is not a trusted peer"
 
     def has_result(self, peer: Peer, prefix: str) -> bool:
         """Receive new mail, and return whether there is a result for an ID prefix."""
@@ -89,7 +104,7 @@ def _format_answers(peer: Peer, sent: StoredMessage) -> Iterator[str]:
     answers = _select_answers(peer, sent, peer.inbox(offline=True))[:MAX_ITEMS]
     if not answers:
         yield (
-            f"No new answer to {sent.id[:ID_CHARS]}. A later one will appear in read_inbox; "
+            f"No new answer to {sent.id[:ID_CHARS]}. "
             f"`peer message trace {sent.id[:ID_CHARS]}` shows how far the message got"
         )
         if not_woken := peer.trace(sent.id, check_share=True).not_woken:

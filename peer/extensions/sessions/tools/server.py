@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING
 
 from click import unstyle
 
-from peer.extensions.sessions.api import Sessions
 from peer.extensions.sessions.hooks.current_session import find_session_by_handle
 from peer.extensions.sessions.listing import Session, format_session_table
+from peer.extensions.sessions.operations.agent import list_live
 from peer.extensions.sessions.runtime.instructions import SESSION_INSTRUCTIONS
 from peer.extensions.sessions.runtime.waking import confirm_wakes
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
@@ -133,7 +133,7 @@ def format_recall(results: RecallResult) -> Iterator[str]:
 
 def status(peer: Peer) -> Iterator[str]:
     """Show machines, open sessions, health and signed orders."""
-    sessions = Sessions(peer).list_live()
+    sessions = list_live(peer.local)
     peer_status = build_status(peer.local)
     yield from format_status(replace(peer_status, details=peer_status.details | {"sessions": []}))
     yield ""

@@ -6,8 +6,10 @@
    task with text from a forge must also be merged.
 3. `settle_lessons` on the worker queues the insight and records its id in one transaction.
 
-The coordinator does this for a pool worker. Readers could not trust a short-lived contributor, so
-the user's merge vouches for it instead (POOL-24).
+The insight is restricted to the peers of the user who submitted the task (SHARE-1).
+
+The coordinator does this for a pool worker, and names it as the writer. Readers could not trust a
+short-lived contributor, so the user's merge vouches for it instead (POOL-24).
 
 The user can still reject or cancel a result that has landed, until it is merged. Its lesson is then
 retracted.
@@ -25,13 +27,12 @@ from peer.extensions.tasks.lifecycle.evidence import (
     derive_evidence,
 )
 from peer.extensions.tasks.lifecycle.topics import derive_task_topics
-from peer.extensions.tasks.policy.provenance import list_readers
+from peer.extensions.tasks.policy.provenance import find_lesson_owner, list_readers
 from peer.extensions.tasks.repository.repositories import identify_task_repository
 from peer.extensions.tasks.storage.lessons import Lesson, LessonStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.delivery import pushes
 from peer.kernel.mail.publication import flush_feed, queue_publication, withdraw_insight
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.insights.trust import filter_trustworthy, has_linked_input
@@ -49,7 +50,7 @@ from peer.trust.policy import (
 )
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, SomaError
-from soma_protocol.messages import Insight
+from soma_protocol.messages import Insight, Restriction
 from soma_protocol.relay import LOCAL_TOPIC
 from soma_registry.batch import get_batching
 
@@ -125,14 +126,25 @@ def _publish_lesson(peer: LocalPeer, task: Task, lesson: Lesson) -> None:
         squad=squad,
         task=task.id,
         contributors=contributors or None,
+        worker=lesson.worker or None,
         has_linked_input=_may_have_linked_input(peer, contributors, recalled) or None,
     )
     # A recurring task would otherwise publish the same lesson on every run.
-    content = [body.text, body.repository or "", body.squad or "", *body.topics, *contributors]
+    restriction = Restriction(owner=find_lesson_owner(peer, task), repository=repository)
+    content = [
+        restriction.owner,
+        lesson.worker,
+        body.text,
+        body.repository or "",
+        body.squad or "",
+        *body.topics,
+        *contributors,
+    ]
     digest = hashlib.sha256(canonical.encode(content)).hexdigest()
     insight_id = peer.home[LessonStore].find_insight(digest)
-    insight_id = insight_id or queue_publication(peer, body, is_automatic=True)
-    pushes.defer_item(peer, insight_id)
+    insight_id = insight_id or queue_publication(
+        peer, body, is_automatic=True, restriction=restriction
+    )
     peer.home[LessonStore].mark_published(lesson, insight_id, digest)
 
 

@@ -103,6 +103,11 @@ def list_readers(peer: LocalPeer, task: Task) -> set[str]:
     return {address for ancestor in ancestry for address in list_involved_peers(peer, ancestor)}
 
 
+def find_lesson_owner(peer: LocalPeer, task: Task) -> str:
+    """Return the full address of the peer that submitted a task, or the first of its ancestors."""
+    return peer.home[TaskStore].list_ancestry(task)[-1].submitter or peer.address
+
+
 def classify_for_tasks(peer: LocalPeer, address: str) -> Party:
     """Return the party of another peer in a task, where only a shared squad confers trust.
 

@@ -21,7 +21,7 @@ _IS_TAKEN_BACK = (
     "task.revision >= 0 AND (task.attempt > lesson.attempt"
     " OR task.state NOT IN ('done', 'merging', 'needs_input'))"
 )
-_COLUMNS = "lesson.task_row_id, lesson.attempt, lesson.text, lesson.insight_id"
+_COLUMNS = "lesson.task_row_id, lesson.attempt, lesson.text, lesson.insight_id, lesson.worker"
 
 
 class Lesson(NamedTuple):
@@ -32,12 +32,14 @@ class Lesson(NamedTuple):
         attempt: The number of the attempt.
         text: The advice.
         insight_id: The id of the insight that published it, or None.
+        worker: The pool worker that wrote it, or "" for the local peer.
     """
 
     task_row_id: int
     attempt: int
     text: str
     insight_id: str | None
+    worker: str
 
 
 class LessonStore(Store):

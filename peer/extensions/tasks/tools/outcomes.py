@@ -15,7 +15,7 @@ from peer.extensions.sessions.tools.mail_tools import MAX_PART_CHARS, PREVIEW_CH
 from peer.extensions.sessions.tools.results import ResultReader
 from peer.extensions.tasks.formatting.tasks import format_task_outcome
 from peer.extensions.tasks.operations.task import get_task
-from peer.extensions.tasks.storage.session_tasks import mark_tasks_seen
+from peer.extensions.tasks.storage.session_tasks import SessionTaskStore, mark_tasks_seen
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.syncing import sync_tasks
 from peer.extensions.tasks.tools.task_access import TaskAccess
@@ -91,6 +91,17 @@ class TaskResultReader(ResultReader):
             return super().format_result(peer, prefix, start)
         outcome = self._formatter.format(peer, task_id, start, MAX_PART_CHARS)
         return [*format_sync_warning(self._warning), UNTRUSTED_NOTICE, *outcome]
+
+    def describe_awaited(self, peer: Peer, prefix: str) -> tuple[str, str]:
+        """Describe a task's result, which wakes only the session that submitted the task."""
+        task_id = self._find_task_id(peer, prefix)
+        if task_id is None:
+            return super().describe_awaited(peer, prefix)
+        is_own = peer.home[SessionTaskStore].get_submitter_id(task_id) == peer.caller.session_id
+        return (
+            "the result",
+            "" if is_own or not peer.caller.session_id else "it did not submit the task",
+        )
 
     def _find_task_id(self, peer: Peer, prefix: str) -> str | None:
         """Return the full ID of a readable task, or None if no task has the ID prefix."""

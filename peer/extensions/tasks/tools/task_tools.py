@@ -37,7 +37,7 @@ from peer.extensions.tasks.lifecycle.methods import (
 )
 from peer.extensions.tasks.policy import confinement
 from peer.extensions.tasks.policy.permissions import get_access_level, may_read_other_tasks
-from peer.extensions.tasks.policy.provenance import list_readers
+from peer.extensions.tasks.policy.provenance import find_lesson_owner, list_readers
 from peer.extensions.tasks.repository.repositories import identify_task_repository
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
@@ -146,7 +146,11 @@ def _describe_calling_task(peer: LocalPeer, task: Task) -> CallingTask:
         for relative in ancestry
     )
     return CallingTask(
-        identify_task_repository(peer, task), depth, task.id, list_task_directories(peer, task)
+        identify_task_repository(peer, task),
+        depth,
+        task.id,
+        list_task_directories(peer, task),
+        find_lesson_owner(peer, task),
     )
 
 
@@ -291,7 +295,7 @@ class AttemptTools:
             peer.local.clock.wall_ms(),
             lambda nodes: filter_for_agent(peer.local, visible(nodes)),
             trustworthy=trustworthy,
-            semantic=ModelSearch(peer.home, shared) if memory.semantic == "auto" else None,
+            semantic=ModelSearch(peer.home, shared) if memory.inject == "yes" else None,
             history=open_task_history(peer.local, self.task),
         )
         request = Query(text=query, limit=MAX_HITS)

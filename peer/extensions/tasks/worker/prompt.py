@@ -35,7 +35,7 @@ from peer.extensions.tasks.lifecycle.context_files import (
 )
 from peer.extensions.tasks.lifecycle.methods import Skill
 from peer.extensions.tasks.lifecycle.reviews import RESULT_FILE_PREFIX
-from peer.extensions.tasks.policy.provenance import list_readers
+from peer.extensions.tasks.policy.provenance import find_lesson_owner, list_readers
 from peer.extensions.tasks.repository.repositories import identify_task_repository
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import AgentRun
@@ -292,12 +292,12 @@ def build_task_situation(attempt: Attempt) -> Situation | None:
     """Return where a task's agent works and who reads its result, or None to show no insight."""
     peer = attempt.peer
     task = attempt.task
-    if peer.settings[MEMORY].inject != "yes" or task.origin.is_public:
+    if peer.settings[MEMORY].inject == "no" or task.origin.is_public:
         return None
     readers = list_readers(peer, task)
     scope = build_scope(peer, identify_task_repository(peer, task))
     return Situation(
-        scope,
+        replace(scope, submitter=find_lesson_owner(peer, task)),
         conversation=identify_task_conversation(task.id),
         root=attempt.workdir if task.options.repo else "",
         directory=attempt.workdir,
@@ -330,7 +330,7 @@ def _describe_insights(attempt: Attempt, has_tools: bool) -> Iterator[str]:
         situation,
         is_start=True,
         prompt=task.text,
-        closing=request if peer.settings[MEMORY].feedback == "yes" else "",
+        closing=request,
         max_bytes=_MAX_INSIGHT_BYTES,
     )
     with peer.home.transaction(durable=False):  # This prompt begins a new session.

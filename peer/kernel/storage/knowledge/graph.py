@@ -25,7 +25,8 @@ from peer.kernel.storage.lasting_sql import LASTING_NODE_SQL
 from soma_protocol import canonical
 from soma_protocol.knowledge import EDGE_KINDS, EdgeKind, IncomingEdge, extract_edges
 from soma_protocol.messages import Dispute, Endorsement, Insight, Item, Question, Retraction
-from soma_protocol.page import ALL
+from soma_protocol.names import get_worker_pool
+from soma_protocol.page import ALL, RESTRICTED
 from soma_protocol.records import record
 
 MAX_NODES = 1_000_000
@@ -58,7 +59,7 @@ class KnowledgeNode:
         id: The item's id.
         kind: The item's kind.
         author: The author's full address.
-        audience: The recipient's address, or `all` if the item was published.
+        audience: The recipient's address, `all` if the item was published, or `restricted`.
         at: The time of writing, by the author's clock.
         received_day: The home's age in days when the item arrived.
         data: The encoded item.
@@ -88,8 +89,24 @@ class KnowledgeNode:
 
     @property
     def is_public(self) -> bool:
-        """Whether the item was published, rather than sent as a direct message."""
+        """Whether every member of the cluster can read the item."""
         return self.audience == ALL
+
+    @property
+    def is_direct(self) -> bool:
+        """Whether the item is a direct message, rather than public or restricted knowledge."""
+        return self.audience not in (ALL, RESTRICTED)
+
+    @property
+    def worker(self) -> str:
+        """The short name of the pool worker whose lesson the author passes on, or ""."""
+        worker = canonical.decode(self.data).get("body", {}).get("worker")
+        is_valid = self.kind == Insight.kind and worker and get_worker_pool(worker)
+        return worker.partition("@")[0] if is_valid else ""
+
+    def format_author(self, name: str) -> str:
+        """Return the author's name for display, after that of a worker who wrote the text."""
+        return f"{self.worker} via {name}" if self.worker else name
 
 
 class OpinionRecord(NamedTuple):
@@ -640,10 +657,20 @@ class KnowledgeStore(Store):
         newest = _build_round_robin_clause("row_id > ? AND row_id <= ?")
         return self._select_nodes(f"{newest} ORDER BY row_id DESC", after, up_to, max_nodes)
 
-    def list_public(self, after: int, max_nodes: int) -> list[KnowledgeNode]:
+    def list_public(
+        self, after: int, max_nodes: int, *, with_restricted: bool = False
+    ) -> list[KnowledgeNode]:
         """Return up to `max_nodes` published nodes with a row id above `after`, oldest first."""
+        audiences = f"'{ALL}', '{RESTRICTED}'" if with_restricted else f"'{ALL}'"
         return self._select_nodes(
-            f"row_id > ? AND audience = '{ALL}' ORDER BY row_id LIMIT ?", after, max_nodes
+            f"row_id > ? AND audience IN ({audiences}) ORDER BY row_id LIMIT ?", after, max_nodes
+        )
+
+    def list_restricted_insights(self) -> list[KnowledgeNode]:
+        """Return the unretracted insights that have a restriction, oldest first."""
+        return self._select_nodes(
+            f"kind = 'insight' AND audience = '{RESTRICTED}' AND {_NOT_RETRACTED.format('node')}"
+            " ORDER BY row_id"
         )
 
     def count(
@@ -686,7 +713,7 @@ class KnowledgeStore(Store):
             Whether the graph had such an item.
         """
         node = self.get(item_id)
-        if node is None or node.author != author or not node.is_public:
+        if node is None or node.author != author or node.is_direct:
             return False
         if node.kind in _OPINION_KINDS:
             remove_from_index(self._db, node.row_id, node.data)

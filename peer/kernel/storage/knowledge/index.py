@@ -91,7 +91,7 @@ class NodeFilter:
         if above is not None:
             self._add("node.row_id > ?", above)
         if public:
-            self._add("node.audience = 'all'")
+            self._add("node.audience IN ('all', 'restricted')")
         if muted:
             placeholders = ", ".join("?" * len(muted))
             self._add(

@@ -329,7 +329,9 @@ class MessageStore(Store):
 
     def _select_visible(self, where: str, *values: object) -> list[StoredMessage]:
         return self._select(
-            f"item.state <> 'cancelled' AND item.kind <> 'relay' AND {where}", *values
+            "item.state <> 'cancelled' AND item.kind NOT IN ('relay', 'copies', 'sharing')"
+            f" AND {where}",
+            *values,
         )
 
     def _select(self, where: str, *values: object) -> list[StoredMessage]:

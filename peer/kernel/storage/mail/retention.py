@@ -37,7 +37,7 @@ class PageRef(NamedTuple):
 
 
 EMPTY_CUTOFF = AgeCutoff(0, 0)
-COUNT_NON_RELAY_SQL = "sum(kind <> 'relay')"  # Relays are not messages that a user wrote.
+COUNT_NON_RELAY_SQL = "sum(kind NOT IN ('relay', 'copies'))"  # No user wrote these.
 # A hostile member can start any number of epochs and damage any number of its own files.
 MAX_EPOCHS_PER_PEER = 8
 MAX_DAMAGED_PER_AUTHOR = 1_000
@@ -300,7 +300,7 @@ class RetentionStore(Store):
         """
         condition = (
             "row_id <= ? AND state IN ('paged', 'expired', 'cancelled', 'dropped', 'processed',"
-            f" 'quarantined', 'erased', 'internal') AND NOT {LASTING_ITEM_SQL}"
+            f" 'quarantined', 'erased', 'internal', 'restricted') AND NOT {LASTING_ITEM_SQL}"
         )
         for hooks in list_hooks(StorageHooks):
             if hooks.needed_items_sql:

@@ -57,7 +57,7 @@ def describe_activity(peer: LocalPeer, ids: Collection[str]) -> dict[str, Insigh
     scorer = ReputationScorer(peer.home, peer.address)
     nodes = knowledge.get_many(ids).values()
     trustworthy = filter_trustworthy(peer, nodes)
-    approved_ids = list_approved_ids(peer, trustworthy)
+    approved_ids = list_approved_ids(peer, trustworthy, peer.address)
     activities = {}
     for node in nodes:
         if not isinstance(body := node.item.body, Insight):

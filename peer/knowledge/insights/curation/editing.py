@@ -104,6 +104,7 @@ def _draft_version(peer: LocalPeer, insight_id: str) -> tuple[KnowledgeNode, Ins
         squad=squad,
         source=None,
         task=None,
+        worker=None,
         contributors=None,
         has_linked_input=None,
     )

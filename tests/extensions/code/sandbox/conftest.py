@@ -17,7 +17,7 @@ __all__ = ["account", "unconfined"]
 
 @pytest.fixture
 def project(account: PeerCli, monkeypatch: pytest.MonkeyPatch) -> Iterator[CheckedRepository]:
-    for name in ("HOME", "PATH", "PEER_MEMORY_SEMANTIC", "PEER_WORK_SANDBOX"):
+    for name in ("HOME", "PATH", "PEER_MEMORY_INJECT", "PEER_WORK_SANDBOX"):
         monkeypatch.setenv(name, account.env[name])
     for name in [name for name in os.environ if name.startswith(("PIP_", "UV_", "XDG_"))]:
         monkeypatch.delenv(name)

@@ -52,7 +52,7 @@ def shop(monkeypatch: pytest.MonkeyPatch) -> Iterator[RepositoryPeer]:
     monkeypatch.setenv("PATH", f"{SRT_DIRECTORY}:{os.environ['PATH']}")
     monkeypatch.setattr("peer.extensions.engines.sandbox.probe.run_probe", lambda peer: None)
     monkeypatch.setenv("NO_PROXY", "127.0.0.1")
-    monkeypatch.setenv("PEER_MEMORY_SEMANTIC", "no")
+    monkeypatch.setenv("PEER_MEMORY_INJECT", "words")
     with tempfile.TemporaryDirectory(dir="/var/tmp") as base:
         monkeypatch.setenv("HOME", base)
         shop = RepositoryPeer(Path(base))

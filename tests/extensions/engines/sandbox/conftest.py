@@ -34,7 +34,7 @@ def unconfined() -> Iterator[PeerCli]:
         account.env |= {
             "HOME": str(base / "user"),
             "PATH": f"{base / 'user/bin'}:{os.environ['PATH']}",
-            "PEER_MEMORY_SEMANTIC": "no",  # Loading the embedding model takes seconds.
+            "PEER_MEMORY_INJECT": "words",  # Loading the embedding model takes seconds.
             "PEER_NAME": "core",
             "PEER_WORK_SANDBOX": "",
         }

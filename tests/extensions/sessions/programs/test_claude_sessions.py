@@ -173,7 +173,7 @@ def test_session_in_bypass_mode_is_woken_only_after_the_user_opts_in(
         team.ask("ready")
         team.assert_not_woken(agent, "ready")
         assert "bypasses permission prompts" in team.desktop("status", "--json").stdout
-        team.desktop("config", "set", "sessions.wake_unattended", "yes")
+        team.desktop("config", "set", "sessions.wake", "always")
         team.wait_for_answer(agent, "ready")
 
 

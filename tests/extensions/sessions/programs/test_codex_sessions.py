@@ -88,7 +88,7 @@ def test_session_without_prompts_is_woken_only_after_the_user_opts_in(
         shop.wait_for_turns(1)
         assert_no_wake(shop, team, "after the first prompt?")
 
-        desktop("config", "set", "sessions.wake_unattended", "yes")
+        desktop("config", "set", "sessions.wake", "always")
         ask(laptop, "desktop", "after the opt-in?")
         shop.wait_for_turns(2)
 

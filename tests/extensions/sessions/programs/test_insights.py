@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.extensions.memory.api import Memory
+from peer.extensions.memory.operations.knowledge import import_files
 from peer.kernel.platform.programs import require_program
 from tests.extensions.engines.programs.model import ModelRequest
 from tests.extensions.engines.programs.programs.account import AgentAccount
@@ -166,7 +166,7 @@ def test_each_rule_reaches_the_model_once(team: Team, program: str, layout: str)
         reference = "@included.md\n" if name == names[0] else ""
         (shop / name).write_text(f"# Rules\nAlways set {marker}.\n\n{reference}")
     with Peer.open(home=str(laptop.home), name="kay") as kay:
-        Memory(kay).import_files(shop)
+        import_files(kay.local, str(shop))
     with open_agent(program, laptop, shop) as agent:
         context = run_turn(agent, "Rename the sidebar component.")
     assert {name: context.count(markers[name]) for name in names} == dict.fromkeys(names, 1)

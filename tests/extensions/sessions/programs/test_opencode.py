@@ -142,7 +142,7 @@ def test_session_without_prompts_is_woken_only_after_the_user_opts_in(
     config.write_text(json.dumps({"permission": permission}))
     with open_shop(team, *arguments) as shop:
         assert_no_wake(shop, team, "before the opt-in?")
-        desktop("config", "set", "sessions.wake_unattended", "yes")
+        desktop("config", "set", "sessions.wake", "always")
         ask(laptop, "desktop", "after the opt-in?")
         shop.wait_for_turns(1)
 

@@ -1,4 +1,4 @@
-"""The plugin monitor: a command that prints one line whenever its session should wake.
+"""The plugin monitor: a command that prints a notice whenever its session should wake.
 
 Claude Code starts `peer hook Monitor` with each interactive session. The monitor decides nothing.
 The session's watcher leaves a notice in a file of the peer's directory, and the monitor prints it.

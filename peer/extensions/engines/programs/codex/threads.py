@@ -259,7 +259,7 @@ class FileThread:
                 self._hook_problem = str(error)
         if self._hook_problem:
             raise WakeError(self._hook_problem)
-        return WakeMechanism("codex queue", self._wake, _COMMAND_WAKE_TIMEOUT_MS)
+        return WakeMechanism("codex queue", self._wake, _COMMAND_WAKE_TIMEOUT_MS, is_private=False)
 
     def _is_replaced(self) -> bool:
         return SystemClock().wall_ms() < self._replaced_until_ms

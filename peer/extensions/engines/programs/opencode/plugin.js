@@ -174,7 +174,7 @@ class Window {
     this.target = { id, agent: message.agent, model: message.model }
     const prompt = parts.find((part) => part.type === "text" && !part.synthetic)?.text ?? ""
     const outputs = []
-    // The briefing quotes other peers, so a wake-up, which must be a fixed notice, goes without it.
+    // A wake-up brings only its own causes, so the briefing waits for the user's prompt.
     if (!this.briefedConversations.has(id) && prompt !== this.latestNotice) {
       this.briefedConversations.add(id)
       const fields = { source: "startup", conversation_id: id }

@@ -1,0 +1,30 @@
+"""Quote a task's outcome in the notice that wakes its session."""
+
+from __future__ import annotations
+
+from click import unstyle
+
+from peer.extensions.sessions.runtime.notices import MAX_QUOTED_CHARS, escape_own_text
+from peer.extensions.tasks.formatting.tasks import format_task_outcome
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.views.task_details import get_task_details
+from peer.extensions.tasks.views.tasks import summarize_task
+from peer.interfaces.formatting.output import MARGIN
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.untrusted import quote_untrusted
+
+
+def quote_task_outcome(peer: LocalPeer, task_id: str) -> list[str]:
+    """Return the lines of an outcome, or none for a handoff, whose turns only a tool shows."""
+    task = peer.home[TaskStore].get(task_id)
+    if task.origin.is_handoff:
+        return []
+    summary = summarize_task(peer, task, get_task_details(peer, task))
+    # An outcome that is cut at this length is still too long for the notice.
+    lines = map(unstyle, format_task_outcome(summary, 0, MAX_QUOTED_CHARS))
+    return [
+        quote_untrusted(line.removeprefix(MARGIN))
+        if line.startswith(MARGIN)
+        else escape_own_text(line)
+        for line in lines
+    ]

@@ -1,0 +1,127 @@
+"""Decide which peers may read a restricted item (SHARE-2).
+
+The lessons of sessions and tasks, imported notes, and the opinions on them are *restricted*: they
+never enter a feed. Their readers are the machines of one user, the owner, with their agents, and
+the members of the squads with which that user shares the lessons of the item's repository.
+
+The decision to share is a restricted item too, so every machine of the owner, and every member of
+the squad, comes to the same result. A peer that has not received it shares nothing.
+"""
+
+from __future__ import annotations
+
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.storage import state_keys
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.squads import describe_squad, is_owner_squad, list_squads_of
+from peer.trust.policy import OWNERS, Action, Party, build_classifier, is_allowed
+from soma_protocol import canonical
+from soma_protocol.messages import Item, Restriction, Sharing
+
+_OWN = (*OWNERS, Party.OWN_AGENT)
+_OUTSIDERS = (Party.LINKED, Party.NON_MEMBER, Party.UNKNOWN)
+
+
+def list_machine_squads(peer: LocalPeer, address: str) -> tuple[str, ...]:
+    """Return the squads of the member with a full address, or for an agent those of its host."""
+    return list_squads_of(peer, _find_machine(peer, address))
+
+
+def _find_machine(peer: LocalPeer, address: str) -> str:
+    host = get_authorization(peer).get_host(peer.short_name(address))
+    return peer.full_address(host) if host else address
+
+
+def identify_user(peer: LocalPeer, address: str) -> str:
+    """Return the name of the user to whom a peer belongs, which is that of their first machine."""
+    squads = (squad for squad in list_machine_squads(peer, address) if is_owner_squad(peer, squad))
+    return next(squads, peer.short_name(_find_machine(peer, address)))
+
+
+def _classify_for(peer: LocalPeer, address: str, owner: str) -> Party:
+    """Return a peer's party for the user of `owner`, for whom the local peer may only work."""
+    classifier = build_classifier(peer)
+    party = classifier.classify(address)
+    if classifier.classify(owner) in _OWN or party in _OUTSIDERS:
+        return party
+    if identify_user(peer, address) != identify_user(peer, owner):
+        return Party.GUEST
+    return Party.OWN_AGENT if classifier.is_agent(address) else Party.OWN_MACHINE
+
+
+def have_same_user(peer: LocalPeer, first: str, second: str) -> bool:
+    """Return whether two peers, given by their full addresses, belong to one user."""
+    return _classify_for(peer, first, second) in _OWN
+
+
+def may_declare_rules(peer: LocalPeer, author: str, reader: str) -> bool:
+    """Return whether the user of one peer can give standing rules to another's agents (SHARE-5)."""
+    return is_allowed(Action.DECLARE_RULE, [_classify_for(peer, author, reader)])
+
+
+def find_restriction(peer: LocalPeer, item_id: str) -> Restriction | None:
+    """Return the restriction of a stored item, or None if it is unknown or has none."""
+    data = peer.home.restricted.get(item_id)
+    if data is None:
+        return None
+    fields = canonical.decode(data)["restriction"]
+    return Restriction(
+        owner=fields["owner"], repository=fields.get("repository"), squad=fields.get("squad")
+    )
+
+
+def may_read_restricted(peer: LocalPeer, reader: str, restriction: Restriction) -> bool:
+    """Return whether the peer with a full address is one of an item's readers."""
+    squads = set(list_reading_squads(peer, restriction))
+    if is_owner_squad(peer, user := identify_user(peer, restriction.owner)):
+        squads.add(user)  # A machine can belong to several users.
+    is_shared = not squads.isdisjoint(list_machine_squads(peer, reader))
+    party = _classify_for(peer, reader, restriction.owner)
+    return is_allowed(Action.RECEIVE_LESSON, [party], is_accepted=is_shared)
+
+
+def list_reading_squads(peer: LocalPeer, restriction: Restriction) -> list[str]:
+    """Return the sorted squads whose members may read the items with a restriction."""
+    scope = (identify_user(peer, restriction.owner), restriction.repository or "")
+    squads = {squad for user, squad, name in list_shares(peer) if (user, name) == scope}
+    return sorted(squads | {restriction.squad} if restriction.squad else squads)
+
+
+def list_shares(peer: LocalPeer) -> list[tuple[str, ...]]:
+    """Return the user, the squad and the repository (or "") of each decision to share in effect."""
+    state = peer.home.state
+    return [
+        tuple(suffix.split(" ", 2))
+        for suffix in state.list_suffixes(state_keys.SHARING_VERSION)
+        if state.get(state_keys.SHARING_VERSION[suffix]) % 2
+    ]
+
+
+def get_sharing_key(peer: LocalPeer, restriction: Restriction) -> state_keys.IntKey:
+    """Return the key of the latest `Sharing.version` for an owner, a squad and a repository."""
+    user = identify_user(peer, restriction.owner)
+    return state_keys.SHARING_VERSION[f"{user} {restriction.squad} {restriction.repository or ''}"]
+
+
+def apply_sharing(peer: LocalPeer, item: Item) -> None:
+    """Record a decision if its owner made it in person (SHARE-4). Requires a transaction."""
+    head, body = item.head, item.body
+    if not (isinstance(body, Sharing) and head.restriction and head.restriction.squad):
+        return
+    if (
+        head.is_by_user
+        and _find_machine(peer, head.author) == head.restriction.owner == head.author
+    ):
+        key = get_sharing_key(peer, head.restriction)
+        peer.home.state.put(key, max(body.version, peer.home.state.get(key)))
+
+
+def describe_readers(peer: LocalPeer, restriction: Restriction, pronoun: str = "it") -> str:
+    """Say who can read the items with a restriction, as in "only your machines can read it"."""
+    is_own = have_same_user(peer, peer.address, restriction.owner)
+    owner = "your" if is_own else f"{identify_user(peer, restriction.owner)}'s"
+    squads = [describe_squad(peer, squad) for squad in list_reading_squads(peer, restriction)]
+    groups = [f"{owner} machines and their agents", *squads]
+    if not peer.is_encrypted:
+        return f"meant for {', and '.join(groups)}, but the shared folder is not encrypted"
+    return f"only {', and '.join(groups)}{',' if squads else ''} can read {pronoun}"
