@@ -1,0 +1,190 @@
+"""Lessons stay with their owner's peers until the owner shares them."""
+
+from __future__ import annotations
+
+import pytest
+
+from peer.kernel.base.caller import Caller, CallingTask
+from peer.kernel.mail.erase import erase_item
+from peer.kernel.mail.publication import flush_feed, queue_publication
+from peer.kernel.mail.replies import retract_item
+from peer.knowledge.insights.feedback import send_feedback
+from peer.knowledge.insights.relevance import Scope, list_best_supported_insights
+from soma_protocol import canonical
+from soma_protocol.governance.documents import OWNER_ROLE, Rule
+from soma_protocol.messages import Copies, Endorsement, Insight, Question, Restriction, Sharing
+from soma_protocol.records import replace
+from tests.support.network import Network
+
+SHOP = "example.org/shop"
+LESSON = Insight(text="The salary model needs the zebra table.", repository=SHOP, confidence=900)
+
+
+@pytest.fixture
+def network() -> Network:
+    """Kay has a second machine, `desk`. Lee is a teammate, and `guest` is in no squad."""
+    network = Network(["kay", "desk", "lee", "guest"])
+    network.roles = {
+        "kay": (OWNER_ROLE, "squad/kay", "squad/dev"),
+        "desk": ("squad/kay", "squad/dev"),
+        "lee": ("squad/dev",),
+    }
+    network.sign_roster(network.members())
+    network.run_rounds(2)
+    return network
+
+
+def learn(network: Network, name: str, body: Insight = LESSON, caller: Caller | None = None) -> str:
+    peer = network.peers[name]
+    peer.caller = caller or Caller(program="claude")
+    item_id = network.send(name, "all", body).ids[0]
+    peer.caller = Caller()
+    network.run_rounds(2)
+    return item_id
+
+
+def share(
+    network: Network, name: str, version: int = 1, owner: str = "", *, by_agent: bool = False
+) -> None:
+    peer = network.peers[name]
+    restriction = Restriction(owner=peer.full_address(owner or name), repository=SHOP, squad="dev")
+    with peer.home.transaction():
+        queue_publication(
+            peer, Sharing(version=version), is_automatic=by_agent, restriction=restriction
+        )
+    flush_feed(peer)
+    network.run_rounds(3)
+
+
+def list_holders(network: Network, text: str = "zebra") -> set[str]:
+    """Return the peers that have a text in any stored item."""
+    sql = "SELECT 1 FROM item WHERE instr(data, ?) AND NOT (is_local AND kind = 'copies')"
+    return {name for name, peer in network.peers.items() if peer.home.db.read(sql, text.encode())}
+
+
+def list_shown(network: Network, name: str, *readers: str) -> dict[str, bool]:
+    """Return whether each insight in a prompt would be a standing rule, by id."""
+    peer = network.peers[name]
+    peer.home.knowledge_index.update(peer.progress)
+    addresses = [peer.full_address(reader) for reader in readers]
+    scope = Scope(SHOP, submitter=next(iter(addresses), ""))
+    insights = list_best_supported_insights(peer, scope, 10, readers=addresses)
+    return {insight.id: insight.is_approved for insight in insights}
+
+
+def test_a_lesson_reaches_only_the_owners_machines(network: Network) -> None:
+    """SHARE-1."""
+    lesson_id = learn(network, "kay")
+    assert list_holders(network) == {"kay", "desk"}
+    assert list_shown(network, "desk") == {lesson_id: False}
+    assert not network.list_files("peers/kay/outbox/feed")
+    assert network.peers["desk"].home.messages.count_inbox() == 0
+    assert network.run_until_idle()
+
+
+def test_the_users_own_insight_reaches_the_cluster(network: Network) -> None:
+    learn(network, "kay", caller=Caller())
+    assert list_holders(network) == set(network.peers)
+
+
+def test_a_lesson_is_not_quoted_to_a_teammate(network: Network) -> None:
+    """SHARE-2."""
+    lesson_id = learn(network, "kay")
+    question = Question(text="Which table does the salary model need?")
+    for to in ("all", "kay", "desk"):
+        network.send("lee", to, question)
+    network.run_rounds(4)
+    assert list_holders(network) == {"kay", "desk"}
+    assert not list_shown(network, "kay", "lee")
+    assert lesson_id in list_shown(network, "kay", "desk")
+    share(network, "kay")
+    assert lesson_id in list_shown(network, "kay", "lee")
+
+
+def test_opinions_and_successors_stay_with_the_lessons_readers(network: Network) -> None:
+    """SHARE-1."""
+    lesson_id = learn(network, "kay")
+    send_feedback(network.peers["desk"], lesson_id, "wrong", "it is the zebra view")
+    network.send("desk", "all", Endorsement(), re=lesson_id)
+    network.send("kay", "all", replace(LESSON, supersedes=(lesson_id,)))
+    retract_item(network.peers["kay"], lesson_id, "no zebra")
+    network.run_rounds(3)
+    assert list_holders(network, lesson_id) == {"kay", "desk"}
+    assert len(network.peers["kay"].home.knowledge.list_opinions_on([lesson_id])) == 2
+
+
+def test_an_erased_lesson_is_deleted_by_its_readers(network: Network) -> None:
+    erase_item(network.peers["kay"], learn(network, "kay"))
+    network.run_rounds(2)
+    assert not list_holders(network)
+
+
+def test_a_machine_that_joins_later_gets_earlier_lessons(network: Network) -> None:
+    """SHARE-3."""
+    learn(network, "kay")
+    members = network.members()
+    members["laptop"] = {network.add_peer("laptop").signer.key: "active"}
+    network.roles["laptop"] = ("squad/kay",)
+    network.sign_roster(members)
+    network.run_rounds(3)
+    assert list_holders(network) == {"kay", "desk", "laptop"}
+
+
+def test_sharing_covers_all_machines_and_one_repository_until_it_ends(network: Network) -> None:
+    """SHARE-4."""
+    lesson_id = learn(network, "desk")
+    learn(network, "kay", replace(LESSON, text="Taxes use the quokka form.", repository="taxes"))
+    share(network, "kay")
+    assert list_holders(network) == {"kay", "desk", "lee"}
+    assert lesson_id in list_shown(network, "lee")
+    assert not list_shown(network, "lee", "guest")
+    assert list_holders(network, "quokka") == {"kay", "desk"}
+    share(network, "kay", 2)
+    learn(network, "desk", replace(LESSON, text="Prices are in the okapi file."))
+    assert list_holders(network, "okapi") == {"kay", "desk"}
+
+
+def test_only_the_owner_in_person_can_share(network: Network) -> None:
+    """SHARE-4."""
+    learn(network, "kay")
+    share(network, "lee")
+    share(network, "lee", owner="kay")
+    share(network, "desk", by_agent=True)
+    assert list_holders(network) == {"kay", "desk"}
+
+
+def test_a_rule_that_needs_approval_keeps_lessons_from_the_squad(network: Network) -> None:
+    network.sign_charter(Rule(effect="publish", kind="insight", verdict="approve"))
+    network.run_rounds(2)
+    learn(network, "kay")
+    share(network, "kay")
+    assert list_holders(network) == {"kay", "desk"}
+
+
+def test_a_workers_lesson_goes_to_the_submitter_under_the_workers_name(network: Network) -> None:
+    task = CallingTask(SHOP, 0, "task", owner=network.peers["kay"].address)
+    lesson_id = learn(network, "lee", caller=Caller(program="claude", task=task))
+    assert list_holders(network) == {"kay", "desk", "lee"}
+    node = network.peers["desk"].home.knowledge.get(lesson_id)
+    assert node is not None
+    assert node.author == network.peers["lee"].address
+
+
+def test_a_copy_of_another_authors_item_is_quarantined(network: Network) -> None:
+    """SHARE-3."""
+    owner = network.peers["kay"].address
+    forged = network.forge_item("kay", LESSON, restriction=Restriction(owner=owner))
+    network.send("lee", "desk", Copies(items=(canonical.decode(forged),)))
+    network.run_rounds(2)
+    assert network.quarantine_rules("desk") == {"ITEM-3"}
+    assert not list_shown(network, "desk")
+
+
+def test_only_the_readers_own_user_declares_standing_rules(network: Network) -> None:
+    """SHARE-5."""
+    workers_id = learn(network, "lee", caller=Caller())
+    own_id = learn(network, "desk", replace(LESSON, text="Always use pnpm."), Caller())
+    assert list_shown(network, "kay") == {workers_id: False, own_id: True}
+    assert list_shown(network, "lee", "kay") == {workers_id: False, own_id: True}
+    network.send("kay", "all", Endorsement(), re=workers_id)
+    assert list_shown(network, "kay")[workers_id]
