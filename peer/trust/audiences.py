@@ -1,4 +1,4 @@
-"""Decide which peers may read a restricted item (SHARE-2).
+"""Decide which peers may read a restricted item (READER-2).
 
 The lessons of sessions and tasks, imported notes, and the opinions on them are *restricted*: they
 never enter a feed. Their readers are the machines of one user, the owner, with their agents, and
@@ -55,7 +55,7 @@ def have_same_user(peer: LocalPeer, first: str, second: str) -> bool:
 
 
 def may_declare_rules(peer: LocalPeer, author: str, reader: str) -> bool:
-    """Return whether the user of one peer can give standing rules to another's agents (SHARE-5)."""
+    """Return whether the user of one peer can give standing rules to another's agents (READER-5)."""
     return is_allowed(Action.DECLARE_RULE, [_classify_for(peer, author, reader)])
 
 
@@ -104,7 +104,7 @@ def get_sharing_key(peer: LocalPeer, restriction: Restriction) -> state_keys.Int
 
 
 def apply_sharing(peer: LocalPeer, item: Item) -> None:
-    """Record a decision if its owner made it in person (SHARE-4). Requires a transaction."""
+    """Record a decision if its owner made it in person (READER-4). Requires a transaction."""
     head, body = item.head, item.body
     if not (isinstance(body, Sharing) and head.restriction and head.restriction.squad):
         return

@@ -73,7 +73,7 @@ def list_shown(network: Network, name: str, *readers: str) -> dict[str, bool]:
 
 
 def test_a_lesson_reaches_only_the_owners_machines(network: Network) -> None:
-    """SHARE-1."""
+    """READER-1."""
     lesson_id = learn(network, "kay")
     assert list_holders(network) == {"kay", "desk"}
     assert list_shown(network, "desk") == {lesson_id: False}
@@ -88,7 +88,7 @@ def test_the_users_own_insight_reaches_the_cluster(network: Network) -> None:
 
 
 def test_a_lesson_is_not_quoted_to_a_teammate(network: Network) -> None:
-    """SHARE-2."""
+    """READER-2."""
     lesson_id = learn(network, "kay")
     question = Question(text="Which table does the salary model need?")
     for to in ("all", "kay", "desk"):
@@ -102,7 +102,7 @@ def test_a_lesson_is_not_quoted_to_a_teammate(network: Network) -> None:
 
 
 def test_opinions_and_successors_stay_with_the_lessons_readers(network: Network) -> None:
-    """SHARE-1."""
+    """READER-1."""
     lesson_id = learn(network, "kay")
     send_feedback(network.peers["desk"], lesson_id, "wrong", "it is the zebra view")
     network.send("desk", "all", Endorsement(), re=lesson_id)
@@ -120,7 +120,7 @@ def test_an_erased_lesson_is_deleted_by_its_readers(network: Network) -> None:
 
 
 def test_a_machine_that_joins_later_gets_earlier_lessons(network: Network) -> None:
-    """SHARE-3."""
+    """READER-3."""
     learn(network, "kay")
     members = network.members()
     members["laptop"] = {network.add_peer("laptop").signer.key: "active"}
@@ -131,7 +131,7 @@ def test_a_machine_that_joins_later_gets_earlier_lessons(network: Network) -> No
 
 
 def test_sharing_covers_all_machines_and_one_repository_until_it_ends(network: Network) -> None:
-    """SHARE-4."""
+    """READER-4."""
     lesson_id = learn(network, "desk")
     learn(network, "kay", replace(LESSON, text="Taxes use the quokka form.", repository="taxes"))
     share(network, "kay")
@@ -145,7 +145,7 @@ def test_sharing_covers_all_machines_and_one_repository_until_it_ends(network: N
 
 
 def test_only_the_owner_in_person_can_share(network: Network) -> None:
-    """SHARE-4."""
+    """READER-4."""
     learn(network, "kay")
     share(network, "lee")
     share(network, "lee", owner="kay")
@@ -171,7 +171,7 @@ def test_a_workers_lesson_goes_to_the_submitter_under_the_workers_name(network: 
 
 
 def test_a_copy_of_another_authors_item_is_quarantined(network: Network) -> None:
-    """SHARE-3."""
+    """READER-3."""
     owner = network.peers["kay"].address
     forged = network.forge_item("kay", LESSON, restriction=Restriction(owner=owner))
     network.send("lee", "desk", Copies(items=(canonical.decode(forged),)))
@@ -181,7 +181,7 @@ def test_a_copy_of_another_authors_item_is_quarantined(network: Network) -> None
 
 
 def test_only_the_readers_own_user_declares_standing_rules(network: Network) -> None:
-    """SHARE-5."""
+    """READER-5."""
     workers_id = learn(network, "lee", caller=Caller())
     own_id = learn(network, "desk", replace(LESSON, text="Always use pnpm."), Caller())
     assert list_shown(network, "kay") == {workers_id: False, own_id: True}

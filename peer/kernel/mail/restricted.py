@@ -1,4 +1,4 @@
-"""Store restricted items, and copy them to their readers in direct messages (SHARE-1, SHARE-3).
+"""Store restricted items, and copy them to their readers in direct messages (READER-1, READER-3).
 
 Every member has the cluster key, so a restricted item never enters the feed. Its author wraps it in
 a `Copies` item for each reader, which is encrypted for that reader like any direct message. The
@@ -188,19 +188,19 @@ def unwrap_copies(peer: LocalPeer, wrapper: Item) -> list[Item]:
     """Store the items of a received `Copies`, and return the new ones. Requires a transaction.
 
     Raises:
-        RuleError: An item is invalid, has another author, or may not be copied (SHARE-3).
+        RuleError: An item is invalid, has another author, or may not be copied (READER-3).
     """
     assert isinstance(wrapper.body, Copies)
     home, author = peer.home, wrapper.head.author
     if not get_authorization(peer).admits(author) or get_worker_pool(author):
-        raise RuleError("SHARE-3", "only a permanent member of the cluster may send copies")
+        raise RuleError("READER-3", "only a permanent member of the cluster may send copies")
     new_items = []
     for value in wrapper.body.items:
         data = canonical.encode(value)
         item = parse_item(value, data, item_hash(data), author)
         head = item.head
         if not (item.body and head.restriction and head.kind in RESTRICTED_KINDS):
-            raise RuleError("SHARE-3", "a copy is not a valid restricted item")
+            raise RuleError("READER-3", "a copy is not a valid restricted item")
         if item.hash in home.erasures.get_erased_hashes(author):
             continue
         if home.restricted.add_received(item, wrapper.id):

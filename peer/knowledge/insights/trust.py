@@ -195,7 +195,7 @@ def list_approved_ids(
         peer: The local peer.
         nodes: The insights.
         reader: For standing rules, the full address of the peer for which an agent works. Only
-            the user of that peer then counts (SHARE-5).
+            the user of that peer then counts (READER-5).
     """
 
     def counts(address: str) -> bool:

@@ -7,9 +7,7 @@ from typing import Any
 import pytest
 
 from peer.kernel.base.caller import Caller
-from peer.kernel.base.config import settings
 from peer.knowledge.insights.curation import editing
-from peer.knowledge.insights.feedback import record_feedback
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.messages import Insight, InsightSource, InsightTriggers, Retraction
 from soma_protocol.records import replace
@@ -91,10 +89,3 @@ def test_only_a_user_makes_a_lesson_standing(network: Network) -> None:
     [new] = editing.make_standing(ann, old).ids
     [entry] = select(network, "second", is_start=True).entries
     assert (entry.insight.id, entry.is_convention) == (new, True)
-
-
-def test_feedback_obeys_its_setting(network: Network) -> None:
-    """TRUST-2."""
-    insight_id = publish(network, "ben", note("Tin melts."))
-    network.peers["ann"].settings = settings.build_settings({"memory.feedback": "no"})
-    assert record_feedback(network.peers["ann"], [], [insight_id]) == []

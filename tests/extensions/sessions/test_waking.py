@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from peer.extensions.sessions.runtime import waking, withheld
 from peer.extensions.sessions.runtime.inbox import mark_shown, mark_shown_as_read
 from peer.extensions.sessions.runtime.notices import contains_wake_notice, remove_quotations
 from peer.extensions.sessions.runtime.registry import update_session
@@ -316,16 +317,23 @@ def test_halted_or_disabled_peer_is_woken_only_afterwards(
 @pytest.mark.parametrize(
     ("setting", "window_ms", "notice_key"),
     [
-        ("wakes_per_hour", HOUR_MS, "withheld_wake:hourly-limit"),
-        ("wakes_per_day", DAY_MS, "withheld_wake:daily-limit"),
+        ("hourly", HOUR_MS, "withheld_wake:hourly-limit"),
+        ("daily", DAY_MS, "withheld_wake:daily-limit"),
     ],
 )
 def test_limit_covers_all_sessions_ignores_the_date_and_is_reported(
-    network: Network, open_session: SessionOpener, setting: str, window_ms: int, notice_key: str
+    network: Network,
+    open_session: SessionOpener,
+    setting: str,
+    window_ms: int,
+    notice_key: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """SESS-10."""
     core = network.peers["core"]
-    configure_sessions(core, **{setting: 2})
+    if setting == "hourly":
+        monkeypatch.setattr(withheld, "MIN_WAKES_PER_HOUR", 2)
+    configure_sessions(core, wakes_per_day=10 if setting == "hourly" else 2)
     shop = open_session(core)
     api = open_session(core, "api")
     for agent, address in ((shop, "core/shop"), (api, "core/api")):
@@ -352,11 +360,15 @@ def test_limit_covers_all_sessions_ignores_the_date_and_is_reported(
 @pytest.mark.parametrize("other_peer", ["scout", "core"])
 @pytest.mark.parametrize("mechanism", ["test", END_OF_TURN])
 def test_two_agents_stop_waking_each_other_until_a_user_prompts(
-    network: Network, shop: FakeAgent, open_session: SessionOpener, other_peer: str, mechanism: str
+    network: Network,
+    shop: FakeAgent,
+    open_session: SessionOpener,
+    other_peer: str,
+    mechanism: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """SESS-9."""
-    for peer in network.peers.values():
-        configure_sessions(peer, max_wake_depth=4)
+    monkeypatch.setattr(waking, "MAX_WAKE_DEPTH", 4)
     api = open_session(network.peers[other_peer], "api")
 
     def count_wake_ups() -> int:
@@ -380,10 +392,10 @@ def test_two_agents_stop_waking_each_other_until_a_user_prompts(
 @pytest.mark.integration
 @pytest.mark.parametrize("replier", ["scout", "smith"])
 def test_program_that_replies_without_counting_cannot_keep_a_session_awake(
-    network: Network, shop: FakeAgent, replier: str
+    network: Network, shop: FakeAgent, replier: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """SESS-9."""
-    configure_sessions(network.peers["core"], max_wake_depth=2)
+    monkeypatch.setattr(waking, "MAX_WAKE_DEPTH", 2)
     wake_ups = []
     for _ in range(4):
         network.send(replier, "core", "reply", re=shop.send(replier, "again?"))

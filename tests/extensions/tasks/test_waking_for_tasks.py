@@ -4,15 +4,16 @@ from __future__ import annotations
 
 import pytest
 
+from peer.extensions.sessions.runtime import waking
+from peer.extensions.sessions.runtime.notices import contains_wake_notice
 from peer.extensions.sessions.runtime.waking import (
     claim_wake,
     confirm_wakes,
-    contains_wake_notice,
     record_user_prompt,
 )
 from peer.extensions.tasks.storage.session_tasks import mark_tasks_seen, record_submitted_task
 from peer.extensions.tasks.submission.commands import submit_command
-from tests.support.agents.sessions import FakeAgent, SessionOpener, configure_sessions, open_session
+from tests.support.agents.sessions import FakeAgent, SessionOpener, open_session
 from tests.support.homes import tasks as homes
 from tests.support.network import Network, make_network
 
@@ -73,9 +74,11 @@ def test_end_of_a_task_wakes_its_submitter_or_a_successor_once(
 
 
 @pytest.mark.integration
-def test_session_cannot_keep_itself_awake_with_tasks(network: Network, shop: FakeAgent) -> None:
+def test_session_cannot_keep_itself_awake_with_tasks(
+    network: Network, shop: FakeAgent, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """SESS-9."""
-    configure_sessions(network.peers["core"], max_wake_depth=1)
+    monkeypatch.setattr(waking, "MAX_WAKE_DEPTH", 1)
     wake_ups = []
     for letter in "abc":
         submit_task(network, shop, letter * 26)
@@ -86,11 +89,11 @@ def test_session_cannot_keep_itself_awake_with_tasks(network: Network, shop: Fak
 
 @pytest.mark.integration
 def test_session_cannot_keep_itself_awake_by_retrying_one_task(
-    network: Network, shop: FakeAgent
+    network: Network, shop: FakeAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """SESS-9."""
     core = network.peers["core"]
-    configure_sessions(core, max_wake_depth=1)
+    monkeypatch.setattr(waking, "MAX_WAKE_DEPTH", 1)
     submit_task(network, shop, "a" * 26)
 
     def is_woken_by_failure() -> bool:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Container, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from peer.extensions.sessions.runtime.hooks import SessionHooks, list_updates
@@ -35,7 +35,7 @@ class Notice(NamedTuple):
     quoted: Collection[str] = ()
 
 
-def build_notice(peer: LocalPeer, session_id: int, causes: Container[str] = ()) -> Notice:
+def build_notice(peer: LocalPeer, session_id: int, causes: Collection[str] = ()) -> Notice:
     """Return the notice about a session's messages and updates. It is empty if nothing waits.
 
     Args:

@@ -6,7 +6,7 @@
    task with text from a forge must also be merged.
 3. `settle_lessons` on the worker queues the insight and records its id in one transaction.
 
-The insight is restricted to the peers of the user who submitted the task (SHARE-1).
+The insight is restricted to the peers of the user who submitted the task (READER-1).
 
 The coordinator does this for a pool worker, and names it as the writer. Readers could not trust a
 short-lived contributor, so the user's merge vouches for it instead (POOL-24).
