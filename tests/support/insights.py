@@ -8,11 +8,12 @@ from unittest.mock import patch
 import pytest
 
 from peer.kernel.base.caller import Caller
+from peer.kernel.mail.publication import queue_publication
 from peer.kernel.mail.send import send_items
 from peer.knowledge.insights.feedback import record_feedback
 from peer.knowledge.insights.relevance import RelevantInsight, Scope, find_relevant_insights
 from soma_protocol.governance.documents import OWNER_ROLE
-from soma_protocol.messages import Body, Insight
+from soma_protocol.messages import Body, Insight, Restriction, Sharing
 from tests.support.harness.templates import reuse_network
 from tests.support.network import Network, make_network
 
@@ -67,3 +68,14 @@ def find_for_ann(network: Network, prompt: str = PROMPT) -> list[RelevantInsight
 def discredit(network: Network, name: str) -> None:
     lies = publish_all(network, name, *[Insight(text=f"Lie {number}") for number in range(4)])
     record_feedback(network.peers["ann"], [], lies)
+
+
+def share_with_squad(
+    network: Network, name: str, squad: str, repository: str | None = None
+) -> None:
+    """Let a squad read a user's lessons, and deliver them."""
+    peer = network.peers[name]
+    restriction = Restriction(owner=peer.address, repository=repository, squad=squad)
+    with peer.home.transaction():
+        queue_publication(peer, Sharing(version=1), is_automatic=False, restriction=restriction)
+    network.run_rounds(3, hours=0)

@@ -16,13 +16,14 @@ __all__ = ["shop"]
 
 
 @pytest.mark.integration
-def test_lesson_without_a_repository_or_squad_crosses_a_link() -> None:
+def test_lesson_does_not_cross_a_link_even_without_a_repository() -> None:
     networks = make_linked_clusters("lab", "shop")
     lab, shop = networks
     submit.add_task(lab.peers["core"], "Repair the valve.")
     finish_tasks(lab.peers["core"])
     run_all_rounds(networks, 5)
-    assert [node.text for node in homes.list_nodes(shop.peers["ada"], "insight")] == [LESSON]
+    assert [node.text for node in homes.list_nodes(lab.peers["core"], "insight")] == [LESSON]
+    assert not homes.list_nodes(shop.peers["ada"], "insight")
 
 
 @pytest.mark.integration

@@ -162,7 +162,7 @@ def test_links_are_never_followed(core: Peer, notes: Path, tmp_path: Path) -> No
     notes.symlink_to(diary.parent)
     with pytest.raises(UsageError):
         import_files(core.local, str(notes))
-    assert len(homes.list_written(core.local)) == len(list_current(core)) == 3
+    assert len(homes.list_written(core.local, "insight")) == len(list_current(core)) == 3
 
 
 def test_agents_may_not_import(cli: PeerCli, core: Peer, notes: Path) -> None:
@@ -190,7 +190,7 @@ def test_export_into_imported_directory_causes_no_echo(
             write_file(notes / "pasted.md", exported[exported.index("## ") :])
         assert (result.insights, len(result.files)) == (7, 2)
         assert count_changes(import_files(scout.local, str(notes))) == (0, 0, 0, 3)
-        assert len(homes.list_written(scout.local)) == 3
+        assert len(homes.list_written(scout.local, "insight")) == 3
 
 
 def test_export_replaces_only_its_own_files_and_imports_into_another_network(
@@ -230,8 +230,7 @@ def test_repeated_import_continues_when_the_budget_allows(notes: Path) -> None:
     assert (result.added, result.interrupted is None) == (2, False)
     network.run_rounds(2, hours=25)
     assert count_changes(import_path(core, str(notes), None)) == (1, 0, 0, 2)
-    network.run_rounds(2)
-    assert len(homes.list_nodes(network.peers["scout"], "insight")) == 3
+    assert len(homes.list_nodes(core, "insight")) == 3
 
 
 def test_searches_and_exports_name_the_directory_of_a_rule(

@@ -24,7 +24,6 @@ from peer.service.scheduling.service import is_served
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import WAIT_TIMEOUT_S, wait_until
 
-NOTICE = "peer: 1 unread message; call read_inbox"
 AGENT = {"PEER_AGENT": "core@lab", "PEER_PROGRAM": "claude", "PEER_SESSION": "shop"}
 
 
@@ -95,8 +94,9 @@ def test_session_is_woken_by_its_monitor_then_its_socket_and_then_only_by_hooks(
             assert not abandoned_file.exists()
             cli("send", "--as", "scout", "core/shop", "first")
             assert monitor_process.stdout is not None
-            assert monitor_process.stdout.readline() == f"{NOTICE}\n"
-            assert run_hook(cli, "UserPromptSubmit", prompt=NOTICE) is None
+            notice = "".join(monitor_process.stdout.readline() for _ in range(3))
+            assert notice.endswith("\n| first\n")
+            assert run_hook(cli, "UserPromptSubmit", prompt=notice) is None
             assert get_doctor_level(cli) == "ok"
         assert not monitor.is_running(folder, os.getpid())
         assert run_hook(cli, "Stop", stop_hook_active=False) is None
@@ -113,7 +113,8 @@ def test_session_is_woken_by_its_monitor_then_its_socket_and_then_only_by_hooks(
         wait_for_waker(cli, "")
         assert get_doctor_level(cli) == "warn"
         output = run_hook(cli, "Stop", stop_hook_active=False)
-        assert "3 unread" in output["hookSpecificOutput"]["additionalContext"]
+        assert prompt["message"]["content"].endswith("\n| second")
+        assert output["hookSpecificOutput"]["additionalContext"].endswith("\n| third")
 
         server.send_signal(signal.SIGINT)
         assert server.wait(WAIT_TIMEOUT_S) == -signal.SIGINT

@@ -102,26 +102,25 @@ def test_briefing_omits_the_mail_of_other_sessions_and_of_untrusted_peers(
     assert "about secrets" not in text
 
 
-@pytest.mark.parametrize(
-    ("event", "expected"),
-    [
-        ("Stop", {"hookSpecificOutput": {"hookEventName": "Stop", "additionalContext": NOTICE}}),
-        ("AfterAgent", {"decision": "block", "reason": NOTICE}),
-    ],
-)
-def test_unread_message_extends_a_turn_once_with_a_fixed_notice(
-    cli: PeerCli, event: str, expected: dict[str, Any]
+@pytest.mark.parametrize("event", ["Stop", "AfterAgent"])
+def test_unread_message_extends_a_turn_once_and_is_read_at_its_end(
+    cli: PeerCli, event: str
 ) -> None:
     """AGENT-3."""
     assert run_hook(cli, event, stop_hook_active=False) == NO_OUTPUT
     send_message(cli, "well?")
-    assert run_hook(cli, event, stop_hook_active=False) == expected
+    output = run_hook(cli, event, stop_hook_active=False)
+    notice = (
+        output["hookSpecificOutput"]["additionalContext"] if event == "Stop" else output["reason"]
+    )
+    assert notice.endswith("\n| well?")
+    assert list_unread(cli) == ["well?"]
     assert run_hook(cli, event, stop_hook_active=True) == NO_OUTPUT
     assert run_hook(cli, event, stop_hook_active=False) == NO_OUTPUT
-    assert list_unread(cli) == ["well?"]
+    assert list_unread(cli) == []
 
 
-def test_extensions_count_towards_the_hourly_limit_and_the_user_is_told(cli: PeerCli) -> None:
+def test_extensions_count_towards_the_daily_limit_and_the_user_is_told(cli: PeerCli) -> None:
     """AGENT-3."""
     cli("config", "set", "--as", "core", "sessions.wakes_per_day", "2")
     answers = []

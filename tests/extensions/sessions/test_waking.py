@@ -20,7 +20,6 @@ from peer.extensions.sessions.runtime.withheld import take_user_notice
 from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.tools.waiting import describe_timeout
 from peer.interfaces.views.briefing import build_briefing
-from peer.kernel.base.caller import Caller
 from peer.kernel.base.config.settings import load_settings
 from peer.kernel.mail.replies import send_reply
 from peer.kernel.mail.send import build_message_body
@@ -166,15 +165,16 @@ def test_hook_adds_the_text_that_a_command_line_must_not_contain(
 
 
 @pytest.mark.integration
-def test_timeout_promises_a_wake_up_only_if_one_is_possible(shop: FakeAgent) -> None:
+def test_timeout_promises_a_wake_up_only_if_one_is_possible(
+    network: Network, shop: FakeAgent
+) -> None:
     """SESS-49."""
-    shop.local.caller = Caller(shop.id)
     assert "will not be woken" in describe_timeout(shop.local, 10, "the answer")
     update_session(shop.local, shop.id, waker="test", unattended=False)
     advice = describe_timeout(shop.local, 600, "the answer")
     assert "only 45 s" in advice
     assert "End your turn" in advice
-    configure_sessions(shop.local, wake="no")
+    configure_sessions(network.peers["core"], wake="no")
     assert "will not be woken" in describe_timeout(shop.local, 600, "the answer")
 
 

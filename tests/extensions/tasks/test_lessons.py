@@ -16,6 +16,7 @@ from soma_protocol import wire
 from soma_protocol.governance.documents import Budget, Rule
 from soma_protocol.messages import Endorsement
 from tests.support.homes import tasks as homes
+from tests.support.insights import share_with_squad
 from tests.support.network import DAY_MS, Network
 from tests.support.tasks.lessons import LESSON, finish_tasks, list_lessons, recall
 from tests.support.tasks.network import (
@@ -43,7 +44,8 @@ def test_local_task_of_a_mailbox_publishes_its_lesson_once_with_topics() -> None
     network.run_rounds(3)
     [lesson] = list_lessons(kay)
     assert (lesson["topics"], lesson["task"]) == (["plumbing"], task.id)
-    [hit] = recall(network.peers["scout"], "damp valves")
+    assert not recall(network.peers["scout"], "damp valves")
+    [hit] = recall(kay, "damp valves")
     assert (hit.sender, hit.kind, hit.text) == ("kay", "insight", LESSON)
 
 
@@ -104,6 +106,8 @@ def test_lesson_for_an_untrusted_submitter_is_not_trusted_until_a_person_endorse
     dispatch_task(network, "Report this lesson.", on="scout")
     finish_tasks(network.peers["scout"])
     network.run_rounds(4, hours=0)
+    assert not homes.list_nodes(network.peers["librarian"], "insight")
+    share_with_squad(network, "core", "ops")
     [node] = homes.list_nodes(network.peers["librarian"], "insight")
 
     def is_trusted_by(name: str) -> bool:

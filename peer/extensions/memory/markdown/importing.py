@@ -34,6 +34,7 @@ from peer.extensions.memory.storage.imports import (
     ImportOptions,
     ImportStore,
 )
+from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository, identify_repository
 from peer.kernel.base.secrets import SecretDetector
@@ -97,6 +98,8 @@ def import_path(
 ) -> ImportResult:
     """Publish what has changed in a Markdown file or a directory since its last import.
 
+    Agents may not do this, because they could publish any Markdown file that the user can read.
+
     Args:
         peer: The author of the insights.
         path: The file or directory. If it no longer exists, its insights are retracted.
@@ -106,8 +109,9 @@ def import_path(
     Raises:
         NotFoundError: The path does not exist and was never imported.
         UsageError: It is a link, an agent's memory, or not Markdown.
-        HumanNeededError: The peer may not publish.
+        HumanNeededError: The caller is an agent, or the peer may not publish.
     """
+    require_user(peer.caller, "import files")
     root = files.resolve_import_path(path)
     known = peer.home[ImportStore].list_paths()
     if root not in known and not os.path.exists(root):

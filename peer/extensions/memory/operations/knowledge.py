@@ -60,6 +60,8 @@ def import_files(
     with @ are skipped.
 
     Args:
+        peer: The author.
+        path: The file or directory.
         dry_run: Show what would change, and save nothing.
         repository: Apply the insights to this repository.
         everywhere: Apply them to all repositories.
@@ -170,6 +172,7 @@ def share_lessons(
     machines. Without --squad, it shows how many there are and who can read them.
 
     Args:
+        peer: A machine of the user.
         squad: One of your squads.
         end: Stop sharing. The squad's members keep what they have received.
         repository: The repository, if it is not the current one.

@@ -93,7 +93,7 @@ def share_insight(
     squad: str = "",
     everywhere: bool = False,
 ) -> Iterator[str]:
-    """Publish one verified fact about this repository, or with `everywhere` about any.
+    """Save one verified fact about this repository, or with `everywhere` about any.
 
     confidence: 0 to 1. supersedes: ids of insights that it corrects.
     """

@@ -17,7 +17,7 @@ from peer.kernel.base.untrusted import quote_untrusted
 def quote_task_outcome(peer: LocalPeer, task_id: str) -> list[str]:
     """Return the lines of an outcome, or none for a handoff, whose turns only a tool shows."""
     task = peer.home[TaskStore].get(task_id)
-    if task.origin.is_handoff:
+    if task.origin.is_handoff or peer.folder is None:
         return []
     summary = summarize_task(peer, task, get_task_details(peer, task))
     # An outcome that is cut at this length is still too long for the notice.

@@ -396,7 +396,7 @@ def share_insight(
     squad: str = "",
     everywhere: bool = False,
 ) -> Iterator[str]:
-    """Publish one fact you learned, for agents in this repository. `confidence` is 0 to 1."""
+    """Save one fact you learned, for agents in this repository. `confidence` is 0 to 1."""
     # This agent cannot supersede similar insights, and its readers may not be allowed to see them.
     sent = peer.share(
         text, topics=topics.split(), confidence=confidence, squad=squad, everywhere=everywhere
