@@ -13,6 +13,7 @@ from tests.support.repositories import run_git
 OFFER = "A competitor has offered a salary of 120,000."
 
 
+@pytest.mark.integration
 @pytest.mark.parametrize("origin", ["import", "session"])
 def test_colleague_reads_a_private_project_only_while_it_is_shared(
     tmp_path: Path, origin: str

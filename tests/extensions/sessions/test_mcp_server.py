@@ -56,7 +56,7 @@ def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: P
             assert "  | How much copper?" in await scout("read_message", id=id_)
             await scout("reply", id=id_, text="Two tons.")
             assert "  | Two tons." in await core("read_inbox", wait_s=60)
-            assert "published" in await core(
+            assert "only your machines" in await core(
                 "share_insight", text="Copper conducts", topics="metal"
             )
             asked = await core("send_message", to="all", text="What melts?", topics="metal")

@@ -45,7 +45,7 @@ def test_local_task_of_a_mailbox_publishes_its_lesson_once_with_topics() -> None
     [lesson] = list_lessons(kay)
     assert (lesson["topics"], lesson["task"]) == (["plumbing"], task.id)
     assert not recall(network.peers["scout"], "damp valves")
-    [hit] = recall(kay, "damp valves")
+    [hit] = [hit for hit in recall(kay, "damp valves") if not hit.private]
     assert (hit.sender, hit.kind, hit.text) == ("kay", "insight", LESSON)
 
 

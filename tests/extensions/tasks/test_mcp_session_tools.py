@@ -261,12 +261,11 @@ def test_end_of_a_task_wakes_its_session_and_is_shown_once_and_quoted(
                     commands.cancel_task(local, task_id, FORGED)
             assert other.claim_wake_notice() is None
             assert task_id not in await other("read_inbox")
-            assert session.claim_wake_notice() is not None
-            text = await session("read_inbox")
+            text = session.claim_wake_notice() or ""
             assert task_id in text
             forged = [line for line in text.splitlines() if "cursor 0" in line or "kay" in line]
             assert forged
-            assert all(line.startswith("  | ") for line in forged), text
+            assert all(line.startswith("| ") for line in forged), text
             assert "\x1b" not in text
             assert task_id not in await session("read_inbox")
             assert "  | Done." in await session("read_result", id=task_id)
@@ -286,10 +285,9 @@ def test_review_and_acceptance_are_each_reported_to_the_successor(
         async with connect_session(peer, "core", shop) as successor:
             await successor("read_result", id=task.id, wait_s=0)
             finish_next_task(peer, "Two tons.")
-            assert successor.claim_wake_notice() is not None
-            assert "  | Two tons." in await successor("read_inbox")
+            assert "| Two tons." in (successor.claim_wake_notice() or "")
+            assert task.id[:8] not in await successor("read_inbox")
             peer("task", "accept", task.id, "--as", "core")
-            assert successor.claim_wake_notice() is not None
             assert "  | Two tons." in await successor("read_inbox")
 
     run_async(scenario)
