@@ -75,7 +75,7 @@ def run_operation(
         with peer.home.transaction():
             mark_used()
     result = operation.run(peer, arguments, "chat")
-    lines = [*result.lines, *filter(None, [*result.warnings, str(result.error or "")])]
+    lines = [*result.lines, *result.list_problems()]
     recent = peer.home[TaskStore].list_recent(peer.clock.wall_ms() - DAY_MS)
     return open_detector(peer, *recent).mask(unstyle("\n".join(lines)))
 

@@ -74,7 +74,10 @@ def test_return_waits_for_the_submitter_and_needs_a_result(night: Night, consume
     assert night.get("kay", task).attempt == 2
 
 
-def test_returned_code_is_corrected_by_its_agent(shop: RepositoryPeer) -> None:
+def test_returned_code_is_corrected_by_its_agent(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("peer.extensions.tasks.dispatch.launcher.start_worker", lambda peer: False)
     task = shop.add_task()
     shop.run_until_idle("echo close > price.txt; echo done")
     command = replies.TaskCommand("reject", task.id, "make it right")

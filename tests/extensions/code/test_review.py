@@ -168,7 +168,7 @@ def test_merge_runs_once_in_the_background_and_only_for_the_commits_shown(
         for _ in range(2):  # A double click.
             assert 'data-state="running"' in web.post("/merge", 303, **form)
         web.post("/merge", 400, form="e", selection=selection)
-        web.post(f"/tasks/{task.id}/stop", 400, form="f")
+        web.post(f"/tasks/{task.id}/cancel", 400, form="f")
         assert list_actions(web.get(f"/tasks/{task.id}")) == set()
         with monkeypatch.context() as patch:
             patch.setattr(merging, "_SERVER_ID", "restarted")
@@ -353,8 +353,9 @@ def test_task_with_a_failed_baseline_shows_the_output_and_can_start_anyway(
     shop.run_merge_queues()
     page = web.get(f"/tasks/{task.id}")
     assert_is_inert(page)
-    assert list_actions(page) == {"repair", "rebase", "start", "stop"}
-    web.post(f"/tasks/{task.id}/start", form="a")
+    assert list_actions(page) == {"retry", "rebase", "cancel"}
+    assert all(f'name="{flag}"' in page for flag in ("repair", "start_anyway"))
+    web.post(f"/tasks/{task.id}/retry", form="a", start_anyway="on")
     assert shop.reload(task).state == "open"
 
 
@@ -366,13 +367,13 @@ def test_only_the_submitter_is_offered_to_answer_return_or_merge(squad: RemoteSq
     done = squad.submit("Add a logo")
     asking = squad.submit("Pick a colour")
     submitter = WebClient(squad.shop.cli, "core").log_in()
-    assert list_actions(submitter.get(f"/tasks/{done.id}")) == {"stop"}
+    assert list_actions(submitter.get(f"/tasks/{done.id}")) == {"cancel"}
     squad.run_night(done)
     squad.run_night(asking, state="needs_input")
     squad.step(squad.worker)
     for name, expected in (
-        ("core", [{"merge", "reject", "stop"}, {"answer", "stop"}]),
-        ("scout", [set(), {"stop"}]),
+        ("core", [{"merge", "reject", "cancel"}, {"answer", "cancel"}]),
+        ("scout", [set(), {"cancel"}]),
         ("librarian", [set(), set()]),
     ):
         web = WebClient(squad.shop.cli, name).log_in()

@@ -172,7 +172,9 @@ def test_live_update_keeps_the_review_and_resets_only_the_changed_files(
         shop.command(task, "reject", "Use another value.")
         shop.run_until_idle(f"echo A=2 > .envrc{finish}")
         browser.wait_until(
-            lambda: browser.count("#attempts ol li") == 2 and browser.count("[data-phase=unmerged]")
+            lambda: (
+                browser.count("#attempts ol li") == 2 and browser.count("[data-phase=unaccepted]")
+            )
         )
         assert "A=2" not in browser.driver.page_source
         browser.check_layout("review-outdated")

@@ -51,11 +51,11 @@ def test_task_forms_submit_accept_stop_and_retry_a_task(cli: PeerCli, kay: WebCl
     kay.post(f"/tasks/{task['id']}/accept", 400, form="b", **fill_decision(page))
     kay.post("/do", form="c", text="sleep 600 seconds", every="0 7 1 1 *")
     later = cli("task", "list", "--as", "kay", "--json").json[0]["id"]
-    kay.post(f"/tasks/{later}/stop", form="d")
+    kay.post(f"/tasks/{later}/cancel", form="d")
     assert get_task_state(cli, later) == "cancelled"
     kay.post(f"/tasks/{later}/retry", form="e")
     assert get_task_state(cli, later) == "scheduled"
-    kay.post(f"/tasks/{later}/stop", form="f")
+    kay.post(f"/tasks/{later}/cancel", form="f")
     assert "echo" in kay.get("/tasks")
     assert "$0.00 today" in kay.get("/spending")
     kay.post("/do", 403, form="g", text="an agent would have to do this")

@@ -164,7 +164,7 @@ def test_skills_in_the_directory_of_an_earlier_version_are_still_used(cli: PeerC
     (former / "sort").mkdir(parents=True)
     (former / "sort" / "SKILL.md").write_text("Sort.")
     assert "sort" in list_rows(cli)
-    assert Path(cli("agent", "engines", "--json").json["skills_folder"]) == former
+    assert Path(cli("agent", "engines", "--skills-folder", "--json").json["path"]) == former
 
 
 @pytest.mark.integration

@@ -142,12 +142,9 @@ def test_invalid_request_is_refused(
 def test_task_that_the_charter_forbids_is_refused(network: Network, core: Peer) -> None:
     network.sign_charter(make_run_rule("agent", "forbidden"))
     network.run_rounds(1)
-    for interface in (*WITH_ENGINE, use_a2a):
+    for interface in (*WITH_ENGINE, use_a2a, use_telegram):
         with pytest.raises(HumanNeededError):
             interface(core, TEXT)
-    with pytest.raises(HumanNeededError) as refusal:
-        submit.add_task(core.local, TEXT)
-    assert use_telegram(core, TEXT) == str(refusal.value)
     assert count_tasks(core) == 1
 
 

@@ -169,7 +169,8 @@ def rebase_tasks(peer: LocalPeer, id: Id = "", *, into: Branch = "") -> Result[l
         into: Move the tasks to this branch.
 
     Returns:
-        The tasks that are being rebuilt. A branch that cannot be rebuilt is left out.
+        The tasks that are being rebuilt. A branch that cannot be rebuilt is left out; the result
+        of `rebase_tasks.run` has its `error`.
     """
     from peer.extensions.code.merging.rebase import rebase_queues
     from peer.extensions.tasks.git.user_repository import UserRepository

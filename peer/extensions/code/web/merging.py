@@ -19,7 +19,7 @@ from peer.extensions.code.merging.commit_message import MessageOptions
 from peer.extensions.code.merging.errors import MergeError, QueueFailure
 from peer.extensions.code.merging.merge import list_unaffected_tasks, select_tasks
 from peer.extensions.code.merging.outcome import MergeOutcome
-from peer.extensions.code.operations.task import merge_tasks, rebase_tasks
+from peer.extensions.code.operations.task import merge_tasks
 from peer.extensions.code.state_keys import WEB_MERGE
 from peer.extensions.code.web import decisions
 from peer.extensions.code.web.changes import build_changes
@@ -27,9 +27,9 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.syncing import refresh_results
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import summarize_task
-from peer.extensions.tasks.web.tasks import join_sentences
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.models import Form, FormResult, Page, PageRequest
+from peer.interfaces.web.operation_forms import submit_form
 from peer.kernel.base.clock import SystemEntropy
 from peer.kernel.base.text import Row, format_count
 from peer.kernel.platform.shell import quote_argument
@@ -269,15 +269,17 @@ def _describe_outcome(outcome: MergeOutcome) -> str:
 
 
 def start_rebase(peer: Peer, form: Form) -> FormResult:
-    """Handle the form of `peer task rebase`, whose optional fields are `task` and `into`."""
-    task_id = peer.home[TaskStore].get(form["task"]).id if form.get("task") else ""
-    into = form.get("into", "")
-    result = rebase_tasks.run(peer.local, {"id": task_id, "into": into}, "form")
+    """Handle the form of `peer task rebase`, and forget the failed merge that it resolves."""
+    store = peer.home[TaskStore]
+    id = store.get(form["id"]).id if form.get("id") else ""
+    result = submit_form(peer, {**form, "next": f"/tasks/{id}".rstrip("/")}, "task/rebase")
     run = load_merge_run(peer)
-    if run and run.state == "failed":  # The failure no longer applies to the rebased tasks.
-        others = _decode_selection(run.selection).keys() - {task.id for task in result.value}
-        _store_merge_run(peer, run._replace(selection=_narrow_selection(run.selection, [*others])))
-    message = join_sentences([next(iter(result.lines)), *result.warnings, str(result.error or "")])
-    option = f" --into {quote_argument(into)}" if into else ""
-    command = f"peer task rebase {task_id[:8]}".rstrip() + option
-    return FormResult(f"/tasks/{task_id}" if task_id else "/tasks", message, command)
+    if run and run.state == "failed":
+        queue = store.get(id).code.queue if id else None
+        others = [
+            other
+            for other in filter(store.exists, _decode_selection(run.selection))
+            if queue not in (None, store.get(other).code.queue)
+        ]
+        _store_merge_run(peer, run._replace(selection=_narrow_selection(run.selection, others)))
+    return result

@@ -38,8 +38,9 @@ def build_review_page(peer: Peer, request: PageRequest) -> Page:
     result = decisions.describe_result(peer, task, changes)
     if result["error"]:  # Code that the page cannot show cannot be approved on it.
         buttons = tuple(action for action in buttons if action not in ("accept", "merge"))
-    elif "merge" in buttons and result["needs_acceptance"]:
-        buttons = ("accept", *buttons)
+    elif "merge" in buttons:  # The page has inspected the result, unlike the stored state.
+        others = (action for action in buttons if action != "accept")
+        buttons = (*["accept"] * result["needs_acceptance"], *others)
     return page._replace(template="task_review.html").with_values(
         result=result,
         merge=merge,

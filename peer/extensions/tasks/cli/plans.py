@@ -23,9 +23,8 @@ from peer.extensions.tasks.cli.submission import (
 )
 from peer.extensions.tasks.formatting.tasks import describe_task_state
 from peer.extensions.tasks.operations.task import accept_plan, get_task, show_task
-from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission.plan_file import TASK_KEYS, read_plan
-from peer.extensions.tasks.submission.prepare import prepare_tasks
+from peer.extensions.tasks.submission.plan_file import TASK_KEYS
+from peer.extensions.tasks.submission.prepare import PreparedTasks
 from peer.extensions.tasks.syncing import sync_tasks
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.wire.tasks import FINISHED_STATES
@@ -58,31 +57,14 @@ def reject_task_options(text: str | None) -> None:
 
 
 def run_plan(
-    invocation: Invocation,
-    path: str,
-    options: TaskOptions,
-    key: str,
-    waiting: WaitOptions,
-    *,
-    no_repo: bool,
+    invocation: Invocation, peer: LocalPeer, prepared: PreparedTasks, waiting: WaitOptions
 ) -> None:
     """Submit a plan and print its tasks.
-
-    Args:
-        invocation: The command's common options.
-        path: The plan file.
-        options: The options from the command line.
-        key: The value of `--key`, or "".
-        waiting: Whether and how long to wait for the plan.
-        no_repo: Whether to ignore the current repository.
 
     Raises:
         HumanNeededError: A task needs an approval, or, after waiting, a review or an answer.
         SomaError: The plan is invalid, or has ended with a failed or cancelled task.
     """
-    plan = read_plan(path, options)
-    peer = invocation.open_context()
-    prepared = prepare_tasks(peer, plan, "interactive", key=key, use_current_repository=not no_repo)
     tasks, is_new = confirm_and_submit(invocation, peer, prepared)
     if not is_new:
         output.print_note("this plan was already submitted; to run it again, add --key NEW_NAME")

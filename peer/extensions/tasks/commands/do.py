@@ -31,6 +31,7 @@ from peer.extensions.tasks.lifecycle.evidence import describe_result
 from peer.extensions.tasks.operations.task import get_task, show_task
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.submission.plan_file import Plan, read_plan
 from peer.extensions.tasks.submission.prepare import PreparedTasks, prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.turns.tasks import add_task
@@ -50,7 +51,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.validation import validate_timeout
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
-_USER_OPTIONS = ("plan_path", "wait", "priority", "after", "key", "attach")
+_TURN_PARAMETERS = ("text", "repo", "method", "budget")
 # An extension passes one of these if its option supplies the task instead of TEXT.
 _Preparer = Callable[[LocalPeer, NewTask], PreparedTasks]
 
@@ -141,24 +142,7 @@ _Preparer = Callable[[LocalPeer, NewTask], PreparedTasks]
     metavar="DOLLARS",
     help="Maximum cost of the task",
 )
-def command(
-    invocation: Invocation,
-    *,
-    text: str | None,
-    plan_path: str | None,
-    wait: bool,
-    wait_start: bool | None,
-    timeout: float,
-    method: str,
-    priority: int,
-    after: str,
-    key: str | None,
-    attach: tuple[str, ...],
-    no_repo: bool,
-    budget: float,
-    prepare: _Preparer | None = None,
-    **fields: Any,
-) -> None:
+def command(invocation: Invocation, **values: Any) -> None:
     """Run TEXT as a background task, with an agent or with a built-in method.
 
     The command prints the task's ID. At a terminal, it then waits until the task is accepted and
@@ -174,33 +158,59 @@ def command(
 
     The first line of an agent's task is announced to your cluster, unless you add --private.
     """
-    if get_agent_name(Caller()) == TURN_PROGRAM:
-        repository = fields.pop("repo")
-        reject_in_turn([*_USER_OPTIONS, *fields])
-        _add_turn_task(invocation, text or "", repository, method, budget)
+    if get_agent_name(Caller()) != TURN_PROGRAM:
+        submit_work(invocation, **values)
         return
+    allowed = (*_TURN_PARAMETERS, "no_repo", "timeout", "wait_start")
+    reject_in_turn([name for name in values if name not in allowed])
+    _add_turn_task(invocation, *(values[name] for name in _TURN_PARAMETERS))
+
+
+def submit_work(
+    invocation: Invocation,
+    *,
+    text: str | None,
+    wait: bool,
+    wait_start: bool | None,
+    timeout: float,
+    method: str,
+    attach: tuple[str, ...],
+    no_repo: bool,
+    budget: float,
+    plan_path: str | None = None,
+    priority: int = 2,
+    after: str = "",
+    key: str | None = None,
+    prepare: _Preparer | None = None,
+    **fields: Any,
+) -> None:
+    """Submit the task or the plan that the options of `peer do` describe, and report on it."""
     timeout_s = validate_timeout(timeout)
     # Each remaining option is named after the field that it sets.
     options = TaskOptions(budget=to_micro_usd(budget), **fields)
     if no_repo and (options.repo or options.uncommitted):
         option = "--repo" if options.repo else "--uncommitted"
         raise UsageError(f"{option} and --no-repo contradict each other; remove one")
-    waiting = WaitOptions(timeout_s, for_start=wait_start, for_result=wait)
+    request: NewTask | Plan
     if plan_path is not None:
         reject_task_options(text)
-        run_plan(invocation, plan_path, options, key or "", waiting, no_repo=no_repo)
-        return
-    if text is None and prepare is None and method not in TEXTLESS_METHODS:
+        request = read_plan(plan_path, options)
+    elif text is None and prepare is None and method not in TEXTLESS_METHODS:
         raise UsageError("no task text given; pass it as an argument or use --file F")
-    if wait and options.every:
+    elif wait and options.every:
         raise UsageError("a recurring task never finishes; remove --wait")
-    dependencies = tuple(task_id.strip().lower() for task_id in after.split(",") if task_id.strip())
-    request = NewTask(text or "", method, options, priority, dependencies, attach)
-    if prepare is None:
-        run_task(invocation, request, key, waiting, no_repo=no_repo)
     else:
-        peer = invocation.open_context()
-        _run_prepared(invocation, peer, prepare(peer, request), waiting)
+        dependencies = tuple(after.lower().replace(",", " ").split())
+        request = NewTask(text or "", method, options, priority, dependencies, attach)
+    peer = invocation.open_context()
+    if prepare and isinstance(request, NewTask):
+        prepared = prepare(peer, request)
+    else:
+        prepared = prepare_tasks(
+            peer, request, "interactive", key=key, use_current_repository=not no_repo
+        )
+    run = run_plan if prepared.plan else _run_task
+    run(invocation, peer, prepared, WaitOptions(timeout_s, for_start=wait_start, for_result=wait))
 
 
 def reject_in_turn(names: list[str]) -> None:
@@ -216,37 +226,21 @@ def reject_in_turn(names: list[str]) -> None:
 
 
 def _add_turn_task(
-    invocation: Invocation, text: str, repository: str, method: str, budget: float
+    invocation: Invocation, text: str | None, repository: str, method: str, budget: float
 ) -> None:
     """Add the task of a turn's command, and print its id."""
     agent = invocation.open_context()
     if not is_agent_home(agent.home):
         raise UsageError(f"a turn cannot add tasks as {agent.name}; remove --as")
     path = repository and os.path.abspath(repository)
-    task = add_task(agent, text, repository=path, method=method, budget=budget)
+    task = add_task(agent, text or "", repository=path, method=method, budget=budget)
     if invocation.json:
         output.print_json({"id": task.id, "state": task.state})
     else:
         click.echo(task.id[: output.ID_CHARS])
 
 
-def run_task(
-    invocation: Invocation,
-    request: NewTask,
-    key: str | None,
-    waiting: WaitOptions,
-    *,
-    no_repo: bool,
-) -> None:
-    """Submit one task, print its warnings, and wait for it if asked to."""
-    peer = invocation.open_context()
-    prepared = prepare_tasks(
-        peer, request, "interactive", key=key, use_current_repository=not no_repo
-    )
-    _run_prepared(invocation, peer, prepared, waiting)
-
-
-def _run_prepared(
+def _run_task(
     invocation: Invocation, peer: LocalPeer, prepared: PreparedTasks, waiting: WaitOptions
 ) -> None:
     [task], _ = confirm_and_submit(invocation, peer, prepared)

@@ -41,24 +41,15 @@ if TYPE_CHECKING:
 _RUNNER_CHARS = 24
 _COLUMNS = 80
 _MAX_QUESTION_CHARS = 300
-# The commands to suggest in each state, with a placeholder for the ID.
-_ACTIONS_BY_STATE = {
-    "submitted": ("peer task log --follow {}", "peer task cancel {}"),
-    "merging": ("peer task log --follow {}", "peer task cancel {}"),
-    "running": ("peer task log --follow {}", "peer task tell {} TEXT", "peer task cancel {}"),
-    "open": ("peer task log --follow {}", "peer task cancel {}"),
-    "waiting": ("peer task log --follow {}", "peer task cancel {}"),
-    "scheduled": ("peer task cancel {}",),
-    "needs_input": ("peer task answer {} TEXT", "peer task cancel {}"),
-    "reviewing": (
-        "peer task log --follow {}",
-        "peer task accept {}",
-        "peer task reject {} WHY",
-        "peer task cancel {}",
-    ),
-    "review": ("peer task accept {}", "peer task reject {} WHY"),
-    "failed": ("peer task retry {}", "peer task cancel {}"),
-    "cancelled": ("peer task retry {}",),
+# The arguments of `peer task` for the actions that need more than the verb and the ID.
+_COMMANDS = {
+    "log": "log --follow {}",
+    "tell": "tell {} TEXT",
+    "answer": "answer {} TEXT",
+    "reject": "reject {} WHY",
+    "repair": "retry {} --repair",
+    "start": "retry {} --start-anyway",
+    "publish": "merge {} --pr",
 }
 
 
@@ -98,7 +89,7 @@ def _describe_confirmed_state(task: TaskSummary) -> str:
     if task.state == "done":
         return f"is done{evidence}{_describe_remaining_step(task, reason)}"
     reason = evidence + reason
-    if task.state == "needs_input" and task.question is None:
+    if task.phase == "baseline":
         return f"cannot start: {sanitize_line(task.reason or 'the initial check failed')}"
     activity = _LIFECYCLE_TEXTS.get(task.lifecycle or "", "is running it")
     progress = f"{sanitize_line(task.runner)} {activity}" if task.agent else "is running"
@@ -125,21 +116,18 @@ def _describe_confirmed_state(task: TaskSummary) -> str:
 
 
 def _describe_remaining_step(task: TaskSummary, reason: str) -> str:
-    if task.handoff:
-        return ", but not taken back yet" if task.handoff == "open" else " and taken back"
-    if task.reverted:
-        return f", but was reverted (`peer task merge {task.id[:ID_CHARS]}` restores it)"
-    if task.stranded:
-        return ", but cannot be merged (see `peer status attention`)"
-    if task.needs_acceptance:
-        return f", but not accepted yet{reason}"
-    if task.held_by:
-        return f", but held by the earlier task {task.held_by[0][:ID_CHARS]}"
-    if request := task.awaited_pull_request:
-        return ", but not published yet" if request.is_behind else " and published, but not merged"
-    if task.is_unmerged:
-        return f", but not merged yet{reason}"
-    return " and merged" if task.merged else reason
+    """Return the clause that follows "is done", with the reason where it explains that clause."""
+    return {
+        "handoff": ", but not taken back yet",
+        "taken_back": " and taken back",
+        "reverted": f", but was reverted (`peer task merge {task.id[:ID_CHARS]}` restores it)",
+        "stranded": ", but cannot be merged (see `peer status attention`)",
+        "unaccepted": f", but not accepted yet{reason}",
+        "held": f", but held by the earlier task {''.join(task.held_by)[:ID_CHARS]}",
+        "unpublished": ", but not published yet",
+        "published": " and published, but not merged",
+        "merged": " and merged",
+    }.get(task.phase, f", but not merged yet{reason}" if task.is_unmerged else reason)
 
 
 def _describe_open(task: TaskSummary) -> str:
@@ -243,13 +231,12 @@ def format_obstacles(tasks: Sequence[TaskSummary]) -> Iterator[str]:
             yield from wrap(sanitize_line(f"{state}: {reason}"), _COLUMNS, subsequent_indent="  ")
     for task in tasks:
         is_pending = task.pending_action not in (None, "merged")
-        is_stuck = task.state == "needs_input" and task.question is None
         if _has_unrecorded_obstacle(task):
             if is_pending:
                 yield f"{task.id[:ID_CHARS]}: {_describe_pending_action(task)}"
             elif task.waits_for:
                 yield f"{task.id[:ID_CHARS]}: {_describe_confirmed_state(task)}"
-        elif task.state == "waiting" or is_stuck or is_pending:
+        elif task.phase in ("waiting", "baseline") or is_pending:
             yield f"{task.id[:ID_CHARS]}: {describe_task_state(task)}"
 
 
@@ -468,7 +455,7 @@ def format_task_outcome(task: TaskSummary, start: int, max_chars: int) -> list[s
             f"your user reviews it with `peer task show {short_id}`, then runs "
             f"`peer task accept {short_id}`"
         )
-    elif task.state == "needs_input" and task.question is None:
+    elif task.phase == "baseline":
         lines.append(f"its setup or check fails before any change; see `peer task show {short_id}`")
     elif task.needs_acceptance and not task.handoff:
         lines.append(f"tell your user that it needs their acceptance: `peer task show {short_id}`")
@@ -555,32 +542,19 @@ def _describe_delivery(task: TaskSummary) -> str:
 
 def _format_next_actions(task: TaskSummary) -> Iterator[str]:
     """Yield one line with the commands that apply to the task in its current state."""
-    short_id = task.id[:ID_CHARS]
-    actions = _ACTIONS_BY_STATE.get(task.state, ())
-    if not task.is_own:
-        actions = () if task.state in SETTLED_STATES else _ACTIONS_BY_STATE["open"]
-    elif task.needs_acceptance and not task.handoff:
-        actions = (*["peer task diff {}"] * task.is_unmerged, *_ACTIONS_BY_STATE["review"])
-    elif task.is_unmerged and not task.handoff:
-        actions = ("peer task diff {}", task.merge_command, "peer task reject {} WHY")
-    elif task.state == "needs_input" and task.question is None:
-        actions = (
-            "peer task rebase {}",
-            "peer task retry {} --start-anyway",
-            "peer task cancel {}",
-        )
-        actions = (*["peer task retry {} --repair"] * task.details["can_repair"], *actions)
-    elif task.state == "needs_input" and task.details["result_metadata"].get("unfinished"):
-        actions = ("peer task answer {} TEXT", "peer task accept {}", "peer task cancel {}")
+    actions = task.list_actions()
+    if "reject" in actions and task.state != "reviewing":  # Only the likely steps fit on the line.
+        unlikely = ("cancel", "merge" if "accept" in actions else "")
+        has_diff = task.details["options"].get("repo") and task.method != PLAN
+        actions = ["diff"] * bool(has_diff) + [each for each in actions if each not in unlikely]
+    commands = [
+        "peer task " + _COMMANDS.get(action, action + " {}").format(task.id[:ID_CHARS])
+        for action in actions
+        if not (task.handoff and action == "merge")
+    ]
+    if task.handoff == "open":
+        commands = [task.merge_command, *commands[:1]]
     elif task.state == "failed" and task.waits_for:
-        # It can be retried only together with its dependency.
-        yield dim(f"peer task show {task.waits_for[0][:ID_CHARS]} · peer task cancel {short_id}")
-        return
-    elif task.state == "review" and task.method == PLAN:
-        actions = ()  # The user has decided, and the coordinator has yet to confirm it.
-    elif task.state == "review" and task.details["options"].get("repo"):
-        actions = ("peer task diff {}", *actions)
-    actions = (task.merge_command, *actions[:1]) if task.handoff == "open" else actions
-    commands = [action.format(short_id) for action in actions if action]
+        commands.insert(0, f"peer task show {task.waits_for[0][:ID_CHARS]}")
     if commands:
         yield dim(" · ".join(commands))

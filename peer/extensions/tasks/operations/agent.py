@@ -27,7 +27,9 @@ _DESCRIPTION_CHARS = 48
 
 
 @operation("agent engines", examples=["peer agent engines", "peer agent engines --json"])
-def show_engines(peer: LocalPeer, *, retry: bool = False) -> Result[Json]:
+def show_engines(
+    peer: LocalPeer, *, retry: bool = False, skills_folder: bool = False
+) -> Result[Json]:
     """Show the engines and skills that can run tasks on this machine.
 
     Add another program as an engine with `peer config set engines.NAME COMMAND`.
@@ -37,7 +39,11 @@ def show_engines(peer: LocalPeer, *, retry: bool = False) -> Result[Json]:
 
     Args:
         retry: End pauses, release the reserve and retry tasks.
+        skills_folder: Print only the folder for your own skills.
     """
+    if skills_folder:
+        make_private_folder(folder := get_skills_dir(peer.folder or ""))
+        return Result({"path": folder}, [output.Verbatim(folder)])
     read_local_documents(peer)  # Pick up a skill that was signed since the last tick.
     record_user_environment(peer)  # Scheduled work must find the engines that are shown as ready.
     if retry:
@@ -47,8 +53,6 @@ def show_engines(peer: LocalPeer, *, retry: bool = False) -> Result[Json]:
     value["account"] = {"variables": account.variables, "secrets": sorted(account.secrets)}
     value["terminal"] = describe_tmux()
     value["skills"] = describe_skills(peer)
-    value["skills_folder"] = get_skills_dir(peer.folder or "")
-    make_private_folder(value["skills_folder"])
     restricted = [
         row["name"] for row in value["engines"] if row["installed"] and row["own_tasks_only"]
     ]
@@ -93,7 +97,6 @@ def _format_engines(summary: Json, opt_in: str) -> Iterator[str]:
     yield from _format_levels(summary)
     yield ""
     yield from _format_skills(summary["skills"])
-    yield output.dim(f"add your own skills to {output.sanitize_line(summary['skills_folder'])}")
 
 
 def _format_levels(summary: Json) -> Iterator[str]:

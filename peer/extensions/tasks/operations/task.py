@@ -126,11 +126,14 @@ def show_task(peer: LocalPeer, id: Id) -> Result[TaskSummary]:
     """
     warning = sync_tasks(peer)
     task = get_task(peer, id, for_review=True)
-    if draft := task.details.get("draft"):
-        from peer.extensions.tasks.submission.drafts import record_shown
 
-        record_shown(peer, task.id, draft["hash"])
-    return Result(task, format_task_details(task), [warning])
+    def record_draft() -> None:
+        if draft := task.details.get("draft"):
+            from peer.extensions.tasks.submission.drafts import record_shown
+
+            record_shown(peer, task.id, draft["hash"])
+
+    return Result(task, format_task_details(task), [warning], on_shown=record_draft)
 
 
 @operation(

@@ -207,11 +207,6 @@ class Task(NamedTuple):
         return self.assignee is LOCAL_WORKERS
 
     @property
-    def is_unassigned(self) -> bool:
-        """Whether it is for a peer or a squad, and no peer has an attempt at it."""
-        return self.assignee == UNASSIGNED
-
-    @property
     def is_handed_off(self) -> bool:
         """Whether it is an open handoff that is unfinished, or has changes and has not failed."""
         has_work = bool(self.latest_commit) and self.state != "failed"

@@ -107,7 +107,8 @@ def _describe_missing_offer(peer: LocalPeer, name: str, method: str) -> str | No
         )
     return (
         f"{name} did not offer the method {method} at its last sync, so it may refuse the task\n"
-        "commit the skill to the repository, or add it there; `peer agent engines` names the folder"
+        "commit the skill to the repository, or copy it into `peer agent engines --skills-folder`"
+        " there"
     )
 
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from peer.extensions.tasks.progress.model import Progress
 from peer.extensions.tasks.pull_requests import PullRequestSummary
+from peer.extensions.tasks.wire.tasks import SETTLED_STATES
 from peer.kernel.base.text import JsonModel, Row
 from soma_protocol.records import record
 
@@ -13,6 +14,40 @@ if TYPE_CHECKING:
     from peer.extensions.tasks.lifecycle.evidence import Evidence
 
 
+class _Phase(NamedTuple):
+    """A label of at most 12 characters, a longer text if there is one, and the user's actions."""
+
+    label: str
+    text: str = ""
+    actions: str = ""
+
+
+_PHASES = {
+    "submitted": _Phase("submitted", "not accepted yet", "log cancel"),
+    "scheduled": _Phase("scheduled", "", "cancel"),
+    "waiting": _Phase("waiting", "", "log tell cancel"),
+    "open": _Phase("open", "queued", "log tell cancel"),
+    "running": _Phase("running", "", "log tell cancel"),
+    "baseline": _Phase("cannot start", "initial check failed", "rebase start cancel"),
+    "needs_input": _Phase("needs_input", "waiting for your answer", "answer cancel"),
+    "merging": _Phase("merging", "being checked", "log cancel"),
+    "reviewing": _Phase("reviewing", "with its reviewer", "log accept reject cancel"),
+    "review": _Phase("review", "waiting for your review", "accept reject cancel"),
+    "unaccepted": _Phase("to accept", "awaiting acceptance", "accept reject"),
+    "held": _Phase("held", "held by an earlier task", "merge reject cancel"),
+    "unmerged": _Phase("to merge", "ready to merge", "merge reject cancel"),
+    "stranded": _Phase("stranded", "", "merge reject cancel"),
+    "unpublished": _Phase("to publish", "not published yet", "publish reject cancel"),
+    "published": _Phase("published", "", "reject cancel"),
+    "handoff": _Phase("to take back", "not taken back yet", "merge cancel"),
+    "taken_back": _Phase("taken back"),
+    "reverted": _Phase("reverted", "", "merge"),
+    "merged": _Phase("done", "merged"),
+    "no_change": _Phase("no change"),
+    "done": _Phase("done"),
+    "failed": _Phase("failed", "", "retry cancel"),
+    "cancelled": _Phase("cancelled", "", "retry"),
+}
 _UNASSESSED = Progress("unknown")
 
 
@@ -131,23 +166,75 @@ class TaskSummary(JsonModel):
         return f"{self.agent} on {self.runner}" if is_remote else self.runner
 
     @property
+    def phase(self) -> str:
+        """The state, refined by the user's next step. All labels and buttons follow from it."""
+        request = self.awaited_pull_request
+        conditions = {
+            "handoff": self.handoff == "open" and self.state in ("done", "cancelled"),
+            "taken_back": self.handoff == "taken_back" and self.state in ("done", "cancelled"),
+            "reverted": self.reverted,
+            "stranded": self.stranded,
+            "unaccepted": self.needs_acceptance,
+            "held": self.held_by,
+            "no_change": self.state == "done" and self.evidence == "no_change",
+            "unpublished": request and request.is_behind,
+            "published": request,
+            "unmerged": self.is_unmerged and self.is_own,
+            "merged": self.state == "done" and self.merged,
+            "baseline": self.state == "needs_input" and self.question is None,
+        }
+        return next((phase for phase, applies in conditions.items() if applies), self.state)
+
+    @property
     def state_label(self) -> str:
-        """The state for a table. A done task has the user's next step instead, if there is one."""
+        """The phase for a narrow table, unless the task is not known to progress."""
+        return self.progress.state if self.progress.is_troubled else _PHASES[self.phase].label
+
+    @property
+    def state_text(self) -> str:
+        """The same in a few words, such as "waiting for your review"."""
+        if self.awaiting_approval and self.state == "waiting":
+            return "waiting for approval"
         if self.progress.is_troubled:
-            return self.progress.state
-        if self.handoff and self.state in ("done", "cancelled"):
-            return "to take back" if self.handoff == "open" else "taken back"
-        if self.reverted or self.stranded:
-            return "reverted" if self.reverted else "stranded"
-        if self.needs_acceptance:
-            return "to accept"
-        if self.held_by:
-            return "held"
-        if self.state == "done" and self.evidence == "no_change":
-            return "no change"
-        if request := self.awaited_pull_request:
-            return "to publish" if request.is_behind else "published"
-        return "to merge" if self.is_unmerged and self.is_own else self.state
+            return "stalled" if self.progress.state == "stalled" else "progress unknown"
+        if self.is_changing:
+            return f"“{self.pending_action}” sent"
+        if self.awaits_submitter:
+            return "with its submitter"
+        return _PHASES[self.phase].text or self.state_label
+
+    @property
+    def is_changing(self) -> bool:
+        """Whether the coordinator has yet to confirm a command that changes the state."""
+        return bool(self.pending_answer) or self.pending_action not in (None, "tell", "merged")
+
+    @property
+    def awaits_submitter(self) -> bool:
+        """Whether it is another user's task, and waits for that user."""
+        return not self.is_own and (self.is_unmerged or self.state in ("needs_input", "review"))
+
+    def list_actions(self) -> list[str]:
+        """Return the user's possible next steps, which are commands or buttons.
+
+        Besides the verbs of `peer task`, there are `repair` and `start` for the options of `retry`,
+        and `publish` for `merge --pr`. Some are known only if the task has its `details`.
+        """
+        actions = _PHASES[self.phase].actions.split()
+        if self.is_changing:
+            return []
+        if not self.is_own:  # This machine's owner may only advise or stop the work.
+            is_active = self.state not in SETTLED_STATES
+            return [each for each in actions if is_active and each in ("log", "tell", "cancel")]
+        if self.phase == "baseline" and self.details.get("can_repair"):
+            return ["repair", *actions]
+        if self.phase == "needs_input" and self.details.get("result_metadata", {}).get(
+            "unfinished"
+        ):
+            return ["answer", "accept", "cancel"]
+        if self.phase == "unaccepted" and self.is_unmerged and not self.pull_request:
+            return ["accept", "merge", "reject", "cancel"]
+        # A task that has failed with its dependency can be retried only together with that.
+        return ["cancel"] if self.state == "failed" and self.waits_for else actions
 
     @property
     def awaited_pull_request(self) -> PullRequestSummary | None:

@@ -79,7 +79,7 @@ def list_task_items(
         if task.state == "review" and task.method == PLAN:
             kind = "draft"
             text = f"task {short_id}{by_agent} has drafted a plan for you to review: {title}"
-            remedy = f"read it with `peer task show {short_id}`, then accept, edit or reject it"
+            remedy = f"read it with `peer task show {short_id}`, then accept or reject it"
         elif task.state == "review":
             need = qualify_state(task, "needs your review")
             text = f"the result of task {short_id}{by_agent} {need}: {title}"

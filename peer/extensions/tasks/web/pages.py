@@ -13,7 +13,6 @@ from peer.extensions.tasks.task_paths import LOG, TASKS_DIR
 from peer.extensions.tasks.transfer.live_output import request_output
 from peer.extensions.tasks.views.action_kinds import get_task_id
 from peer.extensions.tasks.web import plans, task_list, tasks
-from peer.extensions.tasks.web.phases import classify_task, describe_state
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.models import Page, Pages
 from peer.interfaces.web.team import ItemLink
@@ -67,7 +66,7 @@ PAGES = Pages(
         "/plans/{id}/accept": plans.accept_draft,
         "/tasks/{id}/{action}": tasks.control_task,
     },
-    filters={"state": describe_state, "evidence": describe_evidence, "phase": classify_task},
+    filters={"evidence": describe_evidence},
     parts={"team.headline": "team_work.html"},
     revisions={"team.html": _add_tasks},
     sync=_request_live_output,

@@ -7,7 +7,6 @@ from collections import Counter
 from peer.extensions.tasks.operations.task import accept_plan, get_task
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.web.phases import classify_task, describe_state
 from peer.extensions.tasks.web.task_list import build_task_row
 from peer.extensions.tasks.web.tasks import build_task_page
 from peer.extensions.tasks.wire.tasks import PLAN
@@ -30,9 +29,9 @@ def build_plan_page(peer: Peer, request: PageRequest) -> Page:
         Node(
             task.id,
             task.name or task.text,
-            describe_state(task),
+            task.state_text,
             f"/tasks/{task.id}",
-            f"state-{'review' if task.needs_acceptance else classify_task(task)}",
+            f"state-{'review' if task.needs_acceptance else task.phase}",
         )
         for task in tasks
     ]
@@ -43,12 +42,12 @@ def build_plan_page(peer: Peer, request: PageRequest) -> Page:
         for other in peer.home[TaskStore].list_dependencies(row)
         if other.id in task_ids
     ]
-    counts = Counter(describe_state(task) for task in tasks)
+    counts = Counter(task.state_text for task in tasks)
     values = {
         "drawing": draw_graph(nodes, edges, in_columns=False),
         "rows": task_rows,
         "summary": ", ".join(f"{count} {state}" for state, count in counts.items()),
-        "has_unmerged": any(classify_task(task) == "unmerged" for task in tasks),
+        "has_unmerged": any("merge" in task.list_actions() and task.is_unmerged for task in tasks),
         "cost": sum(task.cost for task in tasks),
     }
     done_count = sum(task.state == "done" for task in tasks)

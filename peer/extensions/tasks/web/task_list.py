@@ -13,7 +13,6 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import select_tasks, summarize_task
-from peer.extensions.tasks.web.phases import classify_task
 from peer.extensions.tasks.web.tasks import list_targets
 from peer.extensions.tasks.wire.task_messages import ChangeStat
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES
@@ -24,7 +23,7 @@ from peer.kernel.base.text import format_count
 MAX_LISTED_TASKS = 100
 MAX_SEARCHED_TASKS = 1_000
 _MAX_FILTER_CHARS = 1_000
-# Each value of the filter `state` has a title and phases, which are those of `classify_task`.
+# Each value of the filter `state` has a title and phases, as `_classify_row` returns them.
 _SECTIONS = {
     "stalled": ("Stalled", ("stalled",)),
     "unknown": ("Progress unknown", ("unknown",)),
@@ -34,12 +33,16 @@ _SECTIONS = {
     "unaccepted": ("Needs your acceptance", ("unaccepted",)),
     "held": ("Held by an earlier task", ("held",)),
     "unmerged": ("Ready to merge", ("unmerged",)),
-    "pull_request": ("Pull requests", ("pull_request",)),
+    "pull_request": ("Pull requests", ("unpublished", "published")),
+    "handoff": ("To take back", ("handoff",)),
     "stranded": ("Cannot be merged", ("stranded",)),
     "failed": ("Failed", ("failed",)),
     "running": ("Running", ("running", "merging", "reviewing")),
-    "waiting": ("Waiting", ("pending", "foreign", "submitted", "open", "waiting", "scheduled")),
-    "finished": ("Finished", ("done", "merged", "reverted", "cancelled")),
+    "waiting": ("Waiting", ("submitted", "open", "waiting", "scheduled")),
+    "finished": (
+        "Finished",
+        ("done", "no_change", "merged", "taken_back", "reverted", "cancelled"),
+    ),
 }
 _SECTION_BY_PHASE = {phase: key for key, (_, phases) in _SECTIONS.items() for phase in phases}
 
@@ -111,10 +114,7 @@ def build_task_row(peer: Peer, task: Task) -> TaskRow:
 def _classify_row(task: TaskSummary) -> str:
     if task.progress.is_troubled:
         return task.progress.state
-    phase = "stranded" if task.stranded else classify_task(task)
-    if phase == "unmerged" and (task.needs_acceptance or task.held_by):
-        return "unaccepted" if task.needs_acceptance else "held"
-    return phase
+    return "waiting" if task.is_changing or task.awaits_submitter else task.phase
 
 
 def _name_repository(task: Task) -> str:
@@ -143,8 +143,8 @@ def _summarize_tasks(peer: Peer, tasks: Sequence[TaskSummary]) -> str:
     phases = Counter(map(_classify_row, tasks))
     running = states["running"] + states["merging"] + states["reviewing"]
     waiting = states["submitted"] + states["open"] + states["waiting"]
-    waiting += phases["foreign"] + sum(
-        _classify_row(task) == "pending" and task.state in SETTLED_STATES for task in tasks
+    waiting += sum(
+        _classify_row(task) == "waiting" and task.state in SETTLED_STATES for task in tasks
     )
     sentences = [f"{running} running, {waiting} waiting."] if running or waiting else []
     sentences += [

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, cast
-
-from click import unstyle
+from typing import cast
 
 from peer.extensions.engines.base.transcript import parse_entries, read_transcript
 from peer.extensions.engines.settings import WORK
@@ -16,13 +14,7 @@ from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.operations.do import submit_request
 from peer.extensions.tasks.operations.task import (
     accept_results,
-    answer_task,
-    cancel_task,
-    format_change,
     get_task,
-    reject_task,
-    retry_task,
-    tell_task,
 )
 from peer.extensions.tasks.overlap import find_overlaps_before_submission
 from peer.extensions.tasks.policy.user_review import list_shown_commits
@@ -34,12 +26,11 @@ from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.transfer.attempt_logs import load_preview, read_log_tail
 from peer.extensions.tasks.transfer.live_output import describe_delay
 from peer.extensions.tasks.views.models import TaskSummary
-from peer.extensions.tasks.web.phases import classify_task
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.operation import Operation
 from peer.interfaces.views.models import Neighbour
 from peer.interfaces.web import filters
 from peer.interfaces.web.models import Form, FormResult, Page, PageRequest, require_form_text
+from peer.interfaces.web.operation_forms import submit_form
 from peer.kernel.base.text import Row
 from peer.kernel.storage.paths import expand_user_path
 from peer.trust.governance.authorization import get_authorization
@@ -48,37 +39,6 @@ from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 
 MAX_LOG_BYTES = 40_000
 MAX_TRANSCRIPT_BYTES = 400_000
-# The actions available for one of the user's tasks in each phase.
-_BUTTONS = {
-    "submitted": ("stop",),
-    "merging": ("stop",),
-    "needs_input": ("answer", "stop"),
-    "baseline": ("rebase", "start", "stop"),
-    "reviewing": ("accept", "reject", "stop"),
-    "review": ("accept", "reject", "stop"),
-    "unmerged": ("merge", "reject", "stop"),
-    "pull_request": ("reject", "stop"),
-    "unaccepted": ("accept", "reject"),
-    "reverted": ("merge",),
-    "failed": ("retry", "stop"),
-    "cancelled": ("retry",),
-    "running": ("tell", "stop"),
-    "open": ("tell", "stop"),
-    "waiting": ("tell", "stop"),
-    "scheduled": ("stop",),
-}
-
-
-# The operation of each button, with the flags that it sets.
-_ACTIONS: dict[str, tuple[Operation[Any, ..., Any], tuple[str, ...]]] = {
-    "answer": (answer_task, ()),
-    "tell": (tell_task, ()),
-    "reject": (reject_task, ()),
-    "stop": (cancel_task, ()),
-    "retry": (retry_task, ()),
-    "repair": (retry_task, ("repair",)),
-    "start": (retry_task, ("start_anyway",)),
-}
 
 
 def list_targets(peer: Peer, neighbours: Sequence[Neighbour]) -> list[tuple[str, str]]:
@@ -125,19 +85,9 @@ def describe_task(peer: Peer, task: TaskSummary, result_id: str) -> Page:
 
 
 def _list_buttons(peer: Peer, task: TaskSummary) -> tuple[str, ...]:
-    """Return the actions that the user can take on a task now."""
     stored = peer.home[TaskStore].get(task.id)
-    if task.is_own:
-        phase = classify_task(task)
-        if phase == "needs_input" and stored.is_stopped_short:
-            return ("answer", "accept", "stop")
-        if phase == "baseline" and task.details["can_repair"]:
-            return ("repair", *_BUTTONS[phase])
-        return _BUTTONS.get(phase, ())
-    # This machine's owner may only advise or stop the work that it runs or coordinates.
-    if stored.is_finished or (stored.coordinator and not holds_attempt(peer.local, stored)):
-        return ()
-    return tuple(action for action in _BUTTONS[task.state] if action in ("tell", "stop"))
+    is_elsewhere = stored.is_foreign and stored.is_replica and not holds_attempt(peer.local, stored)
+    return () if is_elsewhere else tuple(task.list_actions())
 
 
 def submit_task(peer: Peer, form: Form) -> FormResult:
@@ -215,37 +165,19 @@ def control_task(
 
     Args:
         peer: The local peer.
-        form: The submitted fields. `text` is the answer, the note, or the reason for returning a
-            result.
+        form: The submitted fields, which are named after the operation's parameters.
         id: The task's id.
-        action: "accept", or a key of `_ACTIONS`.
+        action: The verb of the command.
         accept: Accepts a result, and returns the equivalent command.
     """
-    if action == "accept":
-        command = accept(peer, peer.home[TaskStore].get(id).id, form)
-        line = format_change(get_task(peer.local, id), "the result was accepted")
-    elif action in _ACTIONS:
-        operation, flags = _ACTIONS[action]
-        arguments: Row = {"id": id} | dict.fromkeys(flags, True)
-        words = [
-            "peer",
-            operation.words,
-            id[:8],
-            *(f"--{name.replace('_', '-')}" for name in flags),
-        ]
-        if any(parameter.name == "text" for parameter in operation.parameters):
-            arguments["text"] = require_form_text(form)
-            words.append("TEXT")
-        line, *_ = operation.run(peer.local, arguments, "form").lines
-        command = " ".join(words)
-    else:
-        raise NotFoundError(f"unknown task action {action[:20]!r}; reload the page")
-    return FormResult(f"/tasks/{id}", f"Task {unstyle(line).replace('  ', ': ', 1)}.", command)
-
-
-def join_sentences(clauses: Iterable[str | None]) -> str:
-    """Join the lines of a result to the message of a form."""
-    return "; ".join(clause.strip() for clause in clauses if clause) + "."
+    if action != "accept":
+        return submit_form(peer, {**form, "id": id, "next": f"/tasks/{id}"}, f"task/{action}")
+    command = accept(peer, peer.home[TaskStore].get(id).id, form)
+    task = get_task(peer.local, id)
+    message = "The result was accepted."
+    if task.pending_action:
+        message = f"The command was sent to {task.coordinator}, which coordinates the task."
+    return FormResult(f"/tasks/{id}", message, command)
 
 
 def build_transcript(task: TaskSummary) -> Row:
