@@ -310,7 +310,7 @@ def test_rebase_after_a_conflict_with_another_branch_uses_that_branch(
     run_git(shop.repo, "switch", "-qc", "release")
     shop.commit_files({"price.txt": "2\n"})
     web.post("/merge", 303, **fill_decision(web.get("/merge")), into="release")
-    fields = re.findall(r'"hidden" name="(task|into)" value="(\w*)"', wait_for_merge(web))
+    fields = re.findall(r'"hidden" name="(id|into)" value="(\w*)"', wait_for_merge(web))
     web.post("/rebase", 303, **dict(fields))
     assert shop.get_queue(task).state.root == run_git(shop.repo, "rev-parse", "release")
 

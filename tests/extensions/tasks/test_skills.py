@@ -138,6 +138,7 @@ def test_broken_skill_fails_a_remote_task_without_revealing_its_path(cli: PeerCl
     assert str(cli.home) not in (task.reason or "")
 
 
+@pytest.mark.integration
 def test_every_unusable_entry_is_listed_with_a_remedy(cli: PeerCli) -> None:
     folder = write_skill(cli, "latin", b"caf\xe9").parents[1]
     for name, content in {"Two Words": "Sort.", "shell": "Sort.", "huge": "x" * 200_000}.items():
@@ -159,6 +160,7 @@ def test_manual_skill_is_not_offered_to_agents(cli: PeerCli) -> None:
     assert names & {"sort", "launch"} == {"sort"}
 
 
+@pytest.mark.integration
 def test_skills_in_the_directory_of_an_earlier_version_are_still_used(cli: PeerCli) -> None:
     former = cli.get_peer_dir("core") / "brain" / "skills"
     (former / "sort").mkdir(parents=True)
