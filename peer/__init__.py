@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from peer.interfaces.views.models import ActionItem as ActionItem
     from peer.interfaces.views.models import ActivityEntry as ActivityEntry
     from peer.interfaces.views.models import AgentSummary as AgentSummary
-    from peer.interfaces.views.models import Approval as Approval
     from peer.interfaces.views.models import Goal as Goal
     from peer.interfaces.views.models import Neighbour as Neighbour
     from peer.interfaces.views.models import Status as Status
@@ -40,6 +39,7 @@ if TYPE_CHECKING:
     from peer.simulation.agents.scenario import Fault as Fault
     from peer.simulation.agents.scenario import OwnerMessage as OwnerMessage
     from peer.simulation.agents.scenario import Scenario as Scenario
+    from peer.trust.approvals.store import Approval as Approval
     from soma_protocol.errors import HomeError as HomeError
     from soma_protocol.errors import HumanNeededError as HumanNeededError
     from soma_protocol.errors import NotFoundError as NotFoundError
@@ -62,7 +62,6 @@ _MODULES = {
         "ActionItem",
         "ActivityEntry",
         "AgentSummary",
-        "Approval",
         "Goal",
         "Neighbour",
         "Status",
@@ -80,6 +79,7 @@ _MODULES = {
         "Scenario",
     ),
     "peer.kernel.base.tick_report": ("TickReport",),
+    "peer.trust.approvals.store": ("Approval",),
     "soma_protocol.errors": (
         "HomeError",
         "HumanNeededError",

@@ -121,7 +121,14 @@ def _check_names(manifest: Manifest, installed: Sequence[Manifest]) -> None:
     known = set(dir(Manifest)).union(*(dir(each) for each in others if each.is_built_in))
     if unknown := set(dir(type(manifest))) - known:
         raise manifest.make_error(f"names the unknown extension point {min(unknown)}")
-    for point in ("commands", "heartbeat_sections", "item_kinds", "runners", "settings"):
+    for point in (
+        "approval_kinds",
+        "commands",
+        "heartbeat_sections",
+        "item_kinds",
+        "runners",
+        "settings",
+    ):
         for other in others:
             if taken := getattr(manifest, point).keys() & getattr(other, point).keys():
                 raise manifest.make_error(f"has {min(taken)} in {point}, and so has {other.name}")

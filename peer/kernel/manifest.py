@@ -39,7 +39,7 @@ class Manifest:
     setup_steps: Mapping[str, str] = {}  # Subclasses of `SetupStep`, for `peer setup`.
     conversions: Mapping[str, str] = {}  # SQL files for old tables; see `storage.migrations`.
     item_refusals: Mapping[str, str] = {}  # See `peer.kernel.item_kinds.find_refusal`.
-    decision_subjects: Mapping[str, str] = {}  # The `DecisionSubjects` that stewards decide on.
+    approval_kinds: Mapping[str, str] = {}  # An `ApprovalKind` for each name.
     item_receivers: Mapping[str, str] = {}  # The function that applies a received item, by kind.
     worker_items: Mapping[str, str] = {}  # By kind, a test of the bodies that pool workers send.
     heartbeat_sections: Mapping[str, str] = {}  # A `HeartbeatSection` for each field's name.
@@ -58,13 +58,13 @@ class Manifest:
         self.is_built_in = package.startswith("peer.")
 
     def load(self, reference: str) -> Any:
-        """Import and return the object `MODULE:OBJECT` of this extension.
+        """Import and return the object `MODULE:OBJECT`, or `:OBJECT` of the manifest's module.
 
         Raises:
             ExtensionError: The module or the object is missing, or the module is invalid.
         """
         try:
-            return import_member(f"{self.package}.{reference}")
+            return import_member(f"{self.package}.{reference}".replace(".:", ":"))
         except _LOAD_ERRORS as error:
             raise self.make_error(f"cannot load {reference} ({error})") from error
 

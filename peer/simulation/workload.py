@@ -164,7 +164,7 @@ def _decide_pending_requests(world: World, instance: Instance) -> None:
     """Make the steward approve or deny some of a peer's open requests; the rest wait."""
     address = instance.identity.address
     rows = instance.home.db.read(
-        "SELECT item, hash FROM approval_request WHERE state = 'open' ORDER BY item"
+        "SELECT id, digest FROM approval WHERE state = 'open' AND decider = 'steward' ORDER BY id"
     )
     for item_id, digest in rows:
         message = world.ledger.messages.get(item_id)

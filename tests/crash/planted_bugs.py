@@ -14,7 +14,7 @@ from peer.kernel.delivery import verify_pages
 from peer.kernel.mail.send import Sent
 from peer.kernel.storage.mail.received import ReceivedStore
 from peer.kernel.tick import receiving
-from peer.trust.governance import approval_requests
+from peer.trust.approvals import signed
 from tests.crash import world
 from tests.crash.__main__ import main
 
@@ -62,14 +62,14 @@ def plant_early_inbox_removal() -> None:
 
 def plant_separate_approval_request() -> None:
     """Store an item and its approval request in separate transactions."""
-    request = vars(approval_requests)["_create_request"]
+    request = vars(signed)["_create_request"]
 
     def request_separately(peer: Any, *args: Any) -> None:
         peer.home.db._connection.execute("COMMIT")
         peer.home.db._connection.execute("BEGIN IMMEDIATE")
         request(peer, *args)
 
-    vars(approval_requests)["_create_request"] = request_separately
+    vars(signed)["_create_request"] = request_separately
 
 
 def plant_missing_attachment_check() -> None:

@@ -30,12 +30,13 @@ from peer.kernel.storage.paths import list_identities, select_identity
 from peer.kernel.tick.phases import run_tick
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.service.doctor.checks import run_diagnostics
+from peer.trust.approvals.decisions import find_approval
 from peer.trust.membership import repair
 from peer.trust.membership.join import join_network
 from peer.trust.stewards.admission import admit_peer
 from peer.trust.stewards.charters import build_next_charter, get_base_charter
 from peer.trust.stewards.create_network import create_network
-from peer.trust.stewards.decisions import find_decision_subject, sign_decision
+from peer.trust.stewards.decisions import sign_decision
 from peer.trust.stewards.signing import SigningSession
 from peer.trust.stewards.store import FolderArchive
 from soma_protocol import DAY_MS
@@ -304,7 +305,7 @@ class World:
         for item in list_action_items(peer, offline=True):
             if item.kind == "approval":
                 assert item.id is not None
-                sign_decision(signing, peer, find_decision_subject(peer, item.id), approve=True)
+                sign_decision(signing, peer, find_approval(peer, item.id), approve=True)
         peer.home.close()
         return {}
 

@@ -85,8 +85,8 @@ def approve_requests(world: World, max_per_peer: int) -> None:
             network=network.network,
             decision="approve",
             scope=f"{name}@{CLUSTER}",
-            subject=request.hash,
-            salt=request.item,
+            subject=request.digest,
+            salt=request.id,
             at=now_ms,
             until=now_ms + 10 * DAY_MS,
         )
@@ -126,6 +126,6 @@ def find_governance_violations(world: World, name: str) -> list[str]:
         f"treats a request as {request.state} without such a decision"
         for request in homes.list_approvals(home)
         if request.state != "open"
-        and (request.hash, request.state.replace("approved", "approve")) not in decisions
+        and (request.digest, request.state.replace("approved", "approve")) not in decisions
     ]
     return problems + [text for each in ACTIVITIES for text in each.find_violations(world, name)]

@@ -14,11 +14,12 @@ import pytest
 
 from peer.kernel.base import effective_documents
 from peer.kernel.base.effective_documents import load_effective_documents, parse_readable_body
+from peer.trust.approvals.mailbox import _quote_item
+from peer.trust.approvals.store import Approval
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.decision_subjects import DecisionSubject
 from peer.trust.governance.withheld import find_unknown_heads, record_withheld
 from peer.trust.stewards import catalog as catalog_module
-from peer.trust.stewards.decisions import _quote_item, sign_decision
+from peer.trust.stewards.decisions import sign_decision
 from peer.trust.stewards.delegation import delegate_roles, revoke_key
 from soma_protocol import canonical, wire
 from soma_protocol.governance.documents import (
@@ -168,11 +169,11 @@ def test_steward_can_decide_request_despite_decision_for_another_peer(
 ) -> None:
     """ASK-3, ASK-5."""
     narrow.sign(build_decision(narrow, evil, "x@far.eu"), "eve")
-    subject = DecisionSubject("id", REQUEST_HASH, "core@lab.eu", (), ())
+    subject = Approval("id", "item", "id", REQUEST_HASH, decider="steward", sender="core")
     result = sign_decision(
         narrow.signing("kay"), narrow.network.peers["scout"], subject, approve=yes
     )
-    assert not result.already_signed
+    assert result
     narrow.tick()
     decision = get_authorization(narrow.network.peers["core"]).get_decision(
         REQUEST_HASH, "core@lab.eu"

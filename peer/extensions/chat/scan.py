@@ -100,7 +100,7 @@ def summarize_pending_actions(db: Database) -> str:
         " UNION ALL SELECT coalesce(max(rowid), 0), 0 FROM task_standby"
         " UNION ALL SELECT count(*) > 0, 0 FROM task"
         " WHERE (state = 'open' OR state = 'running' OR state = 'merging')"
-        " UNION ALL SELECT count(*), total(requested_at) FROM approval_request WHERE state = 'open'"
+        " UNION ALL SELECT count(*), total(rowid + unicode(id)) FROM approval WHERE state = 'open'"
         " UNION ALL SELECT count(json_extract(agent, '$.reason')),"
         " total(length(json_extract(agent, '$.reason')))"
         " + total(json_extract(agent, '$.failed_causes'))"

@@ -43,12 +43,14 @@ def list_notifications(peer: LocalPeer) -> Iterator[Notification]:
     covered_kinds = {"stalled"}
     for item in stalls.list_stall_items(peer, items):
         code, _, machine = item.subject.partition(":")
-        covered_kinds |= set(list_explaining_kinds(peer, code, machine)) - {"approval"}
+        covered_kinds |= set(list_explaining_kinds(peer, code, machine))
         yield stalls.build_stall_notification(peer, item)
     for item in items:
         # Another peer in the same home sends the notifications about its own tasks.
         is_local = not get_task_id(item) or item.sender == peer.name
-        if item.severity == "critical" and is_local and item.kind not in covered_kinds:
+        # A steward is asked to decide, which the notification about a stall does not say.
+        is_covered = item.kind in covered_kinds and not (item.kind == "approval" and item.id)
+        if item.severity == "critical" and is_local and not is_covered:
             yield _convert_item(peer, item)
     yield from _list_finished_work(peer)
 

@@ -34,7 +34,7 @@ class Extension(Manifest):
         "send vote": "cannot be sent directly; use `propose` or `vote`",
         "erase vote": "is a vote and cannot be erased, because other peers have counted it",
     }
-    decision_subjects = {"proposal": "voting.vetoes:ProposalSubjects"}
+    approval_kinds = {"proposal": "voting.vetoes:ProposalVetoes"}
     item_receivers = dict.fromkeys(item_kinds, "voting.receive:count_vote")
     heartbeat_sections = {"summaries": "heartbeat:SummariesSection"}
     item_traits = {"lasting": ("proposal", "vote"), "unscreened": ("vote",), "immediate": ("vote",)}

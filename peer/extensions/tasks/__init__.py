@@ -62,7 +62,11 @@ class Extension(Manifest):
     item_refusals = {
         "cancel task": "is a message about a task; stop the task with `peer task cancel ID`"
     }
-    decision_subjects = {"run": "dispatch.holds:HeldTasks"}
+    approval_kinds = {
+        "hosts": "approvals.access:HostApprovals",
+        "run": "dispatch.holds:HeldTasks",
+        "server": "approvals.access:ServerApprovals",
+    }
     item_traits = {"unscreened": tuple(item_kinds)}
     item_receivers = dict.fromkeys(item_kinds, "replication.receive:receive_task_message")
     heartbeat_sections = {

@@ -18,8 +18,8 @@ from peer.extensions.tasks.policy.hooks import ResultHooks
 from peer.extensions.tasks.repository.repositories import open_mirror, release_unused_commits
 from peer.extensions.tasks.repository.repository_data import prune_repository_data
 from peer.extensions.tasks.state_keys import (
-    ACCEPTANCE,
     ADOPTION,
+    FINDINGS,
     GIT_DIRECTORY,
     KEPT_WORK,
     MERGE_RECORD,
@@ -107,7 +107,7 @@ def _delete_unused_records(peer: LocalPeer) -> None:
     queues = home[MergeQueueStore].list_all()
     ids = {name for queue in queues for name in (queue.id, queue.state.repository)}
     for family in (
-        ACCEPTANCE,
+        FINDINGS,
         ADOPTION,
         KEPT_WORK,
         SUBMITTER_REUSE,
@@ -118,6 +118,10 @@ def _delete_unused_records(peer: LocalPeer) -> None:
         for suffix in list(home.state.list_suffixes(family)):
             if suffix not in ids and not home[TaskStore].exists(suffix):
                 home.state.delete(family[suffix])
+    home.db.write(
+        "DELETE FROM approval WHERE kind IN ('commits', 'finding', 'plan')"
+        " AND subject NOT IN (SELECT id FROM task)"
+    )
     home.problems.resolve_all("stranded_tasks", peer.clock.wall_ms(), keep=ids)
 
 

@@ -44,6 +44,7 @@ _SECTIONS: dict[str, dict[str, str]] = {
     "Extensions": {},
     "Operation": {
         "status": "Show a peer's health and pending work on one screen",
+        "approve": "List, approve or deny the requests that wait for you",
         "web": "Open the dashboard in a browser",
         "doctor": "Check the folder, keys, database and clock; suggest fixes",
         "tick": "Sync once: receive, process, deliver",

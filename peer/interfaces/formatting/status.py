@@ -110,11 +110,8 @@ def _format_facts(status: Status, added: AddedLines, unscheduled: bool) -> Itera
     for budget in status.budgets:
         yield f"  budget     {describe_budget(budget)}: `peer status spend`"
     if status.awaiting_approval:
-        count = format_count(status.awaiting_approval, "item waits", "items wait")
-        yield f"  approvals  {count} for a steward: `peer steward approvals`"
-    if status.approval_requests:
-        count = format_count(status.approval_requests, "request waits", "requests wait")
-        yield f"  approvals  {count} for you: `peer steward approvals`"
+        count = format_count(status.awaiting_approval, "request waits", "requests wait")
+        yield f"  approvals  {count}: `peer approve`"
     yield from added["requests"]
     if status.steward_summary:
         yield format_fact("members", "; ".join(status.steward_summary))

@@ -14,6 +14,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from peer.interfaces.views.approvals import list_approval_items
 from peer.interfaces.views.cluster_key import list_key_items
 from peer.interfaces.views.hooks import (
     ViewHooks,
@@ -34,10 +35,8 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import has_agents
 from peer.trust.governance.refresh import read_local_documents, verify_marker
 from peer.trust.policy import WITHHELD_TEXT, is_hidden_from_caller
-from peer.trust.stewards.requests import list_approval_requests
 from peer.trust.stewards.verify import list_signed_halts
 from soma_protocol.errors import ShareError
-from soma_protocol.governance.effective import RUN_EFFECT
 from soma_protocol.messages import Escalation
 from soma_protocol.records import replace
 
@@ -107,7 +106,7 @@ def _list_own_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Acti
         yield make_action_item(peer, "stopped", "", reason, remedy, severity="warn")
     yield from _list_failed_tick(peer)
     yield from _list_agent_items(peer)
-    yield from _list_approvals(peer)
+    yield from list_approval_items(peer)
     yield from list_direct_questions(peer, summarize=summarize)
     yield from list_agent_messages(peer)
     for hooks in list_hooks(ViewHooks):
@@ -171,31 +170,6 @@ def _describe_stop(peer: LocalPeer) -> str | None:
     if list_signed_halts(peer):
         return "this peer is halted"
     return diagnose_unwritable_disk(peer.folder) if peer.folder else None
-
-
-def _list_approvals(peer: LocalPeer) -> Iterator[ActionItem]:
-    """Yield the open requests that a steward's mailbox has received, or another peer has sent."""
-    kind = "awaiting_approval"
-    advice = "a steward must run `peer steward approve {}` on the machine that has their key"
-    if get_authorization(peer).is_mailbox:
-        kind = "approval"
-        advice = (
-            "review it with `peer steward approvals`, then run "
-            "`peer steward approve {}` or `peer steward deny`"
-        )
-    for row in list_approval_requests(peer):
-        if row["state"] == "open":
-            action = f"{row['effect']} {row['kind']} to {row['to']}"
-            if row["effect"] == RUN_EFFECT:
-                action = f"run a task ({row['kind']})"
-                # A peer's own request may be for a task that an untrusted peer has written.
-                if not peer.caller.is_agent:
-                    action += f": {one_line(row['text'], 80)}"
-            text = f"{row['from']} requests approval to {action}"
-            remedy = advice.format(row["id"][:8])
-            yield ActionItem(
-                kind, row["id"], "critical", text, remedy, row["at"], row["from"], row["request"]
-            )
 
 
 def _list_escalations(peer: LocalPeer) -> Iterator[ActionItem]:

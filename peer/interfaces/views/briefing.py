@@ -36,10 +36,10 @@ from peer.knowledge.insights.scope import resolve_repository
 from peer.knowledge.insights.trust import filter_trustworthy
 from peer.knowledge.insights.visibility import build_owner_beliefs
 from peer.knowledge.questions.history import find_closed_ids
+from peer.trust.approvals.decisions import list_pending
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import list_own_machines
 from peer.trust.policy import Action, allows, list_askers
-from peer.trust.stewards.requests import list_approval_requests
 from peer.trust.stewards.verify import list_signed_goals, list_signed_halts
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
@@ -70,7 +70,7 @@ _SECTIONS = (
         "peer knowledge feed",
     ),
     SectionSpec("announcements", "You are working on", "peer knowledge feed NAME"),
-    SectionSpec("approvals", "Waiting for a steward's approval", "peer steward approvals"),
+    SectionSpec("approvals", "Waiting for approval", "peer steward approvals"),
     SectionSpec("own_questions", "Your unanswered questions", "peer knowledge feed NAME"),
     SectionSpec("outbox", "Sent but not yet received", "peer message trace"),
     SectionSpec("members", "Membership changes", "peer member list"),
@@ -409,7 +409,8 @@ class _EntryCollector:
 
     def _list_action_items(self) -> Iterator[BriefingEntry]:
         for item in list_action_items(self._peer, offline=True):
-            if item.kind in ("awaiting_approval", "question") or item.has_trait("sectioned"):
+            is_own_request = item.kind == "approval" and not item.id
+            if is_own_request or item.kind == "question" or item.has_trait("sectioned"):
                 continue  # These have sections of their own.
             is_quoted = not item.has_trait("unquoted")
             is_urgent = item.severity == "critical" if is_quoted else item.needs_user
@@ -480,12 +481,10 @@ class _EntryCollector:
             yield self._make_node_entry(node, "announced")
 
     def _list_pending_approvals(self) -> Iterator[BriefingEntry]:
-        if get_authorization(self._peer).is_mailbox:
-            return  # A mailbox's incoming requests are listed with the action items.
-        for row in list_approval_requests(self._peer):
-            if row["state"] == "open":
-                text = f"{row['id'][:8]} {row['effect']} {row['kind']} to {row['to']}"
-                yield BriefingEntry(text, row["id"], self._peer.name, _to_single_line(row["text"]))
+        for request in list_pending(self._peer):
+            if not request.request:  # A mailbox's requests are listed with the action items.
+                text = f"{request.id[:8]} {request.summary}"
+                yield BriefingEntry(text, request.id, request.sender, _to_single_line(request.text))
 
     def _list_unacknowledged(self) -> Iterator[BriefingEntry]:
         for message in self._mailbox.list_unacknowledged():

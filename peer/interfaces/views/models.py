@@ -85,45 +85,6 @@ class Goal(JsonModel):
     signed: str
 
 
-@record
-class Approval(JsonModel):
-    """A peer's request for a steward's permission to perform an action.
-
-    Attributes:
-        request: The id of the request message.
-        sender: The requesting peer.
-        to: The recipient of the item that needs approval.
-        state: "open", "approved" or "denied". If unanswered, "lapsed" for the requester and
-            "expired" for the steward. Also "forbidden" by a newer charter, "withdrawn" by its
-            author, or "invalid".
-        reason: The reason given for the decision.
-        rule: The policy rule that requires approval.
-        effect: The action that the sender wants to perform on the item.
-        at: The time of the request.
-        until: Its expiry time.
-        signed: A description of which steward decided, and how to verify that.
-        text: The item's text. It is untrusted, because the requester wrote it.
-        item: The complete item that would be sent.
-    """
-
-    id: str
-    request: str | None
-    sender: str
-    to: str
-    state: str
-    reason: str
-    rule: str
-    effect: str
-    at: str
-    until: str
-    hash: str | None
-    signed: str | None
-    kind: str
-    text: str
-    attachments: tuple[Row, ...]
-    item: Row
-
-
 ActionTrait = Literal[
     "needs_user",  # The user has to act even if the item is not critical.
     "prominent",  # The status screen shows it among the critical items.
@@ -206,8 +167,7 @@ class Status(JsonModel):
         stewards: The other members that are stewards' machines, whose liveness is not tracked.
         invited: The names with an invitation that can still be used.
         agents: The user's agents on all machines, as in `peer agent list`.
-        awaiting_approval: The number of items waiting for a steward's approval.
-        approval_requests: For a steward's own peer, the number of undecided approval requests.
+        awaiting_approval: The number of open requests for approval.
         steward_summary: Informational lines about unconfirmed halts and escalation digests.
         action_items: The problems, questions and requests to show to the user.
         details: The fields that extensions add. They are at the top level of the JSON.
@@ -247,7 +207,6 @@ class Status(JsonModel):
     invited: tuple[str, ...]
     agents: tuple[AgentSummary, ...]
     awaiting_approval: int
-    approval_requests: int
     steward_summary: tuple[str, ...]
     budgets: tuple[Row, ...]
     action_items: tuple[ActionItem, ...]

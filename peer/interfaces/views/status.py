@@ -12,9 +12,8 @@ from peer.interfaces.views.hooks import (
     ViewHooks,
     refresh_views,
 )
-from peer.interfaces.views.models import ActionItem, AgentSummary, Approval, Goal, Neighbour, Status
+from peer.interfaces.views.models import ActionItem, AgentSummary, Goal, Neighbour, Status
 from peer.kernel.base import lock
-from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, format_minute, format_timestamp
 from peer.kernel.delivery.cluster_budgets import list_cluster_budgets
@@ -27,7 +26,6 @@ from peer.trust.governance.escalations import format_digest_lines
 from peer.trust.governance.home_peers import has_agents
 from peer.trust.governance.pinning import format_root_fingerprint
 from peer.trust.stewards.confirmations import collect_confirmations, describe_confirmations
-from peer.trust.stewards.requests import list_approval_requests
 from peer.trust.stewards.verify import list_signed_goals, list_signed_halts
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError
@@ -88,8 +86,7 @@ def build_status(peer: LocalPeer) -> Status:
         stewards=auth.mailboxes,
         invited=tuple(ticket.name for ticket in _list_unexpired_tickets(peer)),
         agents=tuple(_list_agents(peer)),
-        awaiting_approval=len(home.approvals.list_open()),
-        approval_requests=sum(item.kind == "approval" for item in action_items),
+        awaiting_approval=sum(item.kind == "approval" for item in action_items),
         steward_summary=(*_describe_unconfirmed_halts(peer), *format_digest_lines(peer)),
         budgets=tuple(budget.to_json() for budget in list_cluster_budgets(peer)),
         action_items=tuple(action_items),
@@ -196,11 +193,3 @@ def _list_unexpired_tickets(peer: LocalPeer) -> list[Ticket]:
     roster = get_authorization(peer).roster
     tickets = roster.invitations if roster else ()
     return [ticket for ticket in tickets if peer.clock.wall_ms() < ticket.until]
-
-
-def list_approvals(peer: LocalPeer) -> list[Approval]:
-    """Return this peer's requests for a steward's approval, or those sent to this steward."""
-    rows = list_approval_requests(peer)
-    if get_agent_name(peer.caller):  # Other peers' requests are the steward's mail.
-        rows = [row for row in rows if row["from"] == peer.name]
-    return [Approval.from_row(row) for row in rows]

@@ -11,6 +11,7 @@ from peer.interfaces.web import stewards
 from peer.interfaces.web.models import Form, FormHandler, FormResult, require_form_text
 from peer.kernel.mail.send import Sent
 from peer.knowledge.insights.curation import editing
+from peer.trust.approvals.decisions import decide, list_approvals
 from soma_protocol.errors import NotFoundError
 
 
@@ -39,16 +40,22 @@ def retract_insight(peer: Peer, form: Form, id: str) -> FormResult:
 
 
 def decide_approval(peer: Peer, form: Form, id: str, decision: str) -> FormResult:
-    """Handle the form with which a steward approves or denies a request.
+    """Handle the form with which the user or a steward approves or denies a request.
 
     Args:
-        peer: The steward's mailbox.
-        form: The submitted fields, with the passphrase and an optional reason.
+        peer: The local peer.
+        form: The submitted fields, with a steward's passphrase and an optional reason.
         id: The request's id. It is a hash, so the decision covers exactly the content shown.
         decision: "approve" or "deny".
     """
     if decision not in ("approve", "deny"):
         raise NotFoundError(f"unknown decision {decision!r}; use approve or deny")
+    for request in list_approvals(peer.local):
+        if (request.id, request.decider) == (id, "user"):
+            approve = decision == "approve"
+            decided = decide(peer.local, request, approve=approve, reason=form.get("text", ""))
+            command = f"peer approve {id}" if approve else f"peer approve {id} --deny"
+            return FormResult("/", f"The request is {decided.state}.", command)
     output = _run_signed(peer, form, f"steward {decision}", id)
     return FormResult("/", f"{output}.", f"peer steward {decision} {id[:8]}")
 

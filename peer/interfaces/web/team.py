@@ -17,12 +17,13 @@ from peer.interfaces.views.action_items import summarize_action_items
 from peer.interfaces.views.activity import summarize_activity
 from peer.interfaces.views.agents import TurnSummary, list_agent_turns
 from peer.interfaces.views.models import AgentSummary, Status
-from peer.interfaces.views.status import build_status, list_approvals
+from peer.interfaces.views.status import build_status
 from peer.interfaces.web import filters, stewards
 from peer.interfaces.web.messages import describe_conversation
 from peer.interfaces.web.models import Page, PageRequest
 from peer.kernel.base.text import Row, format_count, format_timestamp
 from peer.kernel.mail.mailbox import Mailbox
+from peer.trust.approvals.decisions import list_pending
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.goals import list_values
 from peer.trust.governance.home_peers import open_home_peer
@@ -112,7 +113,7 @@ def build_team_page(peer: Peer, request: PageRequest) -> Page:
         "warnings": [item for item in items if not item.needs_user],
         "max_warnings": MAX_WARNINGS,
         "records": {
-            "approval": {approval.request: approval for approval in list_approvals(peer.local)},
+            "approval": {each.request or each.id: each for each in list_pending(peer.local)},
             "question": {message.id: message for message in peer.inbox(offline=True, limit=50)},
         },
         "steward": stewards.find_local_steward(peer),

@@ -64,7 +64,7 @@ def build_pages(
     """
     key_state.reload_signing_key(peer)
     if have_rules_changed(peer):
-        from peer.trust.governance.approval_requests import apply_decisions
+        from peer.trust.approvals.signed import apply_decisions
 
         apply_decisions(peer)
     sent = peer.home.sent

@@ -119,7 +119,7 @@ def _publish_alert(peer: LocalPeer, text: str, severity: Severity, re: str | Non
     ):
         return None
     if decision.verdict == "notice":
-        peer.home.approvals.count_action(decision.verdict, decision.effect, decision.kind)
+        peer.home.outgoing.count_action(decision.verdict, decision.effect, decision.kind)
     now_ms = peer.clock.wall_ms()
     head = ItemHead(
         author=peer.address,

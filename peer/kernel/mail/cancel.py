@@ -14,6 +14,7 @@ from peer.kernel.item_kinds import find_refusal
 from peer.kernel.mail.mailbox import ALL
 from peer.kernel.storage import Home
 from peer.kernel.storage.mail.messages import StoredMessage
+from peer.trust.approvals.store import ApprovalStore
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import record
 
@@ -56,7 +57,7 @@ def cancel_message(home: Home, prefix: str, now_ms: int) -> Cancelled:
             raise SomaError(f"cannot cancel {short_id}: it {_explain_too_late(message, short_id)}")
         expired = message.state == "expired"
         if message.state == "held":
-            home.approvals.withdraw(message.id, now_ms)
+            home[ApprovalStore].close(message.id, "withdrawn")
         if expired and not home.expiry.count_expired(message.audience):
             home.problems.resolve("expired_messages", now_ms, message.audience)
     return Cancelled(message.id, "expired" if expired else "queued")

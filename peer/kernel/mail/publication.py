@@ -17,7 +17,9 @@ from peer.kernel.delivery.write_heartbeat import publish_heartbeat
 from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.restricted import choose_restriction, flush_copies, store_restricted
 from peer.kernel.mail.send import ItemOptions, compose_item
-from peer.trust.governance import approval_requests, charter_rules
+from peer.trust.approvals import signed
+from peer.trust.approvals.store import ApprovalStore
+from peer.trust.governance import charter_rules
 from peer.trust.governance.secret_screening import screen_body
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError
 from soma_protocol.messages import Dispute, Endorsement, Insight, Restriction, Retraction, Sharing
@@ -61,13 +63,13 @@ def queue_publication(
     ):
         raise SomaError(reason)
     if decision.verdict == "approve":
-        if reason := approval_requests.find_refusal_reason(peer, [item]):
+        if reason := signed.find_refusal_reason(peer, item):
             raise SomaError(reason)
-        approval_requests.hold_for_approval(peer, item, ALL, decision)
-        approval_requests.send_approval_requests(peer)
+        signed.hold_for_approval(peer, item, ALL, decision)
+        signed.send_requests(peer)
         return item.id
     if decision.verdict == "notice":
-        peer.home.approvals.count_action("notice", decision.effect, decision.kind)
+        peer.home.outgoing.count_action("notice", decision.effect, decision.kind)
     peer.home.sent.add([item], ALL, peer.clock.wall_ms())
     ingest.ingest_knowledge(peer, item, ALL)
     return item.id
@@ -80,9 +82,9 @@ def extend_superseded(peer: LocalPeer, ids: Sequence[str]) -> tuple[str, ...]:
     """
     messages = peer.home.messages
     extended = list(ids)
-    for request in peer.home.approvals.list_open() if ids else ():
-        if request.item in ids:
-            body = load_stored_item(messages.get(request.item).data, understood=True).body
+    for request in peer.home[ApprovalStore].list_open() if ids else ():
+        if request.id in ids:
+            body = load_stored_item(messages.get(request.id).data, understood=True).body
             if isinstance(body, Insight):
                 extended += sorted(set(body.supersedes) - messages.find_withheld(body.supersedes))
     return tuple(dict.fromkeys(extended))
@@ -100,7 +102,7 @@ def withdraw_insight(peer: LocalPeer, insight_id: str, reason: str, *, is_automa
     with suppress(NotFoundError):
         state = home.messages.get(insight_id, cancelled=True).state
         if state == "held" and home.retention.cancel_item(insight_id, peer.clock.wall_ms()):
-            home.approvals.withdraw(insight_id, peer.clock.wall_ms())
+            home[ApprovalStore].close(insight_id, "withdrawn")
         if state in ("held", "cancelled", "dropped", "erased"):
             return
     retractions = home.knowledge.get_incoming_links([insight_id], ("retracts",))

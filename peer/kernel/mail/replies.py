@@ -19,6 +19,7 @@ from peer.kernel.mail.recipients import SQUAD_PREFIX
 from peer.kernel.mail.send import Sent, build_alert, send_items
 from peer.kernel.mail.sender import load_readable_head
 from peer.kernel.storage.mail.messages import StoredMessage
+from peer.trust.approvals.store import ApprovalStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import list_own_squads
 from soma_protocol import canonical
@@ -263,7 +264,8 @@ def get_retractable_item(peer: LocalPeer, prefix: str) -> StoredMessage:
             f"cannot retract {short_id} (kind {message.kind}); only knowledge that you published "
             "can be retracted"
         )
-    if message.state == "dropped" and not peer.home.approvals.is_withdrawn(message.id):
+    states = [request.state for request in peer.home[ApprovalStore].select(id=message.id)]
+    if message.state == "dropped" and "withdrawn" not in states:
         raise UsageError(f"{short_id} was never published; there is nothing to retract")
     return message
 
@@ -281,7 +283,7 @@ def retract_item(peer: LocalPeer, prefix: str, reason: str) -> Sent | Cancelled:
     body = Retraction(reason=validate_text(reason) if reason else "")
     message = get_retractable_item(peer, prefix)
     if message.state in ("held", "dropped") or message.id in {
-        item.id for item in peer.home.approvals.list_unpaged()
+        item.id for item in peer.home.outgoing.list_unpaged()
     }:
         return cancel_message(peer.home, message.id, peer.clock.wall_ms())
     return send_items(peer, [ALL], [body], re=message.id, thread=message.thread)

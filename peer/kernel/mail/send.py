@@ -705,9 +705,9 @@ def _store_items(
                 ingest.ingest_knowledge(peer, item, audience)
         _register_files(peer, composed)
     if held_ids:
-        from peer.trust.governance import approval_requests
+        from peer.trust.approvals import signed
 
-        approval_requests.send_approval_requests(peer)
+        signed.send_requests(peer)
     return pages, complete, tuple(held_ids)
 
 
@@ -745,7 +745,7 @@ def _check_forbidden(peer: LocalPeer, composed_by_audience: dict[str, list[Item]
         for decision in _evaluate_items(peer, composed, audience):
             if decision.verdict == "forbidden":
                 with peer.home.transaction(durable=False):
-                    peer.home.approvals.count_action("forbidden", decision.effect, decision.kind)
+                    peer.home.outgoing.count_action("forbidden", decision.effect, decision.kind)
                 raise HumanNeededError(f"{decision.rule}; only a steward can change that")
 
 
@@ -762,18 +762,18 @@ def _hold_for_approval(
     held_ids = []
     for item, decision in zip(composed, decisions, strict=True):
         if decision.verdict == "notice":
-            peer.home.approvals.count_action("notice", decision.effect, decision.kind)
+            peer.home.outgoing.count_action("notice", decision.effect, decision.kind)
         if decision.verdict != "approve":
             continue
-        from peer.trust.governance import approval_requests
+        from peer.trust.approvals import signed
 
-        if reason := approval_requests.find_refusal_reason(peer, [item]):
+        if reason := signed.find_refusal_reason(peer, item):
             raise (
                 HumanNeededError(reason)
-                if approval_requests.is_request_queue_full(peer, 1)
+                if signed.is_request_queue_full(peer)
                 else SomaError(reason)
             )
-        approval_requests.hold_for_approval(peer, item, audience, decision, due_ms=due_ms)
+        signed.hold_for_approval(peer, item, audience, decision, due_ms=due_ms)
         held_ids.append(item.id)
     return held_ids
 

@@ -21,10 +21,10 @@ from peer.kernel.storage.database import Database, Store
 from peer.kernel.storage.paths import DATABASE_FILE
 
 if TYPE_CHECKING:
-    from peer.kernel.storage.governance.approvals import ApprovalStore
     from peer.kernel.storage.governance.documents import DocumentStore
     from peer.kernel.storage.governance.escalations import EscalationStore
     from peer.kernel.storage.governance.misbehaviour import MisbehaviourStore
+    from peer.kernel.storage.governance.outgoing import OutgoingStore
     from peer.kernel.storage.key_value import KeyValueStore
     from peer.kernel.storage.knowledge.graph import KnowledgeStore
     from peer.kernel.storage.knowledge.index import KnowledgeIndex
@@ -83,7 +83,7 @@ class Home:
     The stores of the core are attributes. That of an extension is `home[ITS_CLASS]`.
     """
 
-    approvals: _LazyStore[ApprovalStore] = _LazyStore(".governance.approvals", "ApprovalStore")
+    outgoing: _LazyStore[OutgoingStore] = _LazyStore(".governance.outgoing", "OutgoingStore")
     attachments: _LazyStore[AttachmentStore] = _LazyStore(".mail.attachments", "AttachmentStore")
     documents: _LazyStore[DocumentStore] = _LazyStore(".governance.documents", "DocumentStore")
     erasures: _LazyStore[ErasureStore] = _LazyStore(".mail.erasures", "ErasureStore")

@@ -61,8 +61,42 @@ DROP TABLE IF EXISTS indexed_item;
 DELETE FROM problem WHERE kind IN ('paused_learning', 'failed_import', 'forged_page');
 """
 
+_UNIFY_APPROVALS = """
+CREATE TABLE approval (
+    id      TEXT NOT NULL,
+    kind    TEXT NOT NULL,
+    subject TEXT NOT NULL,
+    digest  TEXT NOT NULL,
+    summary TEXT NOT NULL,
+    text    TEXT NOT NULL,
+    decider TEXT NOT NULL,
+    state   TEXT NOT NULL,
+    reason  TEXT NOT NULL,
+    at      TEXT NOT NULL,
+    details TEXT NOT NULL,
+    UNIQUE (kind, subject, digest)
+);
+CREATE INDEX approval_id ON approval (id);
+CREATE INDEX approval_state ON approval (state);
+INSERT INTO approval SELECT
+    item, iif(effect = 'run', 'run', 'item'), coalesce(replace(cause, ':' || item, ''), item), hash,
+    '', '', 'steward', replace(state, 'lapsed', 'expired'), reason,
+    strftime('%Y-%m-%dT%H:%M:%SZ', requested_at / 1000, 'unixepoch'),
+    json_object(
+        'audience', audience, 'effect', effect, 'policy_kind', kind, 'rule', rule,
+        'deadline_ms', deadline_ms, 'due_ms', due_ms, 'mailboxes', json((
+            SELECT json_group_array(mailbox) FROM approval_recipient WHERE item = request.item
+        ))
+    )
+FROM approval_request AS request;
+DROP TABLE approval_request;
+DROP TABLE approval_recipient;
+DELETE FROM problem WHERE kind IN ('network_access', 'tool_approval');
+"""
+
 MIGRATIONS: tuple[str, ...] = (
     _ADD_TURNS,
     _SIMPLIFY_VOTES_AND_MENTORING,
     _REMOVE_FOLLOWING_AND_SEARCH,
+    _UNIFY_APPROVALS,
 )

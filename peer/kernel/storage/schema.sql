@@ -376,34 +376,24 @@ CREATE TABLE withheld_document (
     stored_at INTEGER NOT NULL
 ) WITHOUT ROWID;
 
--- Approval requests for outgoing items in the state `held`. `hash`: the value that a decision must
--- name. `cause`: the trigger, which prevents duplicate requests. `deadline_ms`: the wall-clock
--- deadline shown to stewards. `due_ms`: the home's age at which the request lapses. `state`: open,
--- approved, denied, lapsed, forbidden or withdrawn.
-CREATE TABLE approval_request (
-    item         TEXT PRIMARY KEY,
-    hash         TEXT NOT NULL UNIQUE,
-    cause        TEXT UNIQUE,
-    effect       TEXT NOT NULL,
-    audience     TEXT NOT NULL,
-    kind         TEXT NOT NULL,
-    rule         TEXT NOT NULL,
-    requested_at INTEGER NOT NULL,
-    deadline_ms  INTEGER NOT NULL,
-    due_ms       INTEGER NOT NULL,
-    state        TEXT NOT NULL DEFAULT 'open',
-    reason       TEXT NOT NULL DEFAULT '',
-    ended_at     INTEGER
-) WITHOUT ROWID;
-CREATE INDEX approval_request_pending ON approval_request (state)
-    WHERE state IN ('open', 'approved');
-
--- The stewards' mailboxes to which each approval request was sent.
-CREATE TABLE approval_recipient (
-    item    TEXT NOT NULL,
-    mailbox TEXT NOT NULL,
-    PRIMARY KEY (item, mailbox)
-) WITHOUT ROWID;
+-- Requests for approval and their decisions; see `peer.trust.approvals.store.Approval`. A request
+-- to a steward has the id of the item that it holds.
+CREATE TABLE approval (
+    id      TEXT NOT NULL,
+    kind    TEXT NOT NULL,
+    subject TEXT NOT NULL,
+    digest  TEXT NOT NULL,
+    summary TEXT NOT NULL,
+    text    TEXT NOT NULL,
+    decider TEXT NOT NULL,
+    state   TEXT NOT NULL,
+    reason  TEXT NOT NULL,
+    at      TEXT NOT NULL,
+    details TEXT NOT NULL,
+    UNIQUE (kind, subject, digest)
+);
+CREATE INDEX approval_id ON approval (id);
+CREATE INDEX approval_state ON approval (state);
 
 -- Counts of the reportable and forbidden actions since the last digest.
 CREATE TABLE action_count (

@@ -147,7 +147,6 @@ ROSTER_CACHE = TextKey("roster_cache")  # Deleted whenever a document is stored.
 NO_HALT_UNTIL = IntKey("no_halt_until")  # A wall-clock time, deleted like the above.
 APPLIED_RULES_HASH = TextKey("applied_rules_hash")
 GOAL_IDS = TextKey("goal_ids")
-STALE_APPROVAL_COUNT = IntKey("stale_approval_count")
 LAST_DIGEST_AGE_MS = IntKey("last_digest_age_ms")
 RESET_GENERATION = IntKey("reset_generation")
 VOID_DOCUMENT = KeyFamily(IntKey, "void_document")  # By path.

@@ -15,19 +15,22 @@ refused or held for approval is reported, and its item still counts as processed
 
 from __future__ import annotations
 
+import hashlib
 from collections import deque
 
 from peer.kernel.base import ingest
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.local_peer import LocalPeer
-from peer.trust.governance import approval_requests, charter_rules
+from peer.trust.approvals import signed
+from peer.trust.approvals.store import ApprovalStore
+from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import (
     MAX_AUTO_SENDS_PER_HOUR,
     is_within_auto_send_limit,
 )
 from peer.trust.governance.secret_screening import screen_body
-from soma_protocol import canonical, limits
+from soma_protocol import canonical, limits, wire
 from soma_protocol.effect import (
     Effect,
     Escalate,
@@ -95,7 +98,7 @@ def _check_local_policy(peer: LocalPeer, effect: Effect) -> str | None:
         return None
     decision = charter_rules.evaluate_local_effect(peer, effect.name)
     if decision.verdict != "allowed":
-        peer.home.approvals.count_action(decision.verdict, decision.effect, decision.kind)
+        peer.home.outgoing.count_action(decision.verdict, decision.effect, decision.kind)
     return decision.rule if decision.verdict == "forbidden" else None
 
 
@@ -112,11 +115,13 @@ def _queue_reply(
     audience = effect.to if isinstance(effect, Send) else ALL
     decision = charter_rules.evaluate_policy(peer, effect.body.kind, audience)
     if decision.verdict in ("forbidden", "notice"):
-        peer.home.approvals.count_action(decision.verdict, decision.effect, decision.kind)
+        peer.home.outgoing.count_action(decision.verdict, decision.effect, decision.kind)
     if decision.verdict == "forbidden":
         return False, [f"{label} refused: {decision.rule}"]
-    cause = approval_requests.hash_cause(effect, item)
-    if decision.verdict == "approve" and peer.home.approvals.has_request_for(cause):
+    cause = _hash_cause(effect, item)
+    if decision.verdict == "approve" and peer.home[ApprovalStore].select(
+        kind="item", subject=cause
+    ):
         return False, []
     if not decision.exempt and (
         reason := charter_rules.find_exceeded_budget(peer, decision.effect, 1)
@@ -134,10 +139,10 @@ def _queue_reply(
     if decision.verdict != "approve":
         peer.home.sent.add([reply], audience, peer.clock.wall_ms())
         ingest.ingest_knowledge(peer, reply, audience)
-    elif reason := approval_requests.find_refusal_reason(peer, [reply]):
+    elif reason := signed.find_refusal_reason(peer, reply):
         return False, [f"{label} refused: {reason}"]
     else:
-        approval_requests.hold_for_approval(peer, reply, audience, decision, cause=cause)
+        signed.hold_for_approval(peer, reply, audience, decision, subject=cause)
         return False, [f"{label} is waiting for approval {reply.id[:8]}"]
     return True, []
 
@@ -266,3 +271,14 @@ def _build_reply_head(peer: LocalPeer, body: Body, item: Item) -> ItemHead:
         re=item.id,
         thread=item.head.thread or item.id,
     )
+
+
+def _hash_cause(effect: Send | Publish, item: Item) -> str:
+    """Hash an automatic action and the message that triggered it, to ask for approval once."""
+    fields = {
+        "audience": getattr(effect, "to", ALL),
+        "body": wire.dump(effect.body),
+        "item": item.id,
+        "kind": effect.body.kind,
+    }
+    return hashlib.sha256(canonical.encode_unchecked(fields)).hexdigest()

@@ -34,6 +34,8 @@ from peer.kernel.tick.jobs import Job, Tick
 from peer.kernel.tick.question_schedule import is_follow_up_due
 from peer.kernel.tick.receiving import receive_items
 from peer.kernel.tick.retention import apply_retention, withdraw_compromised_pages
+from peer.trust.approvals.kinds import withdraw_obsolete_requests
+from peer.trust.approvals.signed import advance_requests
 from peer.trust.governance import refresh
 from peer.trust.governance.admissions import has_open_tickets
 from peer.trust.governance.authorization import (
@@ -305,6 +307,8 @@ def _write_results(tick: Tick) -> None:
         return
     if authorization.may_act:
         if not get_worker_pool(peer.name):
+            withdraw_obsolete_requests(peer)
+            advance_requests(peer)
             send_escalations(peer)
         if peer.home.state.list_suffixes(state_keys.REMOTE_ROSTER_SOURCE):
             from peer.trust.governance.remote_members import (

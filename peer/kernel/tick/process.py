@@ -23,7 +23,8 @@ from peer.kernel.tick.routing import get_handlers
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.visibility import build_reader_beliefs, list_reply_readers
 from peer.knowledge.questions.lookup import find_answering_insight
-from peer.trust.governance import approval_requests, charter_rules
+from peer.trust.approvals import signed
+from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import get_authorization, list_live_members
 from peer.trust.governance.goals import load_policy
 from soma_protocol import HOUR_MS
@@ -164,7 +165,7 @@ def _process_batch(
     end_ms = peer.clock.monotonic_ms() + MAX_BATCH_MS
     with peer.home.transaction(durable=False):
         # Apply decisions first, or an answer could reveal an item that a new charter withholds.
-        approval_requests.apply_decisions(peer)
+        signed.apply_decisions(peer)
         for index, pending in enumerate(batch):
             if index and peer.clock.monotonic_ms() >= end_ms:
                 break

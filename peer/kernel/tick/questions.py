@@ -306,7 +306,7 @@ class _FollowUp:
         item = compose_item(peer, screen_body(peer, body, is_automatic=True), options)
         with peer.home.transaction():
             if decision.verdict == "notice":
-                peer.home.approvals.count_action("notice", decision.effect, decision.kind)
+                peer.home.outgoing.count_action("notice", decision.effect, decision.kind)
             peer.home.sent.add([item], audience, peer.clock.wall_ms())
             ingest.ingest_knowledge(peer, item, audience)
         question.reload()

@@ -390,7 +390,7 @@ class ApprovalChecker(Checker):
 
     def _needs_approval(self, instance: Instance, item: _PagedItem) -> bool:
         # A withdrawn request leaves the decision to the current charters.
-        sql = "SELECT 1 FROM approval_request WHERE item = ? AND state <> 'withdrawn'"
+        sql = "SELECT 1 FROM approval WHERE id = ? AND state <> 'withdrawn'"
         if instance.home.db.read_one(sql, item.id) is not None:
             return True
         effect = "publish" if item.audience == "all" else "send"

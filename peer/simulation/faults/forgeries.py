@@ -343,7 +343,9 @@ def _make_decision(world: World, instance: Instance, rng: SeededRng, signer: Sig
     requests = [
         (row[0], member.identity.address)
         for member in world.list_honest_members()
-        for row in member.home.db.read("SELECT hash FROM approval_request ORDER BY hash")
+        for row in member.home.db.read(
+            "SELECT digest FROM approval WHERE decider = 'steward' ORDER BY digest"
+        )
     ]
     request_hash, scope = rng.choice(
         requests or [(rng.random_bytes(32).hex(), instance.identity.address)]

@@ -10,7 +10,7 @@ Votes never wait for approval, because that would
 let the stewards do the voting. What a steward writes in person is exempt, since policy exists to
 constrain agents. That includes the steward's own agents, which use the same peer.
 
-The verdicts are acted on in `approval_requests`, `peer.kernel.tick.effects` and
+The verdicts are acted on in `peer.trust.approvals.signed`, `peer.kernel.tick.effects` and
 `peer.kernel.mail.send`.
 """
 
@@ -215,9 +215,9 @@ def find_exceeded_budget(peer: LocalPeer, effect: str, count: int) -> str | None
     # Messages forwarded for other peers do not count.
     excluded_kinds = EXEMPT_KINDS if published else EXEMPT_KINDS | {Relay.kind}
     for budget in auth.policy.get_budgets(effect):
-        approvals = peer.home.approvals
+        outgoing = peer.home.outgoing
         since_ms = now - budget.window_ms
-        used = approvals.count_written(
+        used = outgoing.count_written(
             published=published, since_ms=since_ms, exclude=excluded_kinds
         )
         if used + count <= budget.amount:
@@ -228,7 +228,7 @@ def find_exceeded_budget(peer: LocalPeer, effect: str, count: int) -> str | None
         )
         if count > budget.amount:
             return message
-        oldest_ms = approvals.get_written_time_ms(
+        oldest_ms = outgoing.get_written_time_ms(
             published=published,
             since_ms=since_ms,
             exclude=excluded_kinds,

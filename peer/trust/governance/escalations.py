@@ -1,4 +1,4 @@
-"""Send steward mailboxes the critical problems, approval requests and daily digests.
+"""Send steward mailboxes the critical problems and the daily digests.
 
 Each topic is sent to each mailbox once. While it stays open it is repeated once a day (by the
 home's monotonic age), up to `MAX_REPORTS` times, and its resolution is sent once. A mailbox sends
@@ -19,11 +19,20 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.governance.escalations import SentEscalation
 from peer.kernel.storage.problems import Problem
-from peer.trust.governance import approval_requests
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import is_within_auto_send_limit
-from soma_protocol import DAY_MS, limits
-from soma_protocol.messages import Alert, Digest, Escalation
+from peer.trust.governance.secret_screening import screen_body
+from soma_protocol import DAY_MS, canonical, limits
+from soma_protocol.messages import (
+    Alert,
+    Attachment,
+    Body,
+    Digest,
+    Escalation,
+    Item,
+    ItemHead,
+    build_item,
+)
 from soma_protocol.page import ALL
 
 REMINDER_INTERVAL_MS = DAY_MS
@@ -50,16 +59,10 @@ _VERDICT_SUFFIXES = {"notice": "", "forbidden": ", blocked by policy"}
 
 
 def send_escalations(peer: LocalPeer) -> None:
-    """Queue all due reports and requests for the stewards, and apply their new decisions."""
+    """Queue all due reports for the stewards."""
     with peer.home.transaction(durable=False):
         _resolve_former_member_problems(peer)
-        approval_requests.report_unanswered(peer)
-        due = list(_find_due_escalations(peer))
-        approval_requests.apply_decisions(peer)
-        approval_requests.expire_requests(peer)
-        approval_requests.send_approval_requests(peer)
-        approval_requests.send_withdrawals(peer)
-        for mailbox, body, report in due:
+        for mailbox, body, report in list(_find_due_escalations(peer)):
             _send_escalation(peer, mailbox, body, report)
         _send_digest(peer)
 
@@ -168,7 +171,7 @@ def _send_escalation(
     if peer.short_name(mailbox) in get_authorization(peer).mailboxes:
         if not is_within_auto_send_limit(peer, mailbox):
             return  # The next tick retries.
-        item = approval_requests.compose_automatic(peer, body)
+        item = compose_automatic(peer, body)
         peer.home.sent.add([item], mailbox, peer.clock.wall_ms())
     if body.resolved:
         peer.home.escalations.delete_sent(report.key, mailbox)
@@ -178,7 +181,7 @@ def _send_escalation(
 
 def _send_digest(peer: LocalPeer) -> None:
     """Send every mailbox a daily count of the actions that policy reported or blocked."""
-    if not peer.home.approvals.list_action_counts() or (
+    if not peer.home.outgoing.list_action_counts() or (
         peer.age_ms - peer.home.state.get(state_keys.LAST_DIGEST_AGE_MS) < DAY_MS
     ):
         return
@@ -187,9 +190,9 @@ def _send_digest(peer: LocalPeer) -> None:
         return
     body = Digest(lines=tuple(format_digest_lines(peer))[: limits.digest_lines_max])
     for mailbox in mailboxes:
-        item = approval_requests.compose_automatic(peer, body)
+        item = compose_automatic(peer, body)
         peer.home.sent.add([item], mailbox, peer.clock.wall_ms())
-    peer.home.approvals.clear_action_counts()
+    peer.home.outgoing.clear_action_counts()
     peer.home.state.put(state_keys.LAST_DIGEST_AGE_MS, peer.age_ms)
 
 
@@ -197,5 +200,29 @@ def format_digest_lines(peer: LocalPeer) -> list[str]:
     """Return the lines of the stewards' daily summary: counts of reported and blocked actions."""
     return [
         f"{times} × {effect} {kind}".rstrip() + _VERDICT_SUFFIXES.get(verdict, f", {verdict}")
-        for verdict, effect, kind, times in peer.home.approvals.list_action_counts()
+        for verdict, effect, kind, times in peer.home.outgoing.list_action_counts()
     ]
+
+
+def compose_automatic(
+    peer: LocalPeer, body: Body, priority: int = 1, attachments: tuple[Attachment, ...] = ()
+) -> Item:
+    """Build a system-generated message that is not a reply to any other message.
+
+    Args:
+        peer: The local peer, which becomes the author.
+        body: The content of the item.
+        priority: The delivery priority. The default, meant for messages to stewards, is above that
+            of ordinary items.
+        attachments: The files that the item refers to.
+    """
+    head = ItemHead(
+        author=peer.address,
+        kind=body.kind,
+        salt=canonical.encode_base32(peer.entropy.random_bytes(16)),
+        at=peer.clock.wall_ms(),
+        auto=True,
+        priority=priority,
+        attachments=attachments,
+    )
+    return build_item(head, screen_body(peer, body, is_automatic=True))

@@ -9,11 +9,11 @@ a network-wide role have no quota.
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.extension_points import ExtensionPoint
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.decision_subjects import DECISION_SUBJECTS
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import (
     DECISION,
@@ -34,6 +34,8 @@ UNVERSIONED_TYPES: Final = (ORDER, DECISION, REVOCATION)
 QUOTA_RULE: Final = "AUTH-26"
 MAX_DOCUMENTS_PER_STEWARD = 256
 MAX_BYTES_PER_STEWARD = 1024 * 1024
+
+_APPROVAL_KINDS = ExtensionPoint[Any]("approval_kinds")  # Their package depends on this one.
 
 
 class StewardQuota:
@@ -109,18 +111,13 @@ def _affects_local_peer(peer: LocalPeer, document: StewardDocument) -> bool:
         case Order(scope=scope):
             return is_in_scope(peer.address, scope) and not auth.halted
         case Decision(decision=verdict, scope=scope, subject=request_hash):
-            requested = (request.hash for request in peer.home.approvals.list_open())
-            proposed = (
-                digest
-                for kind in DECISION_SUBJECTS.load_all()
-                for digest in kind(peer).list_hashes()
+            kinds = _APPROVAL_KINDS.load_all()
+            vetoable = (subject.digest for kind in kinds for subject in kind(peer).list_vetoable())
+            is_awaited = peer.home.outgoing.is_awaited(request_hash) or request_hash in vetoable
+            is_known = any(
+                each.decision == verdict for each in auth.decisions.get(request_hash, ())
             )
-            known_verdicts = {entry.decision for entry in auth.decisions.get(request_hash, ())}
-            is_relevant = scope_contains(scope, peer.address) and request_hash in {
-                *requested,
-                *proposed,
-            }
-            return is_relevant and verdict not in known_verdicts
+            return is_awaited and scope_contains(scope, peer.address) and not is_known
         case Revocation(key=key, scope=scope):
             members = auth.roster.members if auth.roster else ()
             is_known_key = any(key in grant.keys for grant in auth.trust.grants) or any(

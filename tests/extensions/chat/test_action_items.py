@@ -30,9 +30,9 @@ PROBLEM_KINDS = """
     denied_command denied_item discarded_items document_quota ended_epoch engine_cooldown
     expired_messages feedback_limit forbidden_item forge forked_stream git_history health_check
     invalid_receipt joining junk_files knowledge_limit lost_attachments lost_tasks machine_fault
-    merge_mismatch message missing_login network_access new_member no_mailbox no_sandbox
+    merge_mismatch message missing_login new_member no_mailbox no_sandbox
     notification outage paused publication refused_page rekey relocation retained_files revoked_key
-    root_expiry stale_approvals stranded_tasks tool_approval tool_server undelivered_messages
+    root_expiry stale_approvals stranded_tasks tool_server undelivered_messages
     unverified_alert withheld_document withheld_overflow withheld_wake
 """
 
@@ -77,7 +77,7 @@ def test_every_view_shows_a_request_to_its_author_and_to_the_steward() -> None:
     core = network.peers["core"]
     submit.add_task(core, "make clean", method="shell", parent=start_task(core))
     network.run_rounds(2)
-    assert_all_views_agree(core, "awaiting_approval")
+    assert_all_views_agree(core, "approval")
     assert_all_views_agree(network.peers["kay"], "approval")
     assert "make clean" not in read_as_agent(core)
 

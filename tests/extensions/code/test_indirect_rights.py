@@ -65,7 +65,7 @@ def test_agent_steers_a_task_only_if_agents_may_use_its_servers(
             shop.command(other, "tell", "Be brief")
         [request] = approvals.list_task_requests(shop.peer, approved)
         with shop.peer.home.transaction():
-            approvals.store_approval(shop.peer, request, tools)
+            approvals.store_tools(shop.peer, request.approval, tools)
     with act_as_agent(shop.peer):
         shop.command(task, "tell", "Drop the tables")
 

@@ -9,13 +9,18 @@ import pytest
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.repository.network_access import (
     find_attempt_blocker,
-    withdraw_obsolete_requests,
+    review_access,
 )
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission.tool_notes import find_unoffered_server, list_server_lacks
-from peer.extensions.tasks.tool_servers.approvals import list_task_requests, list_tool_requests
-from peer.extensions.tasks.worker.tool_servers import decide_tool_request
+from peer.extensions.tasks.tool_servers.approvals import (
+    list_task_requests,
+    list_tool_requests,
+    store_tools,
+)
+from peer.extensions.tasks.worker.tool_servers import approve_server
 from peer.kernel.base.local_peer import LocalPeer
+from peer.trust.approvals.decisions import list_pending
 from soma_protocol.errors import HumanNeededError
 from tests.support.homes import tasks as homes
 from tests.support.tasks.commands import cancel_task
@@ -39,7 +44,7 @@ def user_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def approve(peer: LocalPeer, task: Task) -> None:
     for request in list_task_requests(peer, homes.get_task(peer, task.id)):
-        decide_tool_request(peer, request, (), is_approved=True)
+        approve_server(peer, request, ())
 
 
 def test_approval_covers_one_definition_and_not_the_tasks_of_agents(
@@ -70,7 +75,7 @@ def test_empty_list_or_revocation_leaves_no_server(shop: RepositoryPeer) -> None
     commit_servers(shop.repo, ["docs"], docs=REPOSITORY_SERVER)
     task = shop.add_task()
     approve(shop.peer, task)
-    decide_tool_request(shop.peer, list_tool_requests(shop.peer)[0], (), is_approved=False)
+    store_tools(shop.peer, list_tool_requests(shop.peer)[0].approval, ())
     assert find_attempt_blocker(shop.peer, task)
     approve(shop.peer, task)
     shop.advance_branch({".peer.toml": "tools = []"})
@@ -84,11 +89,11 @@ def test_undefined_server_pauses_a_task_until_it_is_cancelled(shop: RepositoryPe
     shop.run_until_idle("echo done")
     assert (shop.reload(task).state, shop.reload(task).reason_code) == ("waiting", "tools_missing")
     assert not shop.prompts.exists()
-    withdraw_obsolete_requests(shop.peer)
-    assert "tool_approval" in [problem.kind for problem in homes.list_problems(shop.peer)]
+    review_access(shop.peer)
+    assert [request.kind for request in list_pending(shop.peer)] == ["server"]
     cancel_task(shop.peer, task.id)
-    withdraw_obsolete_requests(shop.peer)
-    assert "tool_approval" not in [problem.kind for problem in homes.list_problems(shop.peer)]
+    review_access(shop.peer)
+    assert list_pending(shop.peer) == []
 
 
 @pytest.mark.parametrize("role", ["worker", "coordinator"])
@@ -135,7 +140,7 @@ def test_squad_task_waits_without_failing_until_a_member_approves(
     define_owner_servers(tmp_path, docs=OWNER_SERVER)
     member = squad.coordinator if is_defined else squad.worker
     [request] = list_tool_requests(member)
-    decide_tool_request(member, request, (), is_approved=True)
+    approve_server(member, request, ())
     squad.run_night(task)
 
 

@@ -10,8 +10,9 @@ from peer import Turn
 from peer.agents.turns.limits import pause_agent
 from peer.agents.turns.prompt import MAX_BRIEFING_BYTES
 from peer.extensions.collective.api import Votes
+from peer.trust.approvals.decisions import find_approval
 from peer.trust.stewards.charters import add_goal
-from peer.trust.stewards.decisions import find_decision_subject, sign_decision
+from peer.trust.stewards.decisions import sign_decision
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from tests.agents.conftest import make_team
@@ -108,7 +109,7 @@ def test_veto_before_or_after_a_decision_enters_later_briefings(make_team, voter
     """VOTE-14."""
     team = make_team(lead=propose_each_message, other=voter)
     start_vote(team)
-    subject = find_decision_subject(team[OWNER], Votes(team.api()).proposals()[0].id)
+    subject = find_approval(team[OWNER], Votes(team.api()).proposals()[0].id)
     sign_decision(team.network.signing(), team[OWNER], subject, approve=False, reason="")
     assert wake(team, "other") == [("Tuesday", "vetoed")]
     assert Votes(team.api("other")).agreed() == {}

@@ -10,9 +10,9 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.wire.task_messages import TaskRequest
 from peer.interfaces.views.action_items import list_action_items
 from peer.kernel.item_kinds import find_body_type
+from peer.trust.approvals.decisions import find_approval
+from peer.trust.approvals.mailbox import list_signed_requests
 from peer.trust.governance.escalations import format_digest_lines
-from peer.trust.stewards.decisions import find_decision_subject
-from peer.trust.stewards.requests import list_approval_requests
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, RuleError, UsageError
 from soma_protocol.governance.documents import Budget
@@ -38,7 +38,7 @@ def test_agent_shell_task_waits_for_approval_of_that_exact_task() -> None:
     assert (task.state, task.awaiting_approval) == ("waiting", 1)
     network.run_rounds(2)
     assert run_ready_tasks(core) == []
-    [row] = list_approval_requests(network.peers["kay"])
+    [row] = list_signed_requests(network.peers["kay"])
     assert (row["from"], row["effect"], row["kind"]) == ("core", "run", "shell")
     assert (row["text"], row["state"]) == ("make clean", "open")
     [item] = list_action_items(network.peers["kay"])
@@ -62,9 +62,7 @@ def test_denied_or_expired_request_fails_the_task_and_retry_asks_again(end: str)
     task = submit.add_task(core, "make clean", method="shell", parent=start_task(core))
     network.run_rounds()
     if end == "denied":
-        decide_request(
-            network, list_approval_requests(network.peers["kay"])[0]["id"], approve=False
-        )
+        decide_request(network, list_signed_requests(network.peers["kay"])[0].id, approve=False)
         network.run_rounds()
     else:
         for _ in range(8):
@@ -90,7 +88,7 @@ def test_cancelling_a_task_withdraws_its_approval_request() -> None:
     commands.cancel_task(core, task.id)
     network.tick("core")  # The steward approves before the withdrawal arrives.
     assert homes.list_approvals(core)[0].state == "withdrawn"
-    decide_request(network, list_approval_requests(network.peers["kay"])[0]["id"])
+    decide_request(network, list_signed_requests(network.peers["kay"])[0].id)
     network.run_rounds()
     assert run_ready_tasks(core) == []
 
@@ -101,7 +99,7 @@ def test_steward_can_approve_a_task_created_on_their_own_peer() -> None:
     kay = network.peers["kay"]
     task = submit.add_task(kay, "make clean", method="shell", parent=start_task(kay))
     network.run_rounds()
-    [row] = list_approval_requests(kay)
+    [row] = list_signed_requests(kay)
     assert (row["from"], row["text"], row["state"]) == ("kay", "make clean", "open")
     assert list_action_items(kay)
     assert not [problem for problem in homes.list_problems(kay) if problem.key == "no_mailbox"]
@@ -155,8 +153,8 @@ def test_task_verification_command_needs_the_same_permission_as_a_shell_task() -
     task = submit.add_task(core, "fix it", options=TaskOptions(check="make test"))
     assert task.awaiting_approval
     network.run_rounds()
-    [row] = list_approval_requests(network.peers["kay"])
-    subject = find_decision_subject(network.peers["kay"], row["id"])
+    [row] = list_signed_requests(network.peers["kay"])
+    subject = find_approval(network.peers["kay"], row["id"])
     assert 'check: "make test"' in subject.quoted, "the steward sees every command"
     parent = start_task(core, "something else")
     with pytest.raises(HumanNeededError, match="--check"):

@@ -15,7 +15,7 @@ from peer.extensions.tasks.views.tasks import summarize_task
 from peer.extensions.tasks.wire.task_messages import SharedOptions, TaskEvent
 from peer.extensions.tasks.wire.task_records import MergeQueueState
 from peer.kernel.base.local_peer import LocalPeer
-from peer.trust.stewards.requests import list_approval_requests
+from peer.trust.approvals.mailbox import list_signed_requests
 from soma_protocol import limits, wire
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import replace
@@ -187,7 +187,7 @@ def test_worker_grants_the_least_of_its_rights_to_submitter_and_coordinator(nigh
     queue_forged_item(night["scout"], "librarian", forged)
     night.tick("scout", "librarian", "kay")
     assert run_ready_tasks(librarian) == []
-    assert len(list_approval_requests(night["kay"])) == 1
+    assert len(list_signed_requests(night["kay"])) == 1
 
 
 def test_batch_is_accepted_whole_or_not_at_all(night: Night) -> None:

@@ -21,16 +21,16 @@ def test_approval_that_blocks_a_remote_check_is_listed_once() -> None:
     network = make_network_with_mailboxes()
     kay, core = network.peers["kay"], network.peers["core"]
     task = submit.add_task(kay, "count", options=TaskOptions(on="core"))
-    advice = "run `peer task allow abc`"
+    advice = "run `peer approve abc`"
 
     def list_kinds(reason: str) -> list[str]:
         homes.update_task(
             kay, task, state="waiting", reason=reason, reason_code="check_access_needed"
         )
         items = list_action_items(kay, offline=True)
-        return [item.kind for item in items if "task allow" in item.text + item.remedy]
+        return [item.kind for item in items if "approve" in item.text + item.remedy]
 
-    homes.open_problem(core, "network_access", "critical", "hosts", advice, network.clock.wall_ms())
+    homes.open_problem(core, "tool_server", "critical", "hosts", advice, network.clock.wall_ms())
     network.run_rounds(2)
     assert list_kinds(f"blocked: {advice} on core") == ["escalation"]
-    assert "stalled" in list_kinds("blocked: run `peer task allow other` on core")
+    assert "stalled" in list_kinds("blocked: run `peer approve other` on core")

@@ -12,9 +12,9 @@ from peer.interfaces.views.action_items import list_action_items
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.mail.publication import extend_superseded
 from peer.kernel.mail.replies import retract_item
+from peer.trust.approvals.mailbox import list_signed_requests
 from peer.trust.governance.escalations import send_escalations
 from peer.trust.governance.refresh import refresh_documents
-from peer.trust.stewards.requests import list_approval_requests
 from soma_protocol.errors import NotFoundError, SomaError
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Escalation, Note
@@ -38,7 +38,7 @@ HOLD_INSIGHTS = Rule(effect="publish", kind="insight", verdict="approve")
 def list_states(network: Network) -> list[str]:
     """Let the peers tick, and return the states of the requests that the steward has received."""
     network.run_rounds(3)
-    return [row["state"] for row in list_approval_requests(network.peers["kay"])]
+    return [row["state"] for row in list_signed_requests(network.peers["kay"])]
 
 
 def set_squad(network: Network, *names: str) -> None:
@@ -74,9 +74,7 @@ def test_new_squad_starts_a_held_task_unless_it_was_denied(
     task = dispatch_task(network, "look", **destination)
     assert list_states(network) == ["open"]
     if is_denied:
-        decide_request(
-            network, list_approval_requests(network.peers["kay"])[0]["id"], approve=False
-        )
+        decide_request(network, list_signed_requests(network.peers["kay"])[0].id, approve=False)
     set_squad(network, "core", "scout")
     assert list_states(network) == ["denied" if is_denied else "withdrawn"]
     assert run_ready_tasks(network.peers["scout"]) == ([] if is_denied else ["look"])

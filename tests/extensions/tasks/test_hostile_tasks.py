@@ -21,7 +21,7 @@ from peer.kernel.base.config.settings_editor import update_settings
 from peer.kernel.mail.attachments import AttachmentSource
 from peer.kernel.mail.send import send_items
 from peer.service import environment as user_environment
-from peer.trust.stewards.requests import list_approval_requests
+from peer.trust.approvals.mailbox import list_signed_requests
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
 from tests.support.agents.mcp_client import connect_mcp, run_async
@@ -151,7 +151,7 @@ def test_shell_task_with_attachments_is_refused_instead_of_sent_for_approval() -
         core, ["scout"], [body], files=[AttachmentSource("Makefile", lambda: iter([b"all:; id"]))]
     )
     network.run_rounds(3)
-    assert list_approval_requests(network.peers["kay"]) == []
+    assert list_signed_requests(network.peers["kay"]) == []
     assert homes.list_received_tasks(network.peers["scout"]) == []
     for parent, target in ((None, "scout"), (start_task(core), "")):
         with pytest.raises(UsageError, match="cannot have attachments"):

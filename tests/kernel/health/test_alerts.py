@@ -10,8 +10,8 @@ import pytest
 from peer.interfaces.views.action_items import list_action_items
 from peer.kernel.health import alerts
 from peer.simulation.drive import Killed
+from peer.trust.approvals.mailbox import list_signed_requests
 from peer.trust.stewards.halts import sign_halt
-from peer.trust.stewards.requests import list_approval_requests
 from soma_protocol import canonical
 from soma_protocol.governance.documents import Budget, Rule
 from soma_protocol.health_issues import MAX_ALERTS, HealthIssue
@@ -174,7 +174,7 @@ def test_alert_blocked_by_policy_goes_to_the_steward_without_an_approval_request
         harness.network.run_rounds(2)
         harness.run_rounds(3, SLOW)
         assert harness.alerts == []
-        assert list_approval_requests(harness.network.peers["core"]) == []
+        assert list_signed_requests(harness.network.peers["core"]) == []
         assert harness.list_problems("core") == [("critical", SLOW.text)]
         assert harness.list_problems() == []
         assert [text for _, text in harness.list_problems("kay")] == [f"core: {SLOW.text}"]

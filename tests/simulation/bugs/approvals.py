@@ -22,7 +22,7 @@ BUGS = (
         "Releases held items after any change, even if the charter still requires it.",
         (
             Edit(
-                "peer.trust.governance.approval_requests:_apply_decision",
+                "peer.trust.approvals.signed:_apply_decision",
                 'evaluation.verdict != "approve"',
                 "True",
             ),
@@ -34,9 +34,9 @@ BUGS = (
         "Checks policy when an item is queued, but not again before it is sent.",
         (
             Edit(
-                "peer.trust.governance.approval_requests:_reevaluate_queued_item",
-                "if peer.home.approvals.is_approved(item.id):",
-                "if item.id:",
+                "peer.trust.approvals.signed:_reevaluate_queued_item",
+                "    head = load_stored_item(",
+                "    return\n    head = load_stored_item(",
             ),
         ),
         scenario="approvals",
@@ -46,7 +46,7 @@ BUGS = (
         "Answers questions from an insight that a new charter withholds.",
         (
             Edit(
-                "peer.kernel.storage.governance.approvals:ApprovalStore.hold_item",
+                "peer.kernel.storage.governance.outgoing:OutgoingStore.hold_item",
                 "remove_node(self._db, item_id)",
                 "pass",
             ),

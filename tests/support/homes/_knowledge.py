@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from peer.kernel.storage.governance.approvals import ApprovalRecord
 from peer.kernel.storage.governance.documents import StoredDocument
 from peer.kernel.storage.knowledge.graph import KnowledgeNode, OpinionRecord
 from peer.kernel.storage.knowledge.index import NodeFilter
 from peer.kernel.storage.neighbours import Neighbour
+from peer.trust.approvals.store import Approval, ApprovalStore
 from soma_protocol.governance.documents import DocumentHead
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.knowledge import IncomingEdge
@@ -35,14 +35,14 @@ def list_withheld(owner: HomeOwner) -> list[StoredDocument]:
     return _get_home(owner).documents.list_withheld()
 
 
-def list_approvals(owner: HomeOwner) -> list[ApprovalRecord]:
+def list_approvals(owner: HomeOwner) -> list[Approval]:
     """Return all approval requests, oldest first."""
-    return _get_home(owner).approvals.list_all()
+    return _get_home(owner)[ApprovalStore].select(decider="steward")
 
 
 def list_action_counts(owner: HomeOwner) -> list[tuple[str, str, str, int]]:
     """Return (verdict, effect, kind, count) for the actions in the next stewards' digest."""
-    return _get_home(owner).approvals.list_action_counts()
+    return _get_home(owner).outgoing.list_action_counts()
 
 
 def get_node(owner: HomeOwner, item_id: str) -> KnowledgeNode | None:
@@ -125,9 +125,9 @@ def record_withheld(owner: HomeOwner, head: DocumentHead, data: bytes, now_ms: i
         _get_home(owner).documents.record_withheld(head, data, now_ms)
 
 
-def list_open_approvals(owner: HomeOwner) -> list[ApprovalRecord]:
+def list_open_approvals(owner: HomeOwner) -> list[Approval]:
     """Return the requests that await a steward's decision, oldest first."""
-    return _get_home(owner).approvals.list_open()
+    return _get_home(owner)[ApprovalStore].list_open()
 
 
 def get_nodes(owner: HomeOwner, ids: Sequence[str]) -> dict[str, KnowledgeNode]:

@@ -22,10 +22,8 @@ from peer.extensions.tasks.wire.task_messages import (
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.kernel.base.config import settings
 from peer.kernel.base.local_peer import LocalPeer
-from peer.trust.stewards.decisions import (
-    find_decision_subject,
-    sign_decision,
-)
+from peer.trust.approvals.decisions import find_approval
+from peer.trust.stewards.decisions import sign_decision
 from soma_protocol.governance.documents import Budget, Rule
 from tests.support.harness.templates import reuse_network
 from tests.support.homes import tasks as homes
@@ -100,7 +98,7 @@ def decide_request(
     sign_decision(
         network.signing,
         mailbox,
-        find_decision_subject(mailbox, prefix),
+        find_approval(mailbox, prefix),
         approve=approve,
         reason="" if approve else "no!",
     )

@@ -34,5 +34,5 @@ def define_owner_servers(home: Path | str, **servers: object) -> None:
 def approve_servers(cli: PeerCli, *options: str) -> None:
     """Approve all pending requests, with further options of `peer task allow`."""
     for request in cli("task", "allow", "--json").json:
-        if not request["approved"]:
+        if request["state"] == "open":
             cli("task", "allow", request["id"], *options)

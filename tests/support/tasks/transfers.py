@@ -23,7 +23,7 @@ from peer.kernel.base.config.settings_editor import update_settings
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.mail.attachments import AttachmentSource, store_attachments
 from peer.kernel.tick.phases import run_tick
-from peer.trust.governance.approval_requests import compose_automatic
+from peer.trust.governance.escalations import compose_automatic
 from soma_protocol.messages import Attachment, Note
 from soma_protocol.records import replace
 from tests.support.homes import tasks as homes

@@ -12,11 +12,12 @@ import pytest
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.mail.cancel import Cancelled, cancel_message
 from peer.kernel.mail.replies import retract_item
-from peer.kernel.storage.governance.approvals import ApprovalRecord
 from peer.kernel.tick import routing
-from peer.trust.governance import approval_requests
-from peer.trust.stewards.decisions import DecisionResult, find_decision_subject, sign_decision
-from peer.trust.stewards.requests import list_approval_requests
+from peer.trust.approvals import signed
+from peer.trust.approvals.decisions import find_approval
+from peer.trust.approvals.mailbox import list_signed_requests
+from peer.trust.approvals.store import Approval
+from peer.trust.stewards.decisions import sign_decision
 from soma_protocol import canonical, limits
 from soma_protocol.effect import Effect, Publish, Send
 from soma_protocol.errors import HumanNeededError, NotFoundError, RuleError, SomaError, UsageError
@@ -51,21 +52,19 @@ def get_mailbox(network: Network) -> LocalPeer:
     return network.peers["kay"]
 
 
-def get_request(network: Network) -> ApprovalRecord:
+def get_request(network: Network) -> Approval:
     """Return core's only approval request."""
     (request,) = homes.list_approvals(network.peers["core"])
     return request
 
 
-def sign_verdict(
-    network: Network, item_id: str, *, yes: bool = True, reason: str = ""
-) -> DecisionResult:
+def sign_verdict(network: Network, item_id: str, *, yes: bool = True, reason: str = "") -> bool:
     """Approve or deny a request as the steward kay."""
     mailbox = get_mailbox(network)
     return sign_decision(
         network.signing,
         mailbox,
-        find_decision_subject(mailbox, item_id),
+        find_approval(mailbox, item_id),
         approve=yes,
         reason=reason,
     )
@@ -82,7 +81,7 @@ def publish_decision(network: Network, /, *signers: Signer, **overrides: Any) ->
         network=network.network,
         decision="approve",
         scope="core@lab.eu",
-        subject=get_request(network).hash,
+        subject=get_request(network).digest,
         salt="a" * 26,
         at=network.clock.wall_ms(),
     )
@@ -101,22 +100,20 @@ def test_held_item_is_sent_once_after_steward_approves() -> None:
     network.run_rounds(3)
     assert list_from_core(network) == []
     assert homes.list_nodes_on_topic(network.peers["core"], "metal") == []
-    (row,) = list_approval_requests(get_mailbox(network))
-    assert (row["id"], row["from"], row["state"]) == (sent.ids[0], "core", "open")
-    assert row["text"] == "copper conducts"
+    (row,) = list_signed_requests(get_mailbox(network))
+    assert (row.id, row.sender, row.state) == (sent.ids[0], "core", "open")
+    assert row.text.splitlines()[0] == "copper conducts"
     done = sign_verdict(network, sent.ids[0][:8])
-    assert not done.already_signed
-    assert sign_verdict(network, sent.ids[0]).already_signed
+    assert done
+    assert not sign_verdict(network, sent.ids[0])
     network.tick("core")
     network.run_rounds(2)
     assert list_from_core(network) == ["core: copper conducts"]
     assert get_request(network).state == "approved"
-    assert list_approval_requests(get_mailbox(network))[0]["state"] == "approved"
+    assert list_signed_requests(get_mailbox(network))[0].state == "approved"
     assert len(homes.list_nodes_on_topic(network.peers["core"], "metal")) == 1
     network.run_until_idle()
-    assert [row["request"] is None for row in list_approval_requests(network.peers["core"])] == [
-        True
-    ]
+    assert [row.request is None for row in list_signed_requests(network.peers["core"])] == [True]
     assert sum(message.kind == "request" for message in network.messages("kay")) == 1
 
 
@@ -155,7 +152,7 @@ def test_listing_approvals_never_fails_while_an_ended_request_ages_out(ending: s
         sign_verdict(network, item_id, yes=False)
     for _ in range(400):
         network.run_rounds(hours=24, only=("core",))
-        rows = list_approval_requests(core)
+        rows = list_signed_requests(core)
     assert rows == []
 
 
@@ -189,12 +186,12 @@ def test_unanswered_request_expires_after_seven_days_of_monotonic_time() -> None
     network.run_rounds(6, hours=24)
     assert get_request(network).state == "open"
     network.run_rounds(2, hours=24)
-    assert get_request(network).state == "lapsed"
+    assert get_request(network).state == "expired"
     assert f"denied_item:{item_id}" in network.problem_keys("core")
     sign_verdict(network, item_id)
     network.run_rounds(3)
     assert list_from_core(network) == []
-    assert get_request(network).state == "lapsed"
+    assert get_request(network).state == "expired"
 
 
 @pytest.mark.integration
@@ -251,7 +248,7 @@ def test_approval_signed_by_non_steward_key_is_quarantined() -> None:
         publish_decision(
             network,
             signer,
-            subject=get_request(network).hash,
+            subject=get_request(network).digest,
             salt=canonical.encode_base32(signer.public[:16]),
         )
     network.run_rounds(3)
@@ -296,11 +293,11 @@ def test_approval_request_for_another_peers_item_or_a_malformed_one_is_invalid()
             parse_request(body, network.network, "core@lab.eu")
         network.send("core", "kay", body)
     network.run_rounds(2)
-    rows = list_approval_requests(get_mailbox(network))
-    assert [row["state"] for row in rows] == ["invalid"] * 3
+    rows = list_signed_requests(get_mailbox(network))
+    assert [row.state for row in rows] == ["invalid"] * 3
     for row in rows:
-        with pytest.raises(RuleError):
-            find_decision_subject(get_mailbox(network), row["request"])
+        with pytest.raises(SomaError, match="invalid"):
+            sign_verdict(network, row.id)
     opened = parse_request(
         Request(audience="all", item=good, until=9), network.network, "core@lab.eu"
     )
@@ -495,7 +492,7 @@ def test_approval_request_reaches_each_steward_once_including_those_added_later(
     network.run_rounds(3)
     assert "no_mailbox" not in network.problem_keys("core")
     for name in ("kay", "lee"):
-        assert [row["id"] for row in list_approval_requests(network.peers[name])] == [item_id]
+        assert [row.id for row in list_signed_requests(network.peers[name])] == [item_id]
         assert sum(message.kind == "request" for message in network.messages(name)) == 1
 
 
@@ -506,14 +503,14 @@ def test_messages_wait_for_approval_and_can_be_cancelled() -> None:
     second_id = network.send("core", "scout", "second").ids[0]
     network.run_rounds(2)
     assert network.processed("scout") == []
-    rows = {row["id"]: row for row in list_approval_requests(get_mailbox(network))}
-    assert rows[second_id]["text"] == "second"
+    rows = {row.id: row for row in list_signed_requests(get_mailbox(network))}
+    assert rows[second_id].text == "second"
     cancel_message(network.peers["core"].home, item_id, network.clock.wall_ms())
     sign_verdict(network, item_id)
     sign_verdict(network, second_id)
     network.run_rounds(2)
     assert {
-        approval.state: approval.item for approval in homes.list_approvals(network.peers["core"])
+        approval.state: approval.id for approval in homes.list_approvals(network.peers["core"])
     } == {
         "withdrawn": item_id,
         "approved": second_id,
@@ -527,16 +524,16 @@ def test_approval_requests_are_limited_in_size_and_number() -> None:
     with pytest.raises(SomaError, match=rf"\b{limits.request_bytes_max} bytes"):
         network.send("core", "all", make_insight("x" * 50_000 + "é" * 7_200))
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(approval_requests, "MAX_OPEN_REQUESTS", 2)
+        patch.setattr(signed, "MAX_OPEN_REQUESTS", 2)
         for number in range(2):
             network.send("core", "all", make_insight(f"{number}"))
         with pytest.raises(HumanNeededError, match=r"\b2 items .*`peer steward approvals`"):
             network.send("core", "all", make_insight("more"))
     assert limits.request_bytes_max < limits.item_bytes_max
     with pytest.raises(NotFoundError):
-        find_decision_subject(get_mailbox(network), "aaaaaaaa")
+        find_approval(get_mailbox(network), "aaaaaaaa")
     with pytest.raises(UsageError):
-        find_decision_subject(get_mailbox(network), "a")
+        find_approval(get_mailbox(network), "a")
 
 
 def test_denial_for_another_peer_does_not_block_approval() -> None:
@@ -570,12 +567,13 @@ def test_denial_with_broader_scope_overrides_approval(scope: str) -> None:
 def test_approval_request_expires_together_with_its_message() -> None:
     """ASK-6, AGE-8."""
     network = make_governed_network(Rule(effect="send", kind="note", verdict="approve"))
+    sent_at = network.clock.wall_ms()
     network.send("core", "scout", "lunch?", expires_ms=DAY_MS)
     network.run_rounds(3)
     assert get_request(network).state == "open"
-    assert get_request(network).deadline_ms == get_request(network).requested_at + DAY_MS
+    assert get_request(network).details["deadline_ms"] == sent_at + DAY_MS
     network.run_rounds(2)
-    assert get_request(network).state == "lapsed"
+    assert get_request(network).state == "expired"
 
 
 @pytest.mark.integration
@@ -585,11 +583,11 @@ def test_open_approval_request_is_resent_to_stewards_peer_restored_from_backup()
     item_id = network.send("core", "all", make_insight("copper")).ids[0]
     before = network.backup("kay")
     network.run_rounds(2)
-    assert len(list_approval_requests(get_mailbox(network))) == 1
+    assert len(list_signed_requests(get_mailbox(network))) == 1
     network.restart("kay", before)
     network.repair("kay")
     network.run_rounds(4)
-    assert [row["id"] for row in list_approval_requests(get_mailbox(network))] == [item_id]
+    assert [row.id for row in list_signed_requests(get_mailbox(network))] == [item_id]
     sign_verdict(network, item_id)
     network.run_rounds(2)
     assert list_from_core(network) == ["core: copper"]

@@ -1,25 +1,14 @@
-"""`peer task allow`: approve the hosts, ports and MCP servers that a repository requests."""
+"""`peer task allow`: the form of `peer approve` for hosts, ports and MCP servers."""
 
 from __future__ import annotations
-
-from collections.abc import Iterator
 
 import click
 
 from peer.extensions.tasks.commands.task import group
-from peer.extensions.tasks.dispatch.launcher import start_worker
-from peer.extensions.tasks.repository.network_access import (
-    AccessRequest,
-    decide_access,
-    list_access_requests,
-)
-from peer.extensions.tasks.tool_servers.approvals import ToolRequest, list_tool_requests
-from peer.extensions.tasks.worker.tool_servers import decide_tool_request
+from peer.interfaces.cli.commands.approve import print_approvals, run_decision
 from peer.interfaces.cli.invocation import Invocation
-from peer.interfaces.formatting import output
+from peer.trust.approvals.decisions import find_approval, list_approvals
 from soma_protocol.errors import UsageError
-
-_Request = AccessRequest | ToolRequest
 
 
 @group.command(
@@ -43,61 +32,20 @@ _Request = AccessRequest | ToolRequest
 def allow_access(
     invocation: Invocation, request_id: str | None, tools: tuple[str, ...], revoke: bool
 ) -> None:
-    """Approve the hosts, ports and MCP servers in .peer.toml.
+    """Approve the hosts, ports and MCP servers in .peer.toml, as `peer approve` does.
 
     Without REQUEST, list the requests. An approval lets the setup, checks and agents of that
     repository reach them from this machine. A request that grows needs a new approval, and so does
     a server whose definition changes.
     """
     peer = invocation.open_context()
-    servers = {request.id: request for request in list_tool_requests(peer)}
-    if tools and (revoke or request_id not in servers):
-        raise UsageError("--tool is for approving an MCP server; `peer task allow` lists them")
     if request_id is None:
-        if revoke:
-            raise UsageError("--revoke needs a request's ID; `peer task allow` lists them")
-        requests: list[_Request] = [*list_access_requests(peer), *servers.values()]
-        output.print_result(
-            invocation, list(map(_to_json, requests)), lambda: _format_requests(requests)
-        )
+        if revoke or tools:
+            raise UsageError("--tool and --revoke need a request; `peer task allow` lists them")
+        requests = [each for each in list_approvals(peer) if each.kind in ("hosts", "server")]
+        print_approvals(invocation, requests)
         return
-    request: _Request
-    if request_id in servers:
-        request = decide_tool_request(peer, servers[request_id], tools, is_approved=not revoke)
-    else:
-        request = decide_access(peer, request_id, is_approved=not revoke)
-    start_worker(peer)
-    output.print_committed(invocation, _to_json(request), lambda: _format_request(request))
-
-
-def _to_json(request: _Request) -> dict[str, object]:
-    common = {"id": request.id, "origin": request.origin, "approved": request.is_approved}
-    if isinstance(request, AccessRequest):
-        return common | {"hosts": list(request.hosts), "ports": list(request.ports), "server": None}
-    return common | {
-        "hosts": [],
-        "ports": [],
-        "server": request.server,
-        "target": request.target,
-        "source": request.source,
-        "tools": list(request.tools),
-    }
-
-
-def _format_requests(requests: list[_Request]) -> Iterator[str]:
-    if not requests:
-        yield "No hosts, ports or MCP servers to approve"
-    for request in requests:
-        yield from _format_request(request)
-        if not request.is_approved:
-            yield output.dim(f"    peer task allow {request.id}")
-
-
-def _format_request(request: _Request) -> Iterator[str]:
-    state = "approved" if request.is_approved else output.bold("not approved")
-    yield f"{output.bold(request.id)}  {state}  {output.sanitize_line(request.origin)}"
-    if isinstance(request, AccessRequest):
-        yield f"    {request.describe_targets()}"
-        return
-    for line in request.describe():
-        yield f"    {output.sanitize_line(line)}"
+    request = find_approval(peer, request_id)
+    if tools and (revoke or request.kind != "server"):
+        raise UsageError("--tool is for approving an MCP server; `peer task allow` lists them")
+    run_decision(invocation, peer, request, approve=not revoke, parts=tools)

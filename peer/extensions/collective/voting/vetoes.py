@@ -2,37 +2,33 @@
 
 from __future__ import annotations
 
-from peer.extensions.collective.voting.electorate import get_regional_keys
-from peer.extensions.collective.voting.proposals import load_proposal
+from collections.abc import Iterator
+
 from peer.extensions.collective.voting.store import VoteStore
-from peer.trust.governance.decision_subjects import DecisionSubject, DecisionSubjects
-from soma_protocol.errors import NotFoundError, UsageError
+from peer.trust.approvals.kinds import ApprovalKind
+from peer.trust.approvals.store import Approval
+
+_OBSTACLE = (
+    "the peers' votes decide a proposal; a steward can only veto it with `peer steward deny`"
+)
 
 
-class ProposalSubjects(DecisionSubjects):
+class ProposalVetoes(ApprovalKind):
     """The proposals, which a steward can veto."""
 
-    noun = "proposal"
-
-    def list_hashes(self) -> list[str]:
-        """Return the hashes of the stored proposals."""
-        return [proposal.hash for proposal in self.peer.home[VoteStore].list_proposals()]
-
-    def find(self, prefix: str) -> DecisionSubject | None:
-        """Return the proposal whose id starts with `prefix`, or None if no proposal matches."""
-        try:
-            proposal = load_proposal(self.peer, prefix)
-        except (NotFoundError, UsageError):
-            return None
-        voters = "region" if proposal.key in get_regional_keys(self.peer) else "team"
-        return DecisionSubject(
-            proposal.id,
-            proposal.hash,
-            self.peer.identity.cluster,
-            (f"{proposal.author} proposes a value for {proposal.key} to its {voters}",),
-            (f"{proposal.key} = {proposal.value}",),
-            approval_error=(
-                "proposals are decided by the peers' votes; a steward can only veto one with `peer "
-                "steward deny`"
-            ),
-        )
+    def list_vetoable(self) -> Iterator[Approval]:
+        """Yield the stored proposals. A veto applies to the whole cluster."""
+        cluster = self.peer.identity.cluster
+        for proposal in self.peer.home[VoteStore].list_proposals():
+            yield Approval(
+                proposal.id,
+                "proposal",
+                proposal.id,
+                proposal.hash,
+                summary=f"{proposal.author} proposes a value for {proposal.key}",
+                text=f"{proposal.key} = {proposal.value}",
+                decider="steward",
+                details={"scope": cluster},
+                sender=cluster,
+                obstacle=_OBSTACLE,
+            )

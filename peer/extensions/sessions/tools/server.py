@@ -43,8 +43,9 @@ from peer.interfaces.mcp.runner import (
     check_range,
 )
 from peer.interfaces.mcp.toolbox import Toolbox
+from peer.interfaces.views.approvals import describe_approvals
 from peer.interfaces.views.models import Status
-from peer.interfaces.views.status import build_status, list_approvals
+from peer.interfaces.views.status import build_status
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.knowledge.insights.curation.similar import find_similar
 from peer.knowledge.insights.scope import describe_scope
@@ -166,11 +167,8 @@ def _format_signed_documents(peer: Peer, peer_status: Status) -> Iterator[str]:
         yield f"goal {goal.id}, {goal.signed}"
         yield from format_quoted_text(goal.text)
     for approval in [
-        approval for approval in list_approvals(peer.local) if approval.signed is not None
+        approval for approval in describe_approvals(peer.local) if approval.signed is not None
     ][-MAX_DECISIONS:]:
-        yield (
-            f"{approval.state}: {approval.id[: output.ID_CHARS]} "
-            f"to {output.sanitize_line(approval.to)}, {approval.signed}"
-        )
+        yield f"{approval.state}: {approval.id[: output.ID_CHARS]}, {approval.signed}"
     if not peer_status.halts and not peer_status.goals:
         yield "no goals, no halts"

@@ -8,21 +8,21 @@ from typing import NamedTuple, NoReturn, cast
 
 import click
 
-from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.formatting.tasks import describe_task_state
 from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle.baselines import MISSING_FILE_HINT, can_repair
 from peer.extensions.tasks.operations.task import retry_task
 from peer.extensions.tasks.progress.start import StartStatus, assess_start, has_passed_baseline
-from peer.extensions.tasks.repository.network_access import decide_access, list_access_requests
-from peer.extensions.tasks.repository.repository_data import name_repository
+from peer.extensions.tasks.repository.network_access import (
+    build_access_request,
+)
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.tool_servers.approvals import list_task_requests
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.extensions.tasks.waiting import wait_for_start, wait_for_tasks
-from peer.extensions.tasks.worker.tool_servers import decide_tool_request
+from peer.interfaces.cli.commands.approve import format_approval
 from peer.interfaces.cli.errors import print_error
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import build_command
@@ -33,6 +33,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, one_line
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.terminal import is_foreground, is_terminal, poll_enter_key
+from peer.trust.approvals.decisions import decide
 from soma_protocol.errors import HumanNeededError, SomaError, TimedOutError
 
 DEFAULT_TIMEOUT_S = 3600.0
@@ -298,27 +299,18 @@ def _offer_approval(peer: LocalPeer, status: StartStatus) -> bool:
     is_here = task.runs_here or (task.is_coordinated_here and task.is_blocked)
     if queue is None or not (task.is_awaiting_access and is_here):
         return False
-    requests = [
-        request
-        for request in list_access_requests(peer)
-        if request.key == name_repository(queue) and not request.is_approved
-    ]
+    config = queue.state.config
+    requests = [build_access_request(peer, queue)] if config.hosts or config.ports else []
+    if task.runs_here:
+        requests += [request.approval for request in list_task_requests(peer, task)]
+    requests = [each for each in requests if each.state != "approved" and not each.obstacle]
     for request in requests:
-        text = f"{request.origin} requests access to {request.describe_targets()}"
-        output.print_line(output.sanitize_line(text), err=True)
-        if not click.confirm("Allow this for its tasks on this machine?", err=True):
+        for line in format_approval(request):
+            output.print_line(line, err=True)
+        if not click.confirm("Allow this for the repository's tasks on this machine?", err=True):
             return False
-        decide_access(peer, request.id, is_approved=True)
-    servers = list_task_requests(peer, task) if task.runs_here else []
-    servers = [server for server in servers if server.definition and not server.is_approved]
-    for server in servers:
-        for line in server.describe():
-            output.print_line(output.sanitize_line(line), err=True)
-        if not click.confirm("Allow its tools for this repository's tasks here?", err=True):
-            return False
-        decide_tool_request(peer, server, (), is_approved=True)
-    start_worker(peer)
-    return bool(requests or servers)
+        decide(peer, request, approve=True)
+    return bool(requests)
 
 
 def _describe(status: StartStatus) -> str:

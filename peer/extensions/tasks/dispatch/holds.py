@@ -19,23 +19,23 @@ from peer.extensions.tasks.dispatch import assignee
 from peer.extensions.tasks.lifecycle.faults import count_fault_declines
 from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
 from peer.extensions.tasks.policy import permissions
-from peer.extensions.tasks.repository.network_access import withdraw_obsolete_requests
+from peer.extensions.tasks.policy.provenance import name_approval
+from peer.extensions.tasks.repository.network_access import review_access
 from peer.extensions.tasks.settings import CUSTOM_METHODS
 from peer.extensions.tasks.state_keys import (
-    ACCESS_APPROVAL,
     CAPACITY,
     WORK_CONDITIONS,
     WORK_REVISION,
 )
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.wire.task_messages import TaskRequest
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.item_kinds import load_stored_item
-from peer.kernel.storage.governance.approvals import ApprovalRecord
-from peer.trust.governance import approval_requests
+from peer.trust.approvals import signed
+from peer.trust.approvals.kinds import (
+    ApprovalKind,
+)
+from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.decision_subjects import DecisionSubjects
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.effective import RUN_EFFECT
 
@@ -44,63 +44,56 @@ _MEMBER_TOOLS = "/tools"  # Any member that approves an MCP server may take the 
 _MAX_EARLY_FAULT_RETRIES = 3
 
 
-class HeldTasks(DecisionSubjects):
+class HeldTasks(ApprovalKind):
     """The tasks that wait for a steward's approval to run here."""
 
-    def is_waiting(self, request: ApprovalRecord) -> bool:
+    def is_waiting(self, request: Approval) -> bool:
         """Return whether the task has neither ended nor moved."""
-        return self.peer.home[TaskStore].is_awaiting_approval(_get_task_id(self.peer, request))
+        return self.peer.home[TaskStore].is_awaiting_approval(_get_task_id(request))
 
-    def release(self, request: ApprovalRecord) -> None:
+    def release(self, request: Approval) -> None:
         """Let the task start, at which point policy is checked again."""
-        task_id = _get_task_id(self.peer, request)
+        task_id = _get_task_id(request)
         self.peer.home[TaskStore].approve(task_id, self.peer.clock.wall_ms())
 
-    def reject(self, request: ApprovalRecord, reason: str) -> None:
+    def reject(self, request: Approval, reason: str) -> None:
         """Fail the task."""
-        task_id = _get_task_id(self.peer, request)
+        task_id = _get_task_id(request)
         self.peer.home[TaskStore].deny(task_id, reason, self.peer.clock.wall_ms())
 
 
-def _get_task_id(peer: LocalPeer, request: ApprovalRecord) -> str:
-    """Return the id of the task that a request asks to run."""
-    body = load_stored_item(peer.home.messages.get(request.item).data, understood=True).body
-    assert isinstance(body, TaskRequest)
-    return body.task
+def _get_task_id(request: Approval) -> str:
+    return request.subject.partition(":")[0]  # See `name_approval`.
 
 
 def review_waiting_tasks(peer: LocalPeer) -> None:
     """Release or fail the tasks that wait for a reason that no longer applies."""
-    if peer.home.approvals.list_open():
+    if peer.home[ApprovalStore].list_open():
         with peer.home.transaction(durable=False):
             # A denial takes precedence over a change that arrives in the same tick.
-            approval_requests.apply_decisions(peer)
-            approval_requests.expire_requests(peer)
-            for request in peer.home.approvals.list_open():
-                if request.effect == RUN_EFFECT:
+            signed.expire_requests(peer)
+            for request in peer.home[ApprovalStore].list_open():
+                if request.kind == RUN_EFFECT:
                     _review_request(peer, request)
-    withdraw_obsolete_requests(peer)
+    review_access(peer)
     _retry_declined_tasks(peer)
 
 
-def _review_request(peer: LocalPeer, request: ApprovalRecord) -> None:
+def _review_request(peer: LocalPeer, request: Approval) -> None:
     """Close a request to run a task, unless the task still needs exactly that approval."""
-    task = peer.home[TaskStore].get(_get_task_id(peer, request))
-    now_ms = peer.clock.wall_ms()
+    task = peer.home[TaskStore].get(_get_task_id(request))
     try:
         decision = permissions.find_missing_approval(peer, task, runs_here=_starts_here(peer, task))
         if decision is None:
-            reason = approval_requests.NO_LONGER_NEEDED
-            peer.home.approvals.drop_item(request.item, "withdrawn", reason, now_ms)
+            signed.close_request(peer, request, "withdrawn", signed.NO_LONGER_NEEDED)
             assignee.release_held_task(peer, task)
         elif decision.verdict == "forbidden":
-            approval_requests.forbid_request(peer, request, decision.rule)
-        elif not permissions.is_approval_requested(peer, task):
-            reason = "the task has changed"
-            peer.home.approvals.drop_item(request.item, "withdrawn", reason, now_ms)
+            signed.forbid_request(peer, request, decision.rule)
+        elif request.subject != name_approval(peer, task):
+            signed.close_request(peer, request, "withdrawn", "the task has changed")
             permissions.request_run_approval(peer, task, decision)
     except (HumanNeededError, UsageError) as error:
-        approval_requests.forbid_request(peer, request, str(error))
+        signed.forbid_request(peer, request, str(error))
 
 
 def _starts_here(peer: LocalPeer, task: Task) -> bool:
@@ -169,6 +162,6 @@ def _hash_conditions(peer: LocalPeer) -> str:
         ),
         (authorization.roster, authorization.policy.charters),
         (state.get(SANDBOX_PROBE) or "").partition(":")[2],  # Without the probe's time.
-        [state.get(ACCESS_APPROVAL[key]) for key in state.list_suffixes(ACCESS_APPROVAL)],
+        [each.id for each in peer.home[ApprovalStore].select(kind="hosts", state="approved")],
     )
     return hashlib.sha256(ascii(conditions).encode()).hexdigest()

@@ -23,9 +23,10 @@ from peer.kernel.base.text import one_line
 from peer.kernel.delivery import pushes
 from peer.kernel.delivery.between_ticks import push_urgent_items, send_and_announce
 from peer.kernel.mail.attachments import register_attachments
-from peer.trust.governance import approval_requests, charter_rules
-from peer.trust.governance.approval_requests import compose_automatic
+from peer.trust.approvals import signed
+from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.escalations import compose_automatic
 from peer.trust.governance.refresh import refresh_documents
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, ShareError
@@ -166,8 +167,8 @@ def send_update(
             register_attachments(peer, [item])
             if may_wait:
                 pushes.defer_item(peer, item.id)
-    elif approval_requests.find_refusal_reason(peer, [item]) is None:
-        approval_requests.hold_for_approval(peer, item, to, decision)
+    elif signed.find_refusal_reason(peer, item) is None:
+        signed.hold_for_approval(peer, item, to, decision)
         register_attachments(peer, [item])
 
 

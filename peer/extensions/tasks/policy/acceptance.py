@@ -1,28 +1,31 @@
 """Remember the findings of each result, and those that the user has seen and accepted (GATE-4).
 
-`peer.extensions.code.merging.gate` computes the findings. These records never leave this peer, and
-reading them runs no git, so ticks and views can use them. Every finding needs an acceptance,
-whereas `user_review` only ensures that a merge takes the commits that the user has read, if any.
+`peer.extensions.code.merging.gate` computes the findings. A shown or accepted one is an approval of
+the kind `finding`, whose subject is the task. Reading these runs no git, so ticks and views can use
+them. Every finding needs an acceptance, whereas `user_review` only ensures that a merge takes the
+commits that the user has read, if any.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from hashlib import sha256
 from typing import Any, Literal, NamedTuple
 from urllib.parse import quote
 
 from peer.extensions.tasks.lifecycle.evidence import Evidence, derive_evidence
 from peer.extensions.tasks.policy.user_review import list_shown_commits
-from peer.extensions.tasks.state_keys import ACCEPTANCE
+from peer.extensions.tasks.state_keys import FINDINGS
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import CheckSummary
 from peer.kernel.base.caller import get_agent_name, require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel
+from peer.trust.approvals import kinds
+from peer.trust.approvals.store import Approval, ApprovalStore
 from soma_protocol import wire
 from soma_protocol.records import record, replace
 
@@ -86,20 +89,16 @@ class Finding(JsonModel):
 
 
 class _Record(NamedTuple):
-    """The state of one task's acceptance.
+    """The gate's last inspection of one task.
 
     Attributes:
         version: Identifies the commits and the evidence that were last inspected.
         findings: The path and the digest of each finding of that version.
-        accepted: The digests that the user has accepted.
-        shown: The digests that the user was last shown, or None if the result was never shown.
         check: The `CheckSummary` of a run on this machine that gave weaker evidence than reported.
     """
 
     version: str = ""
     findings: Sequence[Sequence[str]] = ()
-    accepted: Sequence[str] = ()
-    shown: Sequence[str] | None = None
     check: dict[str, Any] | None = None
 
 
@@ -125,16 +124,15 @@ def has_unaccepted_evidence(peer: LocalPeer, task: Task) -> bool:
         return False
     if evidence == "no_change" and _is_finished_review(peer, task):
         return False
-    entry = _load_record(peer, task.id)
     if evidence == "no_change" or not list_shown_commits(task):
-        return digest_empty_result(task, evidence) not in entry.accepted
-    paths = _list_pending_paths(entry, task)
+        return digest_empty_result(task, evidence) not in _load_accepted(peer, task)
+    paths = _list_pending_paths(peer, task)
     return not task.is_merged and (paths is None or "" in paths)
 
 
 def list_unaccepted_paths(peer: LocalPeer, task: Task) -> list[str] | None:
     """Return the files that await acceptance, or None if the gate has not inspected this result."""
-    paths = _list_pending_paths(_load_record(peer, task.id), task)
+    paths = _list_pending_paths(peer, task)
     return None if paths is None else list(filter(None, paths))
 
 
@@ -147,31 +145,28 @@ def record_findings(peer: LocalPeer, task: Task, findings: Sequence[Finding]) ->
         with peer.home.transaction(durable=False):
             entry = _load_record(peer, task.id)._replace(version=version, findings=pairs)
             _store_record(peer, task.id, entry)
-    accepted = set(entry.accepted)
+    accepted = _load_accepted(peer, task)
     return [replace(finding, is_accepted=finding.digest in accepted) for finding in findings]
 
 
 def record_shown(peer: LocalPeer, task_ids: Iterable[str], findings: Sequence[Finding]) -> None:
     """Record that the user saw these findings of some tasks. An agent's reading does not count."""
-    if get_agent_name(peer.caller):
-        return
-    with peer.home.transaction():
-        for task_id in task_ids:
-            shown = _add_combined_digests(item.digest for item in findings if item.task == task_id)
-            _store_record(peer, task_id, _load_record(peer, task_id)._replace(shown=shown))
+    for task_id in task_ids:
+        shown = _add_combined_digests(item.digest for item in findings if item.task == task_id)
+        kinds.record_shown(peer, "finding", task_id, ["", *shown])  # "" stands for the view itself.
 
 
-def load_shown_digests(peer: LocalPeer, task: Task) -> Sequence[str] | None:
-    """Return the digests of the findings that the user last saw, or None if there was no view."""
-    return _load_record(peer, task.id).shown
+def load_shown_digests(peer: LocalPeer, task: Task) -> Collection[str] | None:
+    """Return the digests that the user last saw or has accepted, or None if there was no view."""
+    digests = kinds.load_digests(peer, "finding", task.id)
+    return digests.keys() if "" in digests else None
 
 
 def record_acceptance(peer: LocalPeer, task: Task, digests: Iterable[str]) -> None:
     """Record the user's acceptance of findings. Must be called inside a transaction."""
     require_user(peer.caller, "accept a result")
-    entry = _load_record(peer, task.id)
-    accepted = _add_combined_digests([*entry.accepted, *digests])
-    _store_record(peer, task.id, entry._replace(accepted=accepted))
+    for digest in _add_combined_digests(digests):
+        peer.home[ApprovalStore].save(Approval("", "finding", task.id, digest, state="approved"))
 
 
 def record_local_check(peer: LocalPeer, task: Task, check: CheckSummary) -> None:
@@ -191,7 +186,8 @@ def restore_local_check(peer: LocalPeer, task: Task) -> None:
 def record_command(peer: LocalPeer, task: Task, action: str) -> None:
     """Drop a task's record if the user asks for another result. Call it inside a transaction."""
     if action in ("answer", "reject", "retry") and not get_agent_name(peer.caller):
-        peer.home.state.delete(ACCEPTANCE[task.id])
+        peer.home.state.delete(FINDINGS[task.id])
+        peer.home[ApprovalStore].delete(kind="finding", subject=task.id)
 
 
 def _is_finished_review(peer: LocalPeer, task: Task) -> bool:
@@ -214,10 +210,16 @@ def _add_combined_digests(digests: Iterable[str]) -> list[str]:
     return sorted({form for digest in digests for form in (digest, digest.partition(".")[0])})
 
 
-def _list_pending_paths(entry: _Record, task: Task) -> list[str] | None:
+def _load_accepted(peer: LocalPeer, task: Task) -> set[str]:
+    states = kinds.load_digests(peer, "finding", task.id)
+    return {digest for digest, state in states.items() if state == "approved"}
+
+
+def _list_pending_paths(peer: LocalPeer, task: Task) -> list[str] | None:
+    entry = _load_record(peer, task.id)
     if entry.version != _identify_version(task):
         return None
-    accepted = set(entry.accepted)
+    accepted = _load_accepted(peer, task)
     return [path for path, digest in entry.findings if digest not in accepted]
 
 
@@ -226,11 +228,11 @@ def _identify_version(task: Task) -> str:
 
 
 def _load_record(peer: LocalPeer, task_id: str) -> _Record:
-    return _Record(*json.loads(peer.home.state.get(ACCEPTANCE[task_id]) or "[]"))
+    return _Record(*json.loads(peer.home.state.get(FINDINGS[task_id]) or "[]"))
 
 
 def _store_record(peer: LocalPeer, task_id: str, entry: _Record) -> None:
-    peer.home.state.put(ACCEPTANCE[task_id], json.dumps(entry))
+    peer.home.state.put(FINDINGS[task_id], json.dumps(entry))
 
 
 def encode_path(path: str) -> str:

@@ -54,9 +54,14 @@ from peer.extensions.tasks.wire.tasks import (
 )
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
-from peer.trust.governance import approval_requests
+from peer.trust.approvals import signed
+from peer.trust.approvals.kinds import (
+    load_digests,
+)
+from peer.trust.approvals.store import ApprovalStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import PolicyDecision, evaluate_run_policy
+from peer.trust.governance.escalations import compose_automatic
 from peer.trust.governance.squads import is_pool_worker, list_common_squads
 from peer.trust.policy import Action, Party, Verdict, classify, decide, is_allowed
 from soma_protocol import limits
@@ -162,7 +167,7 @@ def _reject_if_forbidden(peer: LocalPeer, decision: PolicyDecision) -> None:
     """Count the attempt and raise HumanNeededError if policy forbids it."""
     if decision.verdict == "forbidden":
         with peer.home.db.atomic():
-            peer.home.approvals.count_action("forbidden", RUN_EFFECT, decision.kind)
+            peer.home.outgoing.count_action("forbidden", RUN_EFFECT, decision.kind)
         raise HumanNeededError(f"{decision.rule}; only a steward can change that")
 
 
@@ -237,7 +242,7 @@ def admit_foreign_task(peer: LocalPeer, task: Task) -> str:
     _reject_if_forbidden(peer, decision)
     if decision.verdict != "approve" or is_approved(peer, task):
         return ""
-    if len(peer.home.approvals.list_open()) >= limits.held_tasks_max:
+    if len(peer.home[ApprovalStore].list_open()) >= limits.held_tasks_max:
         # The remaining room is for local requests.
         raise UsageError("too many requests are waiting for a steward's approval")
     request_run_approval(peer, task, decision)
@@ -282,11 +287,6 @@ def _evaluate_task(peer: LocalPeer, task: Task, *, is_remote: bool = False) -> P
         parties=sorted(parties),
         check_method=AGENT if is_within_squad else SHELL,
     )
-
-
-def is_approval_requested(peer: LocalPeer, task: Task) -> bool:
-    """Return whether an open request covers a task with its present setup and checks."""
-    return peer.home.approvals.has_open_request(name_approval(peer, task))
 
 
 def find_missing_approval(
@@ -374,20 +374,18 @@ def request_run_approval(peer: LocalPeer, task: Task, decision: PolicyDecision) 
             "send the task to a permanent member with --on NAME"
         )
     name = name_approval(peer, task)
-    if peer.home.approvals.has_open_request(name):
+    if "open" in load_digests(peer, RUN_EFFECT, name).values():
         return
     commands = list_commands(peer, task)
     request = TaskRequest(task=task.id, method=task.method, text=task.text, check=commands)
     try:
-        item = approval_requests.compose_automatic(peer, request)
+        item = compose_automatic(peer, request)
     except ValueError as error:
         raise UsageError(f"cannot request a steward's approval for this task: {error}") from error
-    if reason := approval_requests.find_refusal_reason(peer, [item]):
+    if reason := signed.find_refusal_reason(peer, item):
         raise HumanNeededError(reason)
-    approval_requests.hold_for_approval(
-        peer, item, peer.address, decision, cause=f"{name}:{item.id}"
-    )
-    approval_requests.send_approval_requests(peer)
+    signed.hold_for_approval(peer, item, peer.address, decision, subject=name)
+    signed.send_requests(peer)
 
 
 def _reject_if_retired(task: Task) -> None:
@@ -413,7 +411,7 @@ def authorize_start(peer: LocalPeer, task: Task) -> bool:
         _reject_if_forbidden(peer, decision)
         if decision.verdict == "notice" and task.attempt == 1:
             with home.transaction(durable=False):
-                home.approvals.count_action("notice", RUN_EFFECT, decision.kind)
+                home.outgoing.count_action("notice", RUN_EFFECT, decision.kind)
         if decision.verdict != "approve" or is_approved(peer, task):
             return True
         with home.transaction():

@@ -13,10 +13,14 @@ from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.wire.tasks import SHELL
 from peer.kernel.base.caller import TASK_VARIABLE
 from peer.kernel.base.local_peer import LocalPeer
+from peer.trust.approvals.kinds import (
+    load_digests,
+)
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import list_common_squads, list_squads_of
 from peer.trust.policy import Action, Party, Verdict, build_classifier, classify, decide, is_allowed
 from soma_protocol.errors import HumanNeededError
+from soma_protocol.governance.effective import RUN_EFFECT
 
 
 def get_calling_task(peer: LocalPeer) -> Task | None:
@@ -70,8 +74,9 @@ def is_approved(peer: LocalPeer, task: Task) -> bool:
     """Return whether a steward has approved a task with its present setup and checks."""
     # A reset or a revocation may have voided the approval since it was applied.
     decisions = (
-        get_authorization(peer).get_decision(request_hash, peer.address)
-        for request_hash in peer.home.approvals.list_approved_hashes(name_approval(peer, task))
+        get_authorization(peer).get_decision(digest, peer.address)
+        for digest, state in load_digests(peer, RUN_EFFECT, name_approval(peer, task)).items()
+        if state == "approved"
     )
     return any(decision and decision.decision == "approve" for decision in decisions)
 

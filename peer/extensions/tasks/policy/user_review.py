@@ -1,32 +1,25 @@
 """Remember the commits that the user has reviewed, so that a merge takes no others (MORN-4).
 
 A coordinator can replace a task's commits and state at any time, and can confirm a command without
-applying it. These entries never leave the submitter, and only the user's own commands change them.
+applying it. A task therefore has at most one approval of the kind `commits`, which never leaves the
+submitter. Its digest lists the commits. It is `shown` after a diff, `approved` after an acceptance
+without one, and `denied` after a cancellation.
 """
 
 from __future__ import annotations
 
-import json
 from collections.abc import Collection, Mapping, Sequence
-from typing import Literal, NamedTuple
 
 from peer.extensions.tasks.lifecycle.merge_records import is_for_pull_request, recall_landing
 from peer.extensions.tasks.policy.provenance import list_involved_peers
-from peer.extensions.tasks.state_keys import USER_REVIEWS
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
+from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.policy import Action, Party, classify, is_allowed
 
 ReviewedCommits = Mapping[str, Sequence[str]]  # By task ID.
-
-
-class _Review(NamedTuple):
-    """The commits that the user expects of a task, and the command that recorded them."""
-
-    commits: Sequence[str]
-    source: Literal["diff", "combined-diff", "accept", "cancel"]
 
 
 def list_shown_commits(task: Task) -> list[str]:
@@ -51,34 +44,33 @@ def record_diff(
     shown = {task.id: commits for task in tasks if (commits := list_shown_commits(task))}
     with peer.home.transaction():
         reviews = _load_reviews(peer)
-        combined_ids = set(shown) if is_combined else _list_combined_ids(reviews)
-        for task_id in _list_combined_ids(reviews).difference(combined_ids, elsewhere):
-            reviews[task_id] = reviews[task_id]._replace(source="diff")
+        combined_ids = _list_combined_ids(peer, reviews)
+        for task_id, review in reviews.items() if is_combined else ():
+            if review.details["is_combined"] and task_id not in elsewhere:
+                _store_review(peer, task_id, review.digest.split(), "shown")
         for task_id, commits in shown.items():
-            is_member = task_id in combined_ids
-            reviews[task_id] = _Review(commits, "combined-diff" if is_member else "diff")
-        _store_reviews(peer, reviews)
+            is_member = is_combined or task_id in combined_ids
+            _store_review(peer, task_id, commits, "shown", is_combined=is_member)
 
 
 def record_command(peer: LocalPeer, task: Task, action: str) -> None:
     """Record the user's decision about a task's commits. Must be called inside a transaction."""
     if task.code.queue is None or action not in ("accept", "cancel", "answer", "reject", "retry"):
         return
-    reviews = _load_reviews(peer)
+    store = peer.home[ApprovalStore]
     if action == "cancel":
-        reviews[task.id] = _Review([], "cancel")
+        _store_review(peer, task.id, [], "denied")
     elif get_agent_name(peer.caller):
         return  # The user's review stays in force, so a merge notices any further commits.
     elif action != "accept":  # The user has asked for further changes.
-        reviews.pop(task.id, None)
-    elif task.id not in reviews or reviews[task.id].source == "accept":
-        reviews[task.id] = _Review(list_shown_commits(task), "accept")
-    _store_reviews(peer, reviews)
+        store.delete(kind="commits", subject=task.id)
+    elif all(each.state == "approved" for each in store.select(kind="commits", subject=task.id)):
+        _store_review(peer, task.id, list_shown_commits(task), "approved")
 
 
 def load_reviewed_commits(peer: LocalPeer) -> ReviewedCommits:
     """Return the commits that the user last saw or accepted of each task."""
-    return {task_id: review.commits for task_id, review in _load_reviews(peer).items()}
+    return {task_id: review.digest.split() for task_id, review in _load_reviews(peer).items()}
 
 
 def find_missing_review(
@@ -93,14 +85,14 @@ def find_missing_review(
         elsewhere: The IDs of tasks for other branches, which may be missing from `tasks`.
     """
     reviews = _load_reviews(peer)
-    combined_ids = _list_combined_ids(reviews) if is_all and tasks else set()
+    combined_ids = _list_combined_ids(peer, reviews) if is_all and tasks else set()
     # In a combined diff, one task can undo the change of another and so hide it.
     if withdrawn_ids := combined_ids.difference(elsewhere, (task.id for task in tasks)):
         return f"task {min(withdrawn_ids)[:8]} was in the diff that you saw, but is not ready now"
     for task in tasks:
         short_id = task.id[:8]
         if review := reviews.get(task.id):
-            if review.source == "cancel":
+            if review.state == "denied":
                 return f"task {short_id} is reported as done although you cancelled it"
         elif combined_ids:
             return f"task {short_id} was not in the diff that you saw"
@@ -120,23 +112,22 @@ def _describe_doubtful_author(peer: LocalPeer, task: Task) -> str:
     return ""
 
 
-def _list_combined_ids(reviews: Mapping[str, _Review]) -> set[str]:
-    return {task_id for task_id, review in reviews.items() if review.source == "combined-diff"}
+def _list_combined_ids(peer: LocalPeer, reviews: Mapping[str, Approval]) -> set[str]:
+    """Return the tasks of the last combined diff that have yet to be merged."""
+    tasks = [peer.home[TaskStore].get(id) for id in reviews if reviews[id].details["is_combined"]]
+    return {task.id for task in tasks if not (task.is_merged or is_for_pull_request(peer, task))}
 
 
-def _load_reviews(peer: LocalPeer) -> dict[str, _Review]:
-    store = peer.home[TaskStore]
-    stored = json.loads(peer.home.state.get(USER_REVIEWS) or "{}")
-    reviews = {
-        task_id: _Review(*fields) for task_id, fields in stored.items() if store.exists(task_id)
-    }
-    for task_id in _list_combined_ids(reviews):
-        task = store.get(task_id)
-        # The entry stays, because a reset can undo the merge.
-        if task.is_merged or is_for_pull_request(peer, task):
-            reviews[task_id] = reviews[task_id]._replace(source="diff")
-    return reviews
+def _load_reviews(peer: LocalPeer) -> dict[str, Approval]:
+    reviews = peer.home[ApprovalStore].select(kind="commits")
+    return {each.subject: each for each in reviews if peer.home[TaskStore].exists(each.subject)}
 
 
-def _store_reviews(peer: LocalPeer, reviews: Mapping[str, _Review]) -> None:
-    peer.home.state.put(USER_REVIEWS, json.dumps(reviews))
+def _store_review(
+    peer: LocalPeer, task_id: str, commits: Sequence[str], state: str, *, is_combined: bool = False
+) -> None:
+    details = {"is_combined": is_combined}
+    peer.home[ApprovalStore].delete(kind="commits", subject=task_id)
+    peer.home[ApprovalStore].save(
+        Approval("", "commits", task_id, " ".join(commits), state=state, details=details)
+    )

@@ -1,7 +1,7 @@
 """Show, reject and accept a *draft*: the result of a task with the method `plan`.
 
 The draft may come from another peer, so the submitter validates it whenever it is read. The hash of
-the text that was last shown is kept beside the task, where no coordinator can change it.
+the text that was last shown is an approval of the kind `plan`, which no coordinator can change.
 
 One transaction adds the planned tasks and accepts the draft. The plan has the ID of the drafting
 task, so a repeated or concurrent acceptance finds these tasks and adds none (PLAN-3).
@@ -10,9 +10,7 @@ task, so a repeated or concurrent acceptance finds these tasks and adds none (PL
 from __future__ import annotations
 
 import hashlib
-import json
 import os
-from pathlib import Path
 from typing import NamedTuple
 
 from peer.extensions.tasks.dispatch import assign
@@ -28,14 +26,12 @@ from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import SubmittedTasks, submit_tasks
 from peer.extensions.tasks.task_paths import FILES, get_task_dir
 from peer.extensions.tasks.wire.tasks import PLAN
-from peer.kernel.base.caller import get_agent_name, require_user
+from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.untrusted import quote_untrusted
-from peer.kernel.storage.paths import make_private_folder, write_private
+from peer.trust.approvals import kinds
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
-
-_REVIEW_FILE = "draft.json"  # In the task's directory.
 
 
 class Draft(NamedTuple):
@@ -66,22 +62,9 @@ def is_open_draft(task: Task) -> bool:
 
 def load_draft(peer: LocalPeer, task: Task) -> Draft:
     """Return the draft of a task that has a result."""
-    try:
-        review = json.loads(Path(get_task_dir(peer, task.id), _REVIEW_FILE).read_bytes())
-    except (FileNotFoundError, ValueError):
-        review = {}
-    if review.get("basis") != [task.attempt, task.result]:
-        return Draft(task, task.result or "")
-    return Draft(task, task.result or "", review["shown_hash"])
-
-
-def _store_draft(peer: LocalPeer, draft: Draft) -> None:
-    """Write a draft's file. The caller's transaction excludes a concurrent acceptance."""
-    folder = get_task_dir(peer, draft.task.id)
-    make_private_folder(folder)
-    basis = [draft.task.attempt, draft.task.result]
-    review = {"basis": basis, "shown_hash": draft.shown_hash}
-    write_private(os.path.join(folder, _REVIEW_FILE), json.dumps(review).encode())
+    shown = kinds.load_digests(peer, "plan", task.id)
+    hashes = dict(digest.split(":") for digest in shown)  # By attempt.
+    return Draft(task, task.result or "", hashes.get(str(task.attempt), ""))
 
 
 def require_open_draft(peer: LocalPeer, id: str, expected_hash: str | None = None) -> Draft:
@@ -111,10 +94,8 @@ def require_open_draft(peer: LocalPeer, id: str, expected_hash: str | None = Non
 
 def record_shown(peer: LocalPeer, id: str, text_hash: str) -> None:
     """Record that the user was shown the text with a hash. An agent's reading does not count."""
-    if not get_agent_name(peer.caller):
-        with peer.home.transaction():
-            draft = load_draft(peer, peer.home[TaskStore].get(id))
-            _store_draft(peer, draft._replace(shown_hash=text_hash))
+    task = peer.home[TaskStore].get(id)
+    kinds.record_shown(peer, "plan", task.id, [f"{task.attempt}:{text_hash}"])
 
 
 def parse_draft(peer: LocalPeer, draft: Draft) -> Plan:

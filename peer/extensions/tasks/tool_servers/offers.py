@@ -14,12 +14,12 @@ from typing import Any
 
 from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
 from peer.extensions.tasks.lifecycle.methods import uses_agent
-from peer.extensions.tasks.state_keys import TOOL_APPROVAL
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.kernel.base.local_peer import LocalPeer
+from peer.trust.approvals.store import ApprovalStore
 from peer.trust.policy import Action
 from soma_protocol import canonical
 
@@ -96,13 +96,11 @@ def list_offered_keys(peer: LocalPeer, member: str) -> Sequence[str]:
     """Return the keys of a member's approved servers, except those known not to work."""
     if member != peer.name:
         return get_advertised_capacity(peer.home.neighbours.all().get(member)).tools or ()
-    problems = peer.home.problems
-    return [
-        key
-        for key in peer.home.state.list_suffixes(TOOL_APPROVAL)
-        if key not in problems.get_subjects("tool_approval")
-        and key not in problems.get_subjects("tool_server")
-    ]
+    store = peer.home[ApprovalStore]
+    unusable = {request.subject for request in store.list_open("user")}  # They have changed.
+    unusable |= peer.home.problems.get_subjects("tool_server")
+    keys = {approval.subject for approval in store.select(kind="server", state="approved")}
+    return sorted(keys - unusable)
 
 
 def select_equipped_members(peer: LocalPeer, task: Task, members: Sequence[str]) -> list[str]:

@@ -22,26 +22,26 @@ from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import Row, format_timestamp, one_line
 from peer.kernel.storage.paths import Identity
 from peer.service.findings import Findings, finding_warn
-from peer.trust.stewards.requests import list_approval_requests
+from peer.trust.approvals.mailbox import list_signed_requests
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
 
 # By progress code, the kinds of action items that already tell the user about the cause.
 _EXPLAINING_KINDS: dict[str, tuple[str, ...]] = {
-    "approval": ("approval", "awaiting_approval"),
+    "approval": ("approval",),
     "cluster_budget": ("cluster_budget",),
     "stopped_here": ("stopped", "paused"),
 }
 # The same, if the cause is on this machine.
 _LOCAL_KINDS: dict[str, tuple[str, ...]] = {
-    "access_needed": ("network_access", "tool_approval"),
-    "check_access_needed": ("network_access",),
+    "access_needed": ("approval",),
+    "check_access_needed": ("approval",),
     "check_blocked": ("no_sandbox",),
     "engines_paused": ("engine_cooldown", "missing_login"),
     "fault": ("machine_fault",),
     "halted": ("stopped",),
     "login_missing": ("missing_login",),
-    "tools_missing": ("tool_approval", "tool_server"),
+    "tools_missing": ("approval", "tool_server"),
 }
 # A person has chosen these limits, so they are not worth a notification.
 _INTENDED_CODES = ("halted", "daily_budget")
@@ -120,12 +120,12 @@ def list_explaining_kinds(peer: LocalPeer, code: str, machine: str) -> tuple[str
 
 def _is_explained(peer: LocalPeer, progress: Progress, items: Sequence[ActionItem]) -> bool:
     if progress.code == "approval":  # A decision precedes the change of the task by a tick.
-        requests = [row for row in list_approval_requests(peer) if row["from"] == progress.machine]
-        latest = max(requests, key=lambda row: row["at"], default=None)
-        if latest and latest["state"] in ("approved", "denied"):
+        requests = [each for each in list_signed_requests(peer) if each.sender == progress.machine]
+        latest = max(requests, key=lambda request: request.at, default=None)
+        if latest and latest.state in ("approved", "denied"):
             return True
     kinds = list_explaining_kinds(peer, progress.code, progress.machine)
-    # Another machine may have escalated the same approval. Agents cannot read escalations.
+    # Another machine may have escalated the same problem. Agents cannot read escalations.
     command = "" if peer.caller.is_agent else progress.detail.partition("`")[2].partition("`")[0]
     return any(
         item.kind in kinds

@@ -34,7 +34,7 @@ from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.overlap import publish_announcements
 from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.policy.blockers import find_work_blocker
-from peer.extensions.tasks.repository.network_access import withdraw_obsolete_requests
+from peer.extensions.tasks.repository.network_access import review_access
 from peer.extensions.tasks.storage.rows import AWAITING_SLOT, Task
 from peer.extensions.tasks.storage.slots import list_worker_slots
 from peer.extensions.tasks.storage.store import TaskStore
@@ -262,7 +262,7 @@ def recover_orphaned_tasks(peer: LocalPeer) -> None:
     ever use the dead worker's slot.
     """
     clean_up_attempts(peer)
-    withdraw_obsolete_requests(peer)
+    review_access(peer)
     slots = {running.slot or 0 for running in peer.home[TaskStore].list_running()}
     if not find_work_blocker(peer):
         slots.discard(AWAITING_SLOT)  # Another worker may resume such a task at any moment.

@@ -33,6 +33,7 @@ from peer.extensions.tasks.worker.attempt import Attempt
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
+from peer.trust.approvals.store import ApprovalStore
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError, UsageError
 
@@ -117,12 +118,13 @@ def _confirm_start(peer: LocalPeer, task: Task) -> None:
 def _record_start(attempt: Attempt, request: ToolRequest, report: Json) -> AttemptOutcome | None:
     """Log a server's start. If it has failed, tell the owner and return the task's pause."""
     peer = attempt.peer
+    key = request.approval.subject
     assert request.definition is not None
     if not (error := one_line(report["error"], _MAX_ERROR_CHARS)):
         tools = one_line(", ".join(report["tools"]), _MAX_ERROR_CHARS)
         attempt.write_log(f"--- MCP server {request.server}: {tools}")
         with peer.home.transaction(durable=False):
-            approvals.resolve_problems(peer, request.key)
+            peer.home.problems.resolve("tool_server", peer.clock.wall_ms(), key)
         return None
     failure = f"the MCP server {request.server} cannot start"
     task = peer.home[TaskStore].get_by_row_id(attempt.task.row_id)
@@ -137,10 +139,10 @@ def _record_start(attempt: Attempt, request: ToolRequest, report: Json) -> Attem
     repair = "repair it"
     if request.definition.is_from_repository:
         repair = "commit a fix and run `peer task rebase`"
-    remedy = f"{repair}; `peer task allow {request.id}` retries it now"
+    remedy = f"{repair}; `peer approve {request.approval.id}` retries it now"
     with peer.home.transaction():
         peer.home.problems.open_or_update(
-            "tool_server", "critical", f"{failure}: {error}", remedy, now_ms, request.key
+            "tool_server", "critical", f"{failure}: {error}", remedy, now_ms, key
         )
     is_private = task.options.is_remote or task.is_foreign or task.is_replica
     if is_private and not request.definition.is_sandboxed:
@@ -154,10 +156,8 @@ def _record_start(attempt: Attempt, request: ToolRequest, report: Json) -> Attem
     )
 
 
-def decide_tool_request(
-    peer: LocalPeer, request: ToolRequest, patterns: Sequence[str], *, is_approved: bool
-) -> ToolRequest:
-    """Approve or revoke a server, resume the tasks that wait for it, and return the request.
+def approve_server(peer: LocalPeer, request: ToolRequest, patterns: Sequence[str]) -> None:
+    """Approve a defined server, and resume the tasks that wait for it.
 
     A server outside the sandbox is tried first, and only the tools that it has now are approved.
 
@@ -165,7 +165,6 @@ def decide_tool_request(
         peer: The local peer.
         request: The request.
         patterns: The tools to allow. The default is those of the last approval, or else all.
-        is_approved: False to revoke the approval.
 
     Raises:
         HumanNeededError: An agent made the call.
@@ -173,8 +172,11 @@ def decide_tool_request(
         UsageError: A pattern matches no tool.
     """
     require_user(peer.caller, "approve MCP servers")
-    tools = patterns or approvals.list_approved_tools(peer, request.key) or ["*"]
-    if is_approved and request.definition and not request.definition.is_sandboxed:
+    assert request.definition is not None
+    key = request.approval.subject
+    earlier = peer.home[ApprovalStore].select(kind="server", subject=key, state="approved")
+    tools = patterns or (earlier[0].details["tools"] if earlier else ["*"])
+    if not request.definition.is_sandboxed:
         with ExitStack() as stack:
             gateway = GatewayProcess(peer, stack, peer.entropy.random_bytes(8).hex())
             gateway.start([ApprovedServer(request.server, request.definition, tools)], lambda: None)
@@ -182,14 +184,13 @@ def decide_tool_request(
         if error := one_line(report["error"], _MAX_ERROR_CHARS):
             raise ServerStartError(
                 f"the MCP server {request.server} cannot start: {error}",
-                f"check it in {request.source}, and use absolute paths there; then run"
-                " `peer task allow`",
+                f"check it in {request.definition.source}, and use absolute paths there; then run"
+                " `peer approve`",
             )
         for pattern in patterns:
             if not filter_names(report["tools"], pattern):
                 raise UsageError(f"{request.server} has no tool {pattern}; correct --tool")
         tools = list(map(glob.escape, report["tools"]))
     with peer.home.transaction():
-        request = approvals.store_approval(peer, request, tools if is_approved else ())
-        resume_tasks(peer, approvals.list_requesting_tasks(peer))
-    return request
+        approvals.store_tools(peer, request.approval, tools)
+        resume_tasks(peer)

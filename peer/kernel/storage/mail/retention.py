@@ -326,7 +326,7 @@ class RetentionStore(Store):
         row = self._db.read_one(
             "SELECT row_id, data FROM item WHERE id = ? AND is_local = 1"
             " AND (state IN ('held', 'waiting', 'expired') OR (state = 'dropped'"
-            " AND id IN (SELECT item FROM approval_request WHERE state = 'withdrawn')))",
+            " AND id IN (SELECT id FROM approval WHERE state = 'withdrawn')))",
             item_id,
         )
         if row is None:
@@ -348,8 +348,10 @@ class RetentionStore(Store):
         Args:
             tick: Records of possibly incomplete files from before this tick are deleted.
         """
-        for table in ("approval_request", "approval_recipient", "received_escalation"):
-            self._db.write(f"DELETE FROM {table} WHERE item NOT IN (SELECT id FROM item)")
+        self._db.write(
+            "DELETE FROM approval WHERE decider = 'steward' AND id NOT IN (SELECT id FROM item)"
+        )
+        self._db.write("DELETE FROM received_escalation WHERE item NOT IN (SELECT id FROM item)")
         self._db.write("DELETE FROM recovered_item WHERE id NOT IN (SELECT id FROM item)")
         self._db.write("DELETE FROM incomplete_file WHERE tick < ?", tick)
         self._db.write(

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.operations.do import do
 from peer.extensions.tasks.operations.task import get_task
-from peer.extensions.tasks.repository.network_access import decide_access, list_access_requests
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.waiting import wait_for_task
+from peer.trust.approvals.decisions import decide, list_pending
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.support import (
@@ -37,8 +36,7 @@ def test_agent_uses_the_setup_and_reaches_only_the_approved_port(
         write_config(shop, setup="echo package >~/installed", ports=[port])
         task = do(peer.local, "Work.", options=TaskOptions(engine=agent, repo=str(shop)))
         wait_until(lambda: get_task(peer.local, task.id).reason)
-        [request] = list_access_requests(peer.local)
-        decide_access(peer.local, request.id, is_approved=True)
-        start_worker(peer.local)
+        [request] = list_pending(peer.local)
+        decide(peer.local, request, approve=True)
         task = wait_for_task(peer.local, task.id, HANG_TIMEOUT_S)
     assert run_git(shop, "show", f"{task.commit}:result") == "package\nPING"

@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.tasks.repository.network_access import (
-    decide_access,
     find_access_blocker,
-    list_access_requests,
 )
 from peer.extensions.tasks.workspace.runner import CheckBlockedError
 from peer.service.environment import record_user_environment
+from peer.trust.approvals.decisions import find_approval, list_approvals
+from peer.trust.approvals.kinds import store_decision
 from soma_protocol.errors import HumanNeededError, NotFoundError
 from soma_protocol.records import replace
 from tests.extensions.engines.sandbox.support import (
@@ -90,9 +90,11 @@ def test_only_an_approved_port_is_reachable(project: CheckedRepository) -> None:
         with pytest.raises(CheckBlockedError):
             project.check()
         [request] = project.cli("task", "allow", "--json").json
-        assert (request["ports"], request["approved"]) == ([port], False)
+        assert (request["details"]["ports"], request["state"]) == ([port], "open")
         assert request["id"] in project.cli("status").stdout
-        decide_access(project.peer, request["id"], is_approved=True)
+        store_decision(
+            project.peer, replace(find_approval(project.peer, request["id"]), state="approved")
+        )
         assert request["id"] not in project.cli("status").stdout
         assert project.check().status == 0
 
@@ -104,7 +106,8 @@ def test_approval_covers_one_origin_and_no_larger_request(
     peer = project.peer
     project.submit(hosts=["example.org"], ports=[5432])
     queue = project.queue
-    [request] = list_access_requests(peer)
+    [request] = [each for each in list_approvals(peer) if each.kind == "hosts"]
+    approval = replace(request, state="approved")
 
     def is_blocked(**changes: tuple[object, ...]) -> bool:
         state = replace(queue.state, config=replace(queue.state.config, **changes))
@@ -113,10 +116,10 @@ def test_approval_covers_one_origin_and_no_larger_request(
     with monkeypatch.context() as agent:
         agent.setenv("PEER_AGENT", peer.address)
         with pytest.raises(HumanNeededError):
-            decide_access(peer, request.id, is_approved=True)
+            store_decision(peer, approval)
     with pytest.raises(NotFoundError):
-        decide_access(peer, request.id[:4], is_approved=True)
-    decide_access(peer, request.id, is_approved=True)
+        find_approval(peer, request.id[:8])
+    store_decision(peer, approval)
     assert not is_blocked()
     assert not is_blocked(hosts=())
     assert is_blocked(ports=(5432, 6379))
@@ -124,7 +127,7 @@ def test_approval_covers_one_origin_and_no_larger_request(
     assert is_blocked(hosts=("localhost",))
     assert find_access_blocker(peer, queue._replace(submitter="scout@lab"))
     assert find_access_blocker(peer, queue._replace(coordinator="scout@lab"))
-    decide_access(peer, request.id, is_approved=False)
+    store_decision(peer, replace(request, state="denied"))
     assert is_blocked()
 
 
@@ -189,7 +192,7 @@ def test_waiting_for_a_task_ends_with_the_command_that_approves_it(account: Peer
     arguments = ("--wait", "--engine", "stub", "--repo", str(repository), "Work.")
     errors = account("do", *arguments, code=6).stderr
     [request] = account("task", "allow", "--json").json
-    assert f"peer task allow {request['id']}" in errors
+    assert f"peer approve {request['id']}" in errors
 
 
 @needs_lfs

@@ -23,5 +23,5 @@ def test_hosts_are_approved_only_by_an_explicit_yes(account: PeerCli) -> None:
     for answer, expected_code in (("", 6), ("y", 0)):
         exit_code, screen = run_in_terminal(account, command, [("[y/N]", answer)])
         [request] = account("task", "allow", "--json", "--as", "core").json
-        assert (exit_code, request["approved"]) == (expected_code, bool(answer)), screen
+        assert (exit_code, request["state"] == "approved") == (expected_code, bool(answer)), screen
         assert "may sleep" not in screen

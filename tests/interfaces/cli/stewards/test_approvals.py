@@ -90,7 +90,7 @@ def test_insight_that_needs_approval_is_published_only_after_a_steward_approves(
     assert "\x1b" not in listing.stdout
     assert "\n  | you say no to this:" in listing.stdout, "quoted lines stay behind the margin"
     approved = kay("steward", "approve", id_[:6], "--json")
-    assert approved.json["scope"] == "core@lab"
+    assert approved.json["from"] == "core"
     assert "\n  | you say no to this:" in approved.stderr
     assert "\x1b" not in approved.stderr
     assert kay("steward", "approve", id_, "--json").json["changed"] is False
@@ -146,16 +146,16 @@ def test_stewards_status_counts_open_approval_requests(
     network.sign_test_policy(tmp_path)
     kay = network.kay
     core = network.core
-    assert kay("status", "--as", "kay", "--json").json["approval_requests"] == 0
+    assert kay("status", "--as", "kay", "--json").json["awaiting_approval"] == 0
     ids = [
         core("knowledge", "add", text, "--json", code=6).json["ids"][0]
         for text in ("copper", "iron")
     ]
     kay("tick", "--as", "kay")
     status = kay("status", "--as", "kay", "--json").json
-    assert (status["approval_requests"], status["awaiting_approval"]) == (2, 0)
+    assert status["awaiting_approval"] == 2
     screen = kay("status", "--as", "kay").stdout
-    assert re.search(r"\b2 .*`peer steward approvals --as kay`", screen)
+    assert re.search(r"\b2 .*`peer approve --as kay`", screen)
     assert f"peer steward approve {ids[0][:8]}" in screen
     assert "Nothing needs you" not in screen
     for id_ in ids:

@@ -1,90 +1,69 @@
-"""`peer steward approvals`: list approval requests."""
+"""`peer steward approvals`, `approve` and `deny`: the forms of `peer approve` for a steward."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import click
 
+from peer.interfaces.api.peer import Peer
+from peer.interfaces.cli.arguments import id_argument, reason_option
+from peer.interfaces.cli.commands.approve import list_requests, run_decision
 from peer.interfaces.cli.commands.steward import group
 from peer.interfaces.cli.invocation import Invocation
-from peer.interfaces.formatting import output
-from peer.interfaces.formatting.messages import format_quoted_text
-from peer.interfaces.views.models import Approval
-from peer.interfaces.views.status import build_status, list_approvals
-from peer.kernel.base.text import format_minute
-
-PREVIEW_LINES = 6
+from peer.interfaces.cli.signing import passphrase_option
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.platform.shell import quote_argument
+from peer.trust.approvals.decisions import find_approval
+from soma_protocol.errors import NotFoundError
 
 
-@group.command(
-    "approvals",
-    examples=[
-        "peer steward approvals",
-        "peer steward approvals --as core --json",
-        "peer steward approvals --all",
-    ],
-)
+@group.command("approvals", examples=["peer steward approvals", "peer steward approvals --all"])
 @click.option("--all", "include_all", is_flag=True, help="Include decided and expired requests")
-def command(invocation: Invocation, include_all: bool) -> None:
-    """List the requests that need a steward's approval, oldest first.
+def list_approvals(invocation: Invocation, include_all: bool) -> None:
+    """List the requests that wait for a decision, as `peer approve` does.
 
     A steward sees the requests received by the last tick of the steward's mailbox. A peer sees its
     own requests.
     """
-    peer = invocation.open_peer()
-    approvals = [
-        approval
-        for approval in list_approvals(peer.local)
-        if include_all or approval.state in ("open", "invalid")
-    ]
-    output.print_result(
-        invocation,
-        approvals,
-        lambda: _format_approvals(approvals, build_status(peer.local).steward_summary),
-    )
+    list_requests(invocation, invocation.open_context(), include_all=include_all)
 
 
-def _format_approvals(approvals: list[Approval], summary: tuple[str, ...]) -> Iterator[str]:
-    """Yield each request, the commands to decide it, and the next summary for stewards."""
-    if not approvals:
-        yield "No pending approvals"
-    for approval in approvals:
-        yield from _format_approval(approval)
-    if any(approval.state == "open" and approval.request for approval in approvals):
-        yield output.dim(
-            "peer steward approve ID · peer steward deny ID --reason TEXT · peer message show "
-            "REQUEST"
+@group.command(
+    "approve",
+    short_help="As a steward, approve one request.",
+    examples=["peer steward approve k3vab2c7", "peer steward approve k3va --passphrase-file F"],
+)
+@id_argument
+@passphrase_option
+def approve_request(invocation: Invocation, id: str, passphrase_file: str | None) -> None:
+    """Run `peer approve ID` for the steward's mailbox, whichever peer is the default.
+
+    The request is shown first. The approval covers exactly that text, sender and recipients, for 7
+    days. The peer sends the item at its next tick.
+    """
+    mailbox = _open_mailbox(invocation)
+    run_decision(invocation, mailbox, find_approval(mailbox, id), True, "", passphrase_file)
+
+
+@group.command("deny", examples=['peer steward deny k3vab2c7 --reason "not before the review"'])
+@id_argument
+@reason_option()
+@passphrase_option
+def deny_request(invocation: Invocation, id: str, reason: str, passphrase_file: str | None) -> None:
+    """Deny a request, or veto an item.
+
+    This runs `peer approve ID --deny` for the steward's mailbox. The peer is given the reason and
+    does not send the item, even if it was approved, unless it has already been sent.
+    """
+    mailbox = _open_mailbox(invocation)
+    run_decision(invocation, mailbox, find_approval(mailbox, id), False, reason, passphrase_file)
+
+
+def _open_mailbox(invocation: Invocation) -> LocalPeer:
+    if (identity := invocation.steward_mailbox()) is None:
+        steward = invocation.steward()[1]
+        join_command = f"peer join {quote_argument(steward.share)} --name {steward.name}"
+        raise NotFoundError(
+            f"steward {steward.name} has no peer (mailbox) in this home to receive requests; run "
+            f"`{join_command}`, then `peer member admit {steward.name} --steward`"
         )
-    for line in summary:
-        yield f"in the next summary sent to stewards: {output.sanitize_line(line)}"
-
-
-def _format_approval(approval: Approval) -> Iterator[str]:
-    """Yield one request with its text, attachments, decision and expiry."""
-    sender = output.sanitize_line(approval.sender)
-    kind = output.sanitize_line(approval.kind)
-    summary = f"{sender} asks to {approval.effect} {kind} → {output.sanitize_line(approval.to)}"
-    if approval.effect == "run":
-        summary = f"{sender} asks to run a task with method {kind}:"
-    state = output.bold(approval.state) if approval.state == "open" else approval.state
-    short_id = approval.id[: output.ID_CHARS]
-    yield f"{output.bold(short_id)}  {state}  {summary}"
-    if approval.text:
-        yield from format_quoted_text(
-            approval.text,
-            PREVIEW_LINES,
-            f"peer message show {(approval.request or approval.id)[:8]}",
-        )
-    for file in approval.attachments:
-        yield (
-            f"  + {output.sanitize_line(file['name']) or 'attachment'}  "
-            f"{output.format_size(file['size'])}"
-        )
-    if approval.reason:
-        yield f"    reason: {output.sanitize_line(approval.reason)}"
-    if approval.signed:
-        yield f"    {approval.signed}"
-    request = f", request {approval.request[: output.ID_CHARS]}" if approval.request else ""
-    rule = f"{output.sanitize_line(approval.rule)}; " if approval.rule else ""
-    yield output.dim(f"    {rule}until {format_minute(approval.until)} UTC{request}")
+    return Peer(*identity, exit_on_hang=True).local

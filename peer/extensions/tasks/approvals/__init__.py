@@ -1,0 +1,1 @@
+"""The kinds of approval with which the user lets tasks start, and takes their results."""

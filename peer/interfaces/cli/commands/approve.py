@@ -1,0 +1,148 @@
+"""`peer approve`: list, approve and deny requests of every kind."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+import click
+
+from peer.interfaces.cli.arguments import TextCommand, reason_option, require_single_line
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.signing import open_signing, passphrase_option
+from peer.interfaces.formatting import output
+from peer.interfaces.formatting.messages import format_quoted_text
+from peer.interfaces.views.approvals import describe_approvals, format_id, suggest_decision
+from peer.kernel.base.local_peer import LocalPeer
+from peer.trust.approvals.decisions import decide, find_approval
+from peer.trust.approvals.store import Approval
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.escalations import format_digest_lines
+from peer.trust.stewards.decisions import sign_decision
+from soma_protocol.errors import HumanNeededError, UsageError
+
+PREVIEW_LINES = 6
+
+
+@click.command(
+    "approve",
+    cls=TextCommand,
+    examples=[
+        "peer approve",
+        "peer approve k3vab2c7q7rmz2ab",
+        'peer approve k3vab2c7q7rmz2ab --deny --reason "not before the review"',
+    ],
+)
+@click.argument("id", required=False)
+@click.option("--all", "include_all", is_flag=True, help="Also list decided and expired requests")
+@click.option("--deny", is_flag=True, help="Deny the request, or revoke its approval")
+@reason_option("The reason for a denial")
+@passphrase_option
+def command(
+    invocation: Invocation,
+    id: str | None,
+    include_all: bool,
+    deny: bool,
+    reason: str,
+    passphrase_file: str | None,
+) -> None:
+    """List the requests that wait for a decision, or approve the request ID.
+
+    A decision covers exactly the content that the list shows. If that changes, the request gets a
+    new ID.
+    """
+    peer = invocation.open_context()
+    if id is not None:
+        if reason and not deny:
+            raise UsageError("--reason explains a denial; add --deny")
+        request = find_approval(peer, id.lower())
+        run_decision(invocation, peer, request, not deny, reason, passphrase_file)
+    elif deny or reason:
+        raise UsageError("--deny needs the ID of a request; `peer approve` lists them")
+    else:
+        list_requests(invocation, peer, include_all=include_all)
+
+
+def list_requests(invocation: Invocation, peer: LocalPeer, *, include_all: bool) -> None:
+    """Print the open and invalid requests or all, and the next summary for stewards."""
+    approvals = describe_approvals(peer)
+    shown = [each for each in approvals if include_all or each.state in ("open", "invalid")]
+    print_approvals(invocation, shown, format_digest_lines(peer))
+
+
+def print_approvals(
+    invocation: Invocation, approvals: list[Approval], digest_lines: Sequence[str] = ()
+) -> None:
+    """Print approvals, each open one with its command, and the lines of the stewards' summary."""
+
+    def format_lines() -> Iterator[str]:
+        if not approvals:
+            yield "No pending approvals"
+        for approval in approvals:
+            # A steward is shown the whole text before signing.
+            yield from format_approval(approval, is_preview=approval.decider == "steward")
+            if approval.state == "open":
+                yield f"    {suggest_decision(approval)}"
+        for line in digest_lines:
+            yield f"in the next summary sent to stewards: {output.sanitize_line(line)}"
+
+    output.print_result(invocation, approvals, format_lines)
+
+
+def format_approval(approval: Approval, *, is_preview: bool = False) -> Iterator[str]:
+    """Yield a request with its content, of which `is_preview` keeps only the first lines."""
+    state = output.bold(approval.state) if approval.state == "open" else approval.state
+    yield f"{output.bold(format_id(approval))}  {state}  {output.sanitize_line(approval.summary)}"
+    if approval.text:
+        full_text = f"peer message show {(approval.request or approval.id)[:8]}"
+        yield from format_quoted_text(
+            approval.text, PREVIEW_LINES if is_preview else None, full_text
+        )
+    reason = approval.reason and f"reason: {approval.reason}"
+    for note in filter(None, (reason, approval.signed, *approval.notes)):
+        yield output.dim(f"    {output.sanitize_line(note)}")
+
+
+def run_decision(
+    invocation: Invocation,
+    peer: LocalPeer,
+    request: Approval,
+    approve: bool,
+    reason: str = "",
+    passphrase_file: str | None = None,
+    *,
+    parts: Sequence[str] = (),
+) -> None:
+    """Decide a request and print the outcome. A steward is shown it first, and signs.
+
+    Args:
+        invocation: Selects the steward and the output format.
+        peer: The peer that has the request.
+        request: The result of `find_approval`.
+        approve: True to approve, False to deny.
+        reason: The explanation of a denial.
+        passphrase_file: A file with the passphrase of the steward's key.
+        parts: The parts of the subject to approve.
+
+    Raises:
+        HumanNeededError: The request needs a steward, and `peer` is not a steward's mailbox.
+    """
+    reason = require_single_line(reason, "the reason")
+    if request.decider == "user":
+        decided = decide(peer, request, approve=approve, reason=reason, parts=parts)
+        output.print_committed(invocation, decided, lambda: format_approval(decided))
+        return
+    if not get_authorization(peer).is_mailbox:
+        raise HumanNeededError(suggest_decision(request))
+    signing = open_signing(invocation, passphrase_file)
+    output.print_note("to be approved:" if approve else "to be denied:")
+    for line in format_approval(request):
+        output.print_line(line, err=True)  # Unlike `print_note`, this leaves quoted commands alone.
+    output.print_note(f"    valid once, for exactly this content: hash {request.digest}")
+    is_new = sign_decision(signing, peer, request, approve=approve, reason=reason)
+    state = "approved" if approve else "denied"
+    line = f"{request.id} is {state if is_new else f'already {state}'}; "
+    line += f"{request.sender} sees the decision at its next tick"
+    if not (approve or request.obstacle):
+        line += ", unless the item has already been sent"
+    document = request.to_json() | {"state": state, "reason": reason, "changed": is_new}
+    output.print_committed(invocation, document, lambda: [line])

@@ -1,0 +1,62 @@
+"""Present the approvals of all kinds, for lists and as action items."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from peer.interfaces.views.models import ActionItem
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import one_line
+from peer.trust.approvals.decisions import list_approvals, list_pending
+from peer.trust.approvals.store import Approval
+from peer.trust.stewards.verify import describe_decision_signers
+from soma_protocol.records import replace
+
+_MAX_QUOTE_CHARS = 200
+
+
+def describe_approvals(peer: LocalPeer) -> list[Approval]:
+    """Return the open and the decided approvals, each with the steward who has signed it."""
+    return [
+        replace(
+            each,
+            signed=describe_decision_signers(peer, each.digest, peer.full_address(each.sender)),
+        )
+        for each in list_approvals(peer)
+    ]
+
+
+def list_approval_items(peer: LocalPeer) -> Iterator[ActionItem]:
+    """Yield an item for each open request. An outgoing item's text stays out of notifications."""
+    for request in list_pending(peer):
+        text = request.summary
+        if request.kind != "item" and not peer.caller.is_agent:
+            text += ": " + one_line(request.text.partition("\n")[0], _MAX_QUOTE_CHARS)
+        remedy = suggest_decision(request)
+        if not request.obstacle and (request.request or request.decider == "user"):
+            remedy = f"read it with `peer approve`; {remedy}"
+        yield ActionItem(
+            "approval",
+            request.id,
+            "critical",
+            text,
+            remedy,
+            request.at,
+            request.sender,
+            request.request,
+        )
+
+
+def format_id(approval: Approval) -> str:
+    """Return the shortest form of an ID that is suggested for a decision."""
+    return approval.id[:8] if approval.decider == "steward" else approval.id
+
+
+def suggest_decision(request: Approval) -> str:
+    """Return the next step for an open request."""
+    id = format_id(request)
+    if request.decider == "user":
+        return request.obstacle or f"to approve it, run `peer approve {id}`"
+    if request.request:
+        return f"run `peer steward approve {id}` or `peer steward deny {id}`"
+    return f"a steward must run `peer steward approve {id}` on the machine that has their key"

@@ -1,0 +1,126 @@
+"""List the approvals of all kinds, find one by its ID, and apply the user's decision."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from peer.kernel.base.caller import get_agent_name, require_user
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import one_line
+from peer.trust.approvals.kinds import APPROVAL_KINDS, load_kind
+from peer.trust.approvals.mailbox import list_signed_requests
+from peer.trust.approvals.store import Approval, ApprovalStore
+from peer.trust.policy import is_hidden_from_caller
+from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.records import replace
+
+MIN_ID_CHARS = 4
+_WITHHELD = "(only the user can read it)"
+_OUTDATED = "this content is no longer requested; list the current requests with `peer approve`"
+
+
+def list_approvals(peer: LocalPeer) -> list[Approval]:
+    """Return the open and the decided approvals of all kinds that the caller may see."""
+    approvals = list_signed_requests(peer)
+    for name in APPROVAL_KINDS.list_names():
+        current = {request.id: request for request in load_kind(peer, name).list_requests()}
+        approvals += current.values()
+        approvals += [
+            replace(earlier, sender=peer.name, obstacle=_OUTDATED)
+            for earlier in peer.home[ApprovalStore].select(kind=name, decider="user")
+            if earlier.state in ("approved", "denied") and earlier.id not in ("", *current)
+        ]
+    return list(_restrict_to_caller(peer, approvals))
+
+
+def list_pending(peer: LocalPeer) -> list[Approval]:
+    """Return the open requests for which a person was asked. This loads only their kinds."""
+    asked = {(row.kind, row.subject) for row in peer.home[ApprovalStore].list_open("user")}
+    requests = list_signed_requests(peer, only_open=True) + [
+        request
+        for name in sorted(dict(asked))
+        for request in load_kind(peer, name).list_requests()
+        if (name, request.subject) in asked
+    ]
+    pending = {request.request or request.id: request for request in requests}
+    return [each for each in _restrict_to_caller(peer, [*pending.values()]) if each.state == "open"]
+
+
+def _restrict_to_caller(peer: LocalPeer, approvals: list[Approval]) -> Iterator[Approval]:
+    """Show an agent only the content of its peer's own items. Others may have written the rest."""
+    is_agent = peer.caller.is_agent or get_agent_name(peer.caller)
+    for approval in approvals:
+        if not is_agent or (approval.kind, approval.sender) == ("item", peer.name):
+            yield approval
+        elif not is_hidden_from_caller(peer, approval.sender):
+            yield replace(approval, subject="", text=_WITHHELD, notes=(), details={}, reason="")
+
+
+def find_approval(peer: LocalPeer, id: str) -> Approval:
+    """Return an approval by its ID, or a subject that a steward can veto.
+
+    A steward is shown the content before signing, so a prefix or the ID of the message suffices.
+
+    Raises:
+        UsageError: The ID is too short or ambiguous.
+        NotFoundError: Nothing matches, as after a change of the content.
+    """
+    if len(id) < MIN_ID_CHARS:
+        raise UsageError(f"the id {id!r} is too short; give at least {MIN_ID_CHARS} characters")
+    vetoable = [each for kind in APPROVAL_KINDS.load_all() for each in kind(peer).list_vetoable()]
+    matches = [
+        each
+        for each in (*list_approvals(peer), *vetoable)
+        if each.id == id
+        or (
+            each.decider == "steward"
+            and id in (each.id[: len(id)], (each.request or "")[: len(id)])
+        )
+    ]
+    if len(matches) > 1:
+        choices = ", ".join(
+            f"{(each.request or each.id)[:8]} from {each.sender}" for each in matches
+        )
+        raise UsageError(f"{id} matches several requests; use one of these ids: {choices}")
+    if not matches:
+        raise NotFoundError(
+            f"no request has the ID {one_line(id, 40)}; it may have changed or not have arrived",
+            "run `peer tick`, and list the current requests with `peer approve`",
+        )
+    return matches[0]
+
+
+def decide(
+    peer: LocalPeer,
+    approval: Approval,
+    *,
+    approve: bool,
+    reason: str = "",
+    parts: Sequence[str] = (),
+) -> Approval:
+    """Approve or deny a request as the user, and return it with its new state.
+
+    Args:
+        peer: The local peer.
+        approval: The result of `find_approval`.
+        approve: False denies it, which also revokes an approval of its subject.
+        reason: The explanation of a denial.
+        parts: The parts of the subject to approve, if its kind has any. The default is all.
+
+    Raises:
+        HumanNeededError: The caller is an agent.
+        UsageError: The request needs a steward's signature, or can only be denied.
+    """
+    require_user(peer.caller, "decide a request for approval")
+    if approval.decider != "user":
+        raise UsageError(
+            f"a steward has to sign this; run `peer steward approve {approval.id[:8]}`"
+        )
+    if approve and approval.obstacle:
+        raise UsageError(approval.obstacle)
+    decided = replace(approval, state="approved" if approve else "denied", reason=reason)
+    kind = load_kind(peer, approval.kind)
+    kind.decide(decided, parts)
+    kind.start_work()
+    current = {(each.id, each.state): each for each in kind.list_requests()}
+    return current.get((decided.id, decided.state), decided)

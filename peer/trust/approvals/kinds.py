@@ -1,0 +1,161 @@
+"""Define a kind of approval, ask the user for one, and remember the user's decisions.
+
+    request = build_request(peer, "deploy", subject=site, summary="a site waits", text=command)
+    if require_approval(peer, request):
+        run(command)
+
+An extension names its subclasses of `ApprovalKind` in its manifest's `approval_kinds`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
+
+from peer.kernel.base.caller import get_agent_name, require_user
+from peer.kernel.base.text import Row, format_timestamp
+from peer.kernel.extension_points import ExtensionPoint
+from peer.trust.approvals.store import Approval, ApprovalStore
+from soma_protocol import canonical
+from soma_protocol.records import replace
+
+if TYPE_CHECKING:
+    from peer.kernel.base.local_peer import LocalPeer
+
+ID_CHARS = 16  # A requester could find other content for a shorter ID.
+
+
+class ApprovalKind:
+    """The subjects of one kind. A subclass overrides only the methods that it needs."""
+
+    def __init__(self, peer: LocalPeer) -> None:
+        self.peer = peer
+
+    def list_requests(self) -> Iterable[Approval]:
+        """Return the result of `build_request` for the present content of each subject."""
+        return ()
+
+    def decide(self, approval: Approval, parts: Sequence[str]) -> None:
+        """Apply the user's decision, outside a transaction.
+
+        Args:
+            approval: The request, with the state `approved` or `denied` and the user's reason.
+            parts: The parts of the subject to which the user has limited an approval, if any.
+        """
+        store_decision(self.peer, approval)
+
+    def start_work(self) -> None:
+        """Start the processes that the user's decision has made useful."""
+
+    def release(self, request: Approval) -> None:
+        """Continue a subject whose request was withdrawn or signed. Called inside a transaction."""
+
+    def reject(self, request: Approval, reason: str) -> None:
+        """Fail a subject that no steward will approve. Called inside a transaction."""
+
+    def is_waiting(self, request: Approval) -> bool:
+        """Return whether the subject of a request to a steward still exists on this peer."""
+        return False
+
+    def list_vetoable(self) -> Iterable[Approval]:
+        """Return the subjects that wait for no steward, but that a steward can deny."""
+        return ()
+
+
+APPROVAL_KINDS = ExtensionPoint[type[ApprovalKind]]("approval_kinds")
+
+
+def load_kind(peer: LocalPeer, name: str) -> ApprovalKind:
+    """Return the kind with a name. If its extension was removed, that kind has no subjects."""
+    return (APPROVAL_KINDS.load(name) or ApprovalKind)(peer)
+
+
+def build_request(
+    peer: LocalPeer,
+    kind: str,
+    subject: str,
+    summary: str,
+    text: str,
+    *,
+    content: object = None,
+    details: Row | None = None,
+) -> Approval:
+    """Return a request to the user, or the stored one for exactly this content, with its state.
+
+    Args:
+        peer: The local peer.
+        kind: The kind's name in the manifest.
+        subject: Distinguishes the subjects of the kind.
+        summary: One line that agents may read, so it must not quote another peer.
+        text: The content to show. Its first line also appears in the status and in notifications.
+        content: Any JSON values besides `text` whose change needs a new decision.
+        details: JSON values to store with the decision.
+    """
+    digest = hashlib.sha256(json.dumps([kind, subject, text, content], sort_keys=True).encode())
+    id = canonical.encode_base32(digest.digest())[:ID_CHARS]
+    at = format_timestamp(peer.clock.wall_ms())
+    new = Approval(id, kind, subject, digest.hexdigest(), text=text, at=at, details=details or {})
+    request = next(iter(peer.home[ApprovalStore].select(id=id)), new)
+    return replace(request, summary=summary, sender=peer.name)
+
+
+def require_approval(peer: LocalPeer, request: Approval) -> bool:
+    """Return whether the user has approved a request. If it is undecided, ask the user."""
+    store = peer.home[ApprovalStore]
+    if request.state == "open" and not store.select(id=request.id):
+        with peer.home.db.atomic():
+            if not store.select(id=request.id):  # The user may just have decided.
+                store.save(request)
+    return request.state == "approved"
+
+
+def store_decision(peer: LocalPeer, approval: Approval) -> None:
+    """Store the user's decision in place of the earlier ones about the same subject.
+
+    Raises:
+        HumanNeededError: The caller is an agent.
+    """
+    require_user(peer.caller, "decide a request for approval")
+    with peer.home.db.atomic(durable=True):
+        for state in ("approved", "denied"):
+            peer.home[ApprovalStore].delete(
+                kind=approval.kind, subject=approval.subject, state=state
+            )
+        peer.home[ApprovalStore].save(approval)
+
+
+def withdraw_obsolete_requests(peer: LocalPeer) -> None:
+    """Stop asking the user about content that no longer waits, and ask about its replacement."""
+    store = peer.home[ApprovalStore]
+    for request in store.list_open("user"):
+        kind = load_kind(peer, request.kind)
+        current = {
+            other.id: other
+            for other in kind.list_requests()
+            if (other.subject, other.state) == (request.subject, "open")
+        }
+        if request.id not in current:
+            with peer.home.transaction():
+                store.delete(id=request.id, state="open")
+                for other in current.values():
+                    require_approval(peer, other)
+                kind.release(request)
+
+
+def load_digests(peer: LocalPeer, kind: str, subject: str) -> dict[str, str]:
+    """Return the state of each stored digest of a subject."""
+    rows = peer.home[ApprovalStore].select(kind=kind, subject=subject)
+    return {row.digest: row.state for row in rows}
+
+
+def record_shown(peer: LocalPeer, kind: str, subject: str, digests: Iterable[str]) -> None:
+    """Replace the digests that the user last saw of a subject. An agent's reading has no effect."""
+    if get_agent_name(peer.caller):
+        return
+    store = peer.home[ApprovalStore]
+    with peer.home.db.atomic(durable=True):
+        store.delete(kind=kind, subject=subject, state="shown")
+        for digest in set(digests).difference(load_digests(peer, kind, subject)):
+            store.save(Approval("", kind, subject, digest, state="shown"))

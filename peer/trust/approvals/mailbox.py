@@ -1,0 +1,131 @@
+"""Describe the requests to stewards: a peer's own, and those that a steward's mailbox has received.
+
+The digest and the description are derived from the item inside a request, never from the request's
+own claims about it (ASK-8).
+"""
+
+from __future__ import annotations
+
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import format_minute, format_timestamp
+from peer.kernel.item_kinds import find_body_type, load_stored_item
+from peer.trust.approvals.signed import is_former_member
+from peer.trust.approvals.store import Approval, ApprovalStore
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol import canonical
+from soma_protocol.errors import RuleError
+from soma_protocol.file_encryption import decrypted_parts_size
+from soma_protocol.governance.effective import RUN_EFFECT
+from soma_protocol.governance.request import get_policy_kind, parse_request
+from soma_protocol.messages import Item, Request
+from soma_protocol.page import ALL
+from soma_protocol.records import replace
+
+# Any other field is shown to the steward, because the requester can hide data in it.
+_STANDARD_ITEM_FIELDS = frozenset(
+    ("author", "kind", "salt", "at", "auto", "depth", "priority", "attachments", "body")
+)
+_STANDARD_ATTACHMENT_FIELDS = frozenset(("name", "size", "sha256", "key"))
+
+
+def list_signed_requests(peer: LocalPeer, *, only_open: bool = False) -> list[Approval]:
+    """Return the peer's own requests, then the received ones. `only_open` omits closed own ones."""
+    store = peer.home[ApprovalStore]
+    own = store.list_open() if only_open else store.select(decider="steward")
+    requests = [_describe_own(peer, request) for request in own]
+    is_mailbox = get_authorization(peer).is_mailbox
+    for topic in peer.home.escalations.list_topics(Request.kind) if is_mailbox else ():
+        stored = peer.home.messages.get(topic.item)
+        message = load_stored_item(stored.data, understood=bool(stored.understood))
+        if isinstance(message.body, Request):
+            requests.append(_describe_received(peer, message, message.body))
+    return requests
+
+
+def _describe_own(peer: LocalPeer, request: Approval) -> Approval:
+    stored = peer.home.messages.get(request.id, cancelled=True)
+    item = load_stored_item(stored.data, understood=True) if stored.has_content else None
+    request = replace(request, request=request.id if get_authorization(peer).is_mailbox else None)
+    request = _add_content(peer, request, peer.address, item)
+    return _add_decision(peer, request, peer.address) if request.state == "open" else request
+
+
+def _describe_received(peer: LocalPeer, message: Item, body: Request) -> Approval:
+    author = message.head.author
+    request = Approval(
+        message.id,
+        "item",
+        message.id,
+        "",
+        decider="steward",
+        at=format_timestamp(message.head.at),
+        details={"audience": body.audience, "rule": body.rule, "deadline_ms": body.until},
+        request=message.id,
+    )
+    try:
+        parsed = parse_request(body, peer.identity.network, author, find_body_type)
+    except RuleError as error:
+        request = replace(request, state="invalid", reason=str(error))
+        return _add_content(peer, request, author, None)
+    kind = RUN_EFFECT if parsed.effect == RUN_EFFECT else "item"
+    item_id = parsed.item.id
+    request = replace(request, id=item_id, kind=kind, subject=item_id, digest=parsed.hash)
+    request = _add_decision(peer, _add_content(peer, request, author, parsed.item), author)
+    if request.state != "denied" and peer.home.escalations.is_request_withdrawn(message.id):
+        return replace(request, state="withdrawn", reason="")
+    if request.state == "open" and is_former_member(peer, author):
+        return replace(request, state="withdrawn", reason="its author is no longer a member")
+    is_expired = request.state == "open" and peer.clock.wall_ms() >= body.until
+    return replace(request, state="expired") if is_expired else request
+
+
+def _add_decision(peer: LocalPeer, request: Approval, author: str) -> Approval:
+    decision = get_authorization(peer).get_decision(request.digest, author)
+    if decision is None:
+        return request
+    if decision.decision == "deny":
+        return replace(request, state="denied", reason=decision.reason)
+    is_valid = decision.until is None or peer.clock.wall_ms() < decision.until
+    return replace(request, state="approved") if is_valid else request
+
+
+def _add_content(peer: LocalPeer, request: Approval, author: str, item: Item | None) -> Approval:
+    """Say exactly what a request would allow. An invalid, cancelled or erased one has no item."""
+    audience = request.details["audience"]
+    kind = get_policy_kind(item) if item else "item"
+    action = f"send this {kind} to {peer.short_name(audience)}"
+    if audience == ALL:
+        action = f"publish this {kind} to all peers"
+    elif audience == author:
+        action = f"run a task ({kind}) on its own machine"
+    notes = [
+        f"with an attachment of {decrypted_parts_size(file.size)} bytes, sha256 {file.sha256}"
+        for file in (item.head.attachments if item else ())
+    ]
+    sender = peer.short_name(author)
+    until = format_minute(format_timestamp(request.details["deadline_ms"]))
+    notes.append(f"until {until} UTC; the reason, according to {sender}: {request.details['rule']}")
+    return replace(
+        request,
+        sender=sender,
+        summary=f"{sender} requests approval to {action}",
+        text=_quote_item(item) if item else "",
+        notes=tuple(notes),
+    )
+
+
+def _quote_item(item: Item) -> str:
+    """Return the requester's text, and a line for every other field that would be sent."""
+    fields = canonical.decode(item.data)
+    body = fields.get("body") or {}
+    text_field = "text" if body.get("text") else "reason"
+    # This is a list, so that a name used in both the body and the item hides neither value.
+    others = [(name, value) for name, value in body.items() if name != text_field]
+    others += [(name, value) for name, value in fields.items() if name not in _STANDARD_ITEM_FIELDS]
+    files = [
+        file.get("name", "") if file.keys() <= _STANDARD_ATTACHMENT_FIELDS else file
+        for file in fields.get("attachments") or []
+    ]
+    others.append(("files", files))
+    lines = [f"{name}: {canonical.encode(value).decode()}" for name, value in others if value]
+    return "\n".join([str(body.get(text_field) or ""), *lines])

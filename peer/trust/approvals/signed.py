@@ -1,0 +1,367 @@
+"""Hold outgoing items that need a steward's approval, and apply the stewards' decisions.
+
+An item is fully composed before approval is requested, so its bytes, its id and the digest that a
+decision must name are fixed. While it is held, it has a state that page building skips. Only an
+approval signed for exactly this digest and this peer, or a charter that no longer requires one,
+releases it. Release, denial, expiry and rejection by a newer charter each happen in one
+transaction, which the caller opens unless a function says otherwise.
+
+Items that have not been written to a page yet are re-evaluated whenever a charter or a decision
+changes. A denial is final. If a request ends for any reason other than a decision or its deadline,
+the stewards are told that it is withdrawn.
+
+A request has the ID of its item, and the kind `item`. A request of the kind `run` is held in the
+same way but is never sent; its `ApprovalKind` learns the outcome. The `details` are the `audience`,
+the `effect` and `policy_kind` that the charter's `rule` matched, the wall-clock `deadline_ms` for
+stewards, the home's age `due_ms` at which it expires, and the `mailboxes` that were sent it.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import format_count, format_timestamp
+from peer.kernel.item_kinds import load_stored_item
+from peer.kernel.storage import state_keys
+from peer.trust.approvals.kinds import load_kind
+from peer.trust.approvals.store import Approval, ApprovalStore
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.charter_rules import (
+    PolicyDecision,
+    evaluate_policy,
+    get_rules_hash,
+    have_rules_changed,
+    is_within_auto_send_limit,
+)
+from peer.trust.governance.escalations import compose_automatic
+from soma_protocol import DAY_MS, canonical, limits
+from soma_protocol.governance.effective import RUN_EFFECT
+from soma_protocol.governance.request import compute_request_hash
+from soma_protocol.messages import Escalation, Item, Request, item_hash
+from soma_protocol.page import ALL
+from soma_protocol.records import replace
+
+if TYPE_CHECKING:
+    from peer.kernel.storage.governance.outgoing import UnpagedItem
+
+REQUEST_TTL_DAYS = 7
+MAX_OPEN_REQUESTS = 100
+NO_LONGER_NEEDED = "approval is no longer required"
+
+
+def find_refusal_reason(peer: LocalPeer, item: Item) -> str | None:
+    """Return the reason why approval cannot be requested for an item, or None if it can."""
+    if len(item.data) > limits.request_bytes_max:
+        return (
+            f"items over {limits.request_bytes_max} bytes are too large for an approval request; "
+            "shorten the text"
+        )
+    if is_request_queue_full(peer):
+        return (
+            f"{MAX_OPEN_REQUESTS} items are already waiting for approval; list them with `peer "
+            "steward approvals`"
+        )
+    return None
+
+
+def is_request_queue_full(peer: LocalPeer) -> bool:
+    """Return whether another request would exceed the limit on open ones."""
+    return len(peer.home[ApprovalStore].list_open()) >= MAX_OPEN_REQUESTS
+
+
+def hold_for_approval(
+    peer: LocalPeer,
+    item: Item,
+    audience: str,
+    decision: PolicyDecision,
+    *,
+    due_ms: int | None = None,
+    subject: str = "",
+) -> None:
+    """Store an outgoing item without sending it, and request a steward's approval for it.
+
+    Args:
+        peer: The local peer.
+        item: The fully composed item.
+        audience: The recipient's full address, or `ALL` for a broadcast.
+        decision: The policy decision that requires approval.
+        due_ms: The home's monotonic age at which the item expires, or None if it has no expiry.
+        subject: The name under which the caller finds the request again; by default the item's id.
+    """
+    peer.home.sent.add([item], audience, peer.clock.wall_ms(), due_ms=due_ms, state="held")
+    _create_request(peer, item.id, item.data, audience, decision, due_ms, subject or item.id)
+
+
+def _create_request(
+    peer: LocalPeer,
+    item_id: str,
+    data: bytes,
+    audience: str,
+    decision: PolicyDecision,
+    due_ms: int | None,
+    subject: str,
+) -> Approval:
+    """Store or reopen a request that expires with the item or after `REQUEST_TTL_DAYS`."""
+    now = peer.clock.wall_ms()
+    latest_age_ms = peer.age_ms + REQUEST_TTL_DAYS * DAY_MS
+    due_ms = latest_age_ms if due_ms is None else min(latest_age_ms, due_ms)
+    request = Approval(
+        item_id,
+        RUN_EFFECT if decision.effect == RUN_EFFECT else "item",
+        subject,
+        compute_request_hash(peer.identity.network, peer.address, audience, item_hash(data)),
+        decider="steward",
+        at=format_timestamp(now),
+        details={
+            "audience": audience,
+            "effect": decision.effect,
+            "policy_kind": decision.kind,
+            "rule": decision.rule,
+            "deadline_ms": now + due_ms - peer.age_ms,
+            "due_ms": due_ms,
+            "mailboxes": [],
+        },
+    )
+    for earlier in peer.home[ApprovalStore].select(id=item_id):
+        request = replace(earlier, state="open", reason="")
+    peer.home[ApprovalStore].save(request)
+    return request
+
+
+def advance_requests(peer: LocalPeer) -> None:
+    """Apply decisions, end obsolete requests and tell the stewards, in a transaction of its own."""
+    store = peer.home[ApprovalStore]
+    has_problem = peer.home.problems.list_open("no_mailbox", "stale_approvals")
+    if has_problem or have_rules_changed(peer) or store.list_open() or store.list_unreported():
+        with peer.home.transaction(durable=False):
+            expire_requests(peer)
+            _report_unanswered(peer)
+            send_requests(peer)
+            _send_withdrawals(peer)
+
+
+def send_requests(peer: LocalPeer) -> None:
+    """Queue each open request for every steward's mailbox that has not been sent it yet."""
+    auth = get_authorization(peer)
+    requests = peer.home[ApprovalStore].list_open()
+    for request in requests:
+        details = request.details
+        for mailbox in map(peer.full_address, auth.mailboxes):
+            if mailbox not in details["mailboxes"] and is_within_auto_send_limit(peer, mailbox):
+                body = Request(
+                    audience=details["audience"],
+                    item=canonical.decode(peer.home.messages.get(request.id).data),
+                    rule=details["rule"][:500],
+                    until=details["deadline_ms"],
+                )
+                peer.home.sent.add([compose_automatic(peer, body)], mailbox, peer.clock.wall_ms())
+                details["mailboxes"].append(mailbox)
+                peer.home[ApprovalStore].save(request)
+    _update_problem(
+        peer,
+        "no_mailbox",
+        0 if auth.mailboxes or auth.is_mailbox else len(requests),
+        "waiting for approval, but no steward has a mailbox (a peer that receives approval "
+        "requests) in this cluster",
+        "a steward must join as a peer and be admitted with `peer member admit NAME --steward`",
+    )
+
+
+def _send_withdrawals(peer: LocalPeer) -> None:
+    """Tell the stewards which requests no longer need a decision (ASK-18)."""
+    for request in peer.home[ApprovalStore].list_unreported():
+        body = Escalation(
+            key=f"request:{request.details['audience']}:{request.id}",
+            text=f"the approval request {request.id[:8]} is withdrawn and needs no decision",
+            severity="info",
+            resolved=True,
+        )
+        for mailbox in list(request.details["mailboxes"]):
+            if peer.short_name(mailbox) in get_authorization(peer).mailboxes:
+                if not is_within_auto_send_limit(peer, mailbox):
+                    continue
+                peer.home.sent.add([compose_automatic(peer, body)], mailbox, peer.clock.wall_ms())
+            request.details["mailboxes"].remove(mailbox)
+            peer.home[ApprovalStore].save(request)
+
+
+def _report_unanswered(peer: LocalPeer) -> None:
+    """Keep a problem open, which reminds the stewards, while a request is over a day old."""
+    stale_ms = peer.age_ms + (REQUEST_TTL_DAYS - 1) * DAY_MS
+    requests = peer.home[ApprovalStore].list_open()
+    _update_problem(
+        peer,
+        "stale_approvals",
+        sum(request.details["due_ms"] <= stale_ms for request in requests),
+        "still waiting for approval after a day",
+        "a steward must run `peer steward approvals`, and approve or deny each request",
+    )
+
+
+def _update_problem(peer: LocalPeer, kind: str, count: int, text: str, remedy: str) -> None:
+    now = peer.clock.wall_ms()
+    if count:
+        text = f"{format_count(count, 'item is', 'items are')} {text}"
+        peer.home.problems.open_or_update(kind, "critical", text, remedy, now)
+    else:
+        peer.home.problems.resolve(kind, now)
+
+
+def apply_decisions(peer: LocalPeer) -> None:
+    """Apply new approvals, denials and charter changes to the items that wait to be sent.
+
+    Call this before building a page, so that nothing is signed under outdated rules.
+    """
+    if not have_rules_changed(peer):
+        return
+    for request in peer.home[ApprovalStore].list_open() + peer.home[ApprovalStore].list_unsent():
+        _apply_decision(peer, request)
+    for item in peer.home.outgoing.list_unpaged():
+        _reevaluate_queued_item(peer, item)
+    peer.home.state.put(state_keys.APPLIED_RULES_HASH, get_rules_hash(peer))
+
+
+def expire_requests(peer: LocalPeer) -> None:
+    """Apply new decisions, then end the requests that have timed out or become obsolete."""
+    apply_decisions(peer)
+    for request in peer.home[ApprovalStore].list_open():
+        if not _close_if_obsolete(peer, request) and request.details["due_ms"] <= peer.age_ms:
+            close_request(peer, request, "expired")
+            _report_rejection(peer, request, "the approval request expired without a decision")
+
+
+def _apply_decision(peer: LocalPeer, request: Approval) -> None:
+    """Release or drop one held item according to the current decisions and charters."""
+    decision = get_authorization(peer).get_decision(request.digest, peer.address)
+    if decision is not None and decision.decision == "deny":
+        close_request(peer, request, "denied", decision.reason)
+        suffix = f": {decision.reason}" if decision.reason else ""
+        _report_rejection(peer, request, f"denied by a steward{suffix}")
+        return
+    is_open = request.state == "open"
+    if is_open and _close_if_obsolete(peer, request):
+        return
+    now = peer.clock.wall_ms()
+    is_approved = decision is not None and (decision.until is None or now < decision.until)
+    if request.kind == RUN_EFFECT:  # Policy is checked again when the task starts.
+        if is_approved:
+            close_request(peer, request, "approved")
+            load_kind(peer, request.kind).release(request)
+        return
+    stored = peer.home.messages.get(request.id)
+    evaluation = evaluate_policy(peer, stored.kind, stored.audience)
+    if evaluation.verdict == "forbidden":
+        forbid_request(peer, request, evaluation.rule)
+    elif is_open and is_approved:
+        _release_item(peer, request, "approved", "")
+    elif is_open and evaluation.verdict != "approve" and peer.age_ms < request.details["due_ms"]:
+        if evaluation.verdict == "notice":
+            peer.home.outgoing.count_action("notice", evaluation.effect, evaluation.kind)
+        _release_item(peer, request, "withdrawn", NO_LONGER_NEEDED)
+
+
+def close_request(peer: LocalPeer, request: Approval, state: str, reason: str = "") -> None:
+    """Give a request its final state, and drop its item unless it has already been sent."""
+    peer.home[ApprovalStore].close(request.id, state, reason)
+    peer.home.outgoing.drop_item(request.id)
+
+
+def forbid_request(peer: LocalPeer, request: Approval, rule: str) -> None:
+    """Drop the item or fail the task of a request that `rule` now forbids."""
+    close_request(peer, request, "forbidden", rule)
+    details = request.details
+    peer.home.outgoing.count_action("forbidden", details["effect"], details["policy_kind"])
+    _report_rejection(peer, request, rule)
+
+
+def _close_if_obsolete(peer: LocalPeer, request: Approval) -> bool:
+    """Withdraw an open request whose task, insight or recipient is gone; return whether it is."""
+    audience = request.details["audience"]
+    if request.kind == RUN_EFFECT:
+        kind = load_kind(peer, request.kind)
+        if kind.is_waiting(request):
+            return False
+        reason = "the task has ended or moved"
+        kind.release(request)  # Retrying the task creates a new request.
+    elif audience == ALL and peer.home.outgoing.is_superseded(request.id):
+        reason = "the insight was superseded"
+    elif audience != ALL and is_former_member(peer, audience):
+        reason = "its recipient is no longer a member"
+        _report_rejection(peer, request, reason)
+    else:
+        return False
+    close_request(peer, request, "withdrawn", reason)
+    return True
+
+
+def is_former_member(peer: LocalPeer, address: str) -> bool:
+    """Return whether a full address is in the local cluster but has no active key."""
+    return "@" not in peer.short_name(address) and not get_authorization(peer).admits(address)
+
+
+def _release_item(peer: LocalPeer, request: Approval, state: str, reason: str) -> None:
+    """Queue a held item, and add it to the knowledge graph so that it can answer questions."""
+    from peer.kernel.base import ingest  # Deferred: an idle tick does not need it.
+
+    peer.home[ApprovalStore].close(request.id, state, reason)
+    if peer.home.outgoing.release_item(request.id):
+        item = load_stored_item(peer.home.messages.get(request.id).data, understood=True)
+        ingest.ingest_knowledge(peer, item, request.details["audience"])
+
+
+def _reevaluate_queued_item(peer: LocalPeer, item: UnpagedItem) -> None:
+    """Check an item that is not in a page yet against the current policy."""
+    if any(request.state == "approved" for request in peer.home[ApprovalStore].select(id=item.id)):
+        return
+    head = load_stored_item(item.data, understood=True).head
+    # An agent's tasks were checked when it submitted them.
+    by_user = head.is_by_user or head.kind.startswith("task")
+    evaluation = evaluate_policy(peer, head.kind, item.audience, by_user=by_user)
+    if evaluation.verdict == "forbidden":
+        peer.home[ApprovalStore].close(item.id, "forbidden", evaluation.rule)
+        peer.home.outgoing.drop_item(item.id)
+        peer.home.outgoing.count_action("forbidden", evaluation.effect, evaluation.kind)
+        peer.home.problems.open_or_update(
+            "forbidden_item",
+            "warn",
+            f"queued items were dropped by policy, most recently {item.id[:8]}: {evaluation.rule}",
+            "see the charter with `peer network show`, or ask a steward",
+            peer.clock.wall_ms(),
+            f"{evaluation.effect}:{evaluation.kind}",
+        )
+    elif evaluation.verdict == "approve" or _is_denied(peer, item):
+        peer.home.outgoing.hold_item(item.id)
+        request = _create_request(
+            peer, item.id, item.data, item.audience, evaluation, item.due_ms, item.id
+        )
+        _apply_decision(peer, request)
+
+
+def _is_denied(peer: LocalPeer, item: UnpagedItem) -> bool:
+    """Return whether a steward has denied this item (ASK-5).
+
+    A home restored from a backup may have lost the request, but the denial still applies.
+    """
+    digest = compute_request_hash(
+        peer.identity.network, peer.address, item.audience, item_hash(item.data)
+    )
+    decision = get_authorization(peer).get_decision(digest, peer.address)
+    return decision is not None and decision.decision == "deny"
+
+
+def _report_rejection(peer: LocalPeer, request: Approval, reason: str) -> None:
+    """Fail the task, or open a problem for the item, of a request that was not approved."""
+    if request.kind == RUN_EFFECT:  # The reason is shown in the list of failed tasks.
+        load_kind(peer, request.kind).reject(request, reason)
+        return
+    short_id = request.id[:8]
+    action = f"{request.details['effect']} {request.details['policy_kind']}"
+    peer.home.problems.open(
+        "denied_item",
+        "warn",
+        f"item {short_id} ({action}) will not be sent: {reason}",
+        f"view it with `peer message show {short_id}`, then revise it or ask a steward",
+        peer.clock.wall_ms(),
+        request.id,
+    )

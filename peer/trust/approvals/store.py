@@ -1,0 +1,110 @@
+"""Store the requests for approval, the decisions, and the digests that the user was shown."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import field
+from typing import Literal
+
+from peer.kernel.base.text import JsonModel, Row
+from peer.kernel.storage.database import Store
+from soma_protocol.records import record
+
+_COLUMNS = "id, kind, subject, digest, summary, text, decider, state, reason, at, details"
+
+
+@record
+class Approval(JsonModel):
+    """A request for a person's decision, with its outcome.
+
+    Attributes:
+        id: The argument of `peer approve`. It is derived from the content.
+        kind: The name of its `ApprovalKind`.
+        subject: The thing that waits. It stays the same when its content changes.
+        digest: The hash of the content, to which alone a decision applies.
+        summary: One generated line, which quotes nobody.
+        text: The content that is shown. It is untrusted.
+        decider: The person who may decide: this peer's `user`, or a `steward` with a signature.
+        state: `open`, `approved`, `denied` or `withdrawn`. A request to a steward can also be
+            `expired`, `forbidden` by a newer charter, or `invalid`. A stored digest about which
+            nobody has decided is `shown`.
+        reason: The reason for that state.
+        at: The time of the request.
+        details: Further JSON values of its kind.
+        sender: The peer that asks. This and the following attributes are not stored.
+        notes: Further lines to show with it.
+        obstacle: The reason why it can only be denied, or "".
+        request: The ID of the message with which a steward's mailbox was asked, if any.
+        signed: A description of the steward who decided, if any.
+    """
+
+    id: str
+    kind: str
+    subject: str
+    digest: str
+    summary: str = ""
+    text: str = ""
+    decider: Literal["user", "steward"] = "user"
+    state: str = "open"
+    reason: str = ""
+    at: str = ""
+    details: Row = field(default_factory=dict)
+    sender: str = ""
+    notes: tuple[str, ...] = ()
+    obstacle: str = ""
+    request: str | None = None
+    signed: str | None = None
+
+
+class ApprovalStore(Store):
+    """The table `approval`. Lists begin with the oldest row, and writes require a transaction."""
+
+    def save(self, approval: Approval) -> None:
+        """Store an approval, replacing the one with the same kind, subject and digest."""
+        *values, _ = (getattr(approval, name) for name in _COLUMNS.split(", "))
+        self._db.write(
+            f"INSERT OR REPLACE INTO approval ({_COLUMNS})"
+            " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
+            *values,
+            json.dumps(approval.details),
+        )
+
+    def close(self, id: str, state: str, reason: str = "") -> None:
+        """Change the state of the request with an ID, if there is one."""
+        self._db.write("UPDATE approval SET state = ?, reason = ? WHERE id = ?", state, reason, id)
+
+    def delete(self, **values: str) -> None:
+        """Delete the rows whose columns have these values."""
+        self._db.write(f"DELETE FROM approval WHERE {_match(values)}", *values.values())
+
+    def select(self, **values: str) -> list[Approval]:
+        """Return the rows whose columns have these values."""
+        return self._read(_match(values), *values.values(), is_cached="state" in values)
+
+    def list_open(self, decider: str = "steward") -> list[Approval]:
+        """Return the requests that wait for a steward, or for the user."""
+        return [request for request in self.select(state="open") if request.decider == decider]
+
+    def list_unsent(self) -> list[Approval]:
+        """Return the approved requests whose items are not in a page yet."""
+        return self._read(
+            "state = 'approved' AND EXISTS"
+            " (SELECT 1 FROM item WHERE item.id = approval.id AND item.state = 'waiting')"
+        )
+
+    def list_unreported(self) -> list[Approval]:
+        """Return the closed requests that a steward's mailbox still shows as open."""
+        return self._read(
+            "state IN ('withdrawn', 'forbidden') AND json_array_length(details, '$.mailboxes')"
+        )
+
+    def _read(self, condition: str, *values: str, is_cached: bool = True) -> list[Approval]:
+        read = self._db.read_cached if is_cached else self._db.read
+        rows = read(
+            f"SELECT {_COLUMNS} FROM approval WHERE {condition} ORDER BY at, rowid", *values
+        )
+        return [Approval(*[*row[:-1], json.loads(row[-1])]) for row in rows]
+
+
+def _match(values: dict[str, str]) -> str:
+    return " AND ".join(f"{column} = ?" for column in values)
