@@ -303,7 +303,7 @@ def test_request_preview_shows_unknown_fields_of_the_item() -> None:
     item["attachments"] = [{"sha256": REQUEST_HASH, "size": 1, "name": "x", "more": "third"}]
     body = Request(audience="all", item=item, until=5)
     request = parse_request(body, "0" * 64, "core@lab.eu")
-    quoted = "\n".join(_quote_item(request.item))
+    quoted = _quote_item(request.item)
     assert all(word in quoted for word in ("hello", "first", "second", "third", "fourth", "fifth"))
 
 

@@ -64,6 +64,9 @@ class Extension(Manifest):
     }
     approval_kinds = {
         "hosts": "approvals.access:HostApprovals",
+        "permission": "approvals.results:PermissionApprovals",
+        "plan": "approvals.results:PlanApprovals",
+        "result": "approvals.results:ResultApprovals",
         "run": "dispatch.holds:HeldTasks",
         "server": "approvals.access:ServerApprovals",
     }

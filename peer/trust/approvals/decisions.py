@@ -123,4 +123,4 @@ def decide(
     kind.decide(decided, parts)
     kind.start_work()
     current = {(each.id, each.state): each for each in kind.list_requests()}
-    return current.get((decided.id, decided.state), decided)
+    return current.get((decided.id, decided.state), replace(decided, notes=tuple(kind.warnings)))

@@ -28,10 +28,15 @@ ID_CHARS = 16  # A requester could find other content for a shorter ID.
 
 
 class ApprovalKind:
-    """The subjects of one kind. A subclass overrides only the methods that it needs."""
+    """The subjects of one kind. A subclass overrides only the methods that it needs.
+
+    Attributes:
+        warnings: The lines that `decide` has added, to be shown with the outcome.
+    """
 
     def __init__(self, peer: LocalPeer) -> None:
         self.peer = peer
+        self.warnings: list[str] = []
 
     def list_requests(self) -> Iterable[Approval]:
         """Return the result of `build_request` for the present content of each subject."""

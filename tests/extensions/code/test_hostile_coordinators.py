@@ -119,7 +119,7 @@ def test_approved_shell_command_cannot_be_repeated_by_returning_its_result(squad
     deliver(squad, "core", "scout", forge_submission(core, scout, method="shell", options=options))
     tick(squad, "kay")
     [request] = list_signed_requests(squad.peers["kay"])
-    decide_request(squad, request["id"])
+    decide_request(squad, request.id)
     tick(squad, "scout", "scout")
     assert run_ready_tasks(scout) == ["make"]
     again = TaskEvent(task=TASK_ID, term=1, attempt=1, action="reject", text="again", seq=1)
@@ -136,7 +136,7 @@ def test_approved_shell_attempt_cannot_be_assigned_again(squad: Network) -> None
     deliver(squad, "core", "scout", assignment)
     tick(squad, "kay")
     [request] = list_signed_requests(squad.peers["kay"])
-    decide_request(squad, request["id"])
+    decide_request(squad, request.id)
     tick(squad, "scout")
     assert run_ready_tasks(scout) == ["make"]
     rewound = replace(assignment.task, revision=2, state="open", assignee=None, attempt=0)

@@ -38,7 +38,7 @@ HOLD_INSIGHTS = Rule(effect="publish", kind="insight", verdict="approve")
 def list_states(network: Network) -> list[str]:
     """Let the peers tick, and return the states of the requests that the steward has received."""
     network.run_rounds(3)
-    return [row["state"] for row in list_signed_requests(network.peers["kay"])]
+    return [row.state for row in list_signed_requests(network.peers["kay"])]
 
 
 def set_squad(network: Network, *names: str) -> None:

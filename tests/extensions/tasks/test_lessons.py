@@ -128,7 +128,7 @@ def test_submitter_outside_the_squad_recalls_the_lesson() -> None:
     submit.add_task(kay, "Repair the valve.", options=TaskOptions(on="scout", squad="dev"))
     network.run_rounds(3, hours=0)
     [request] = homes.list_open_approvals(network.peers["scout"])
-    decide_request(network, request.item)
+    decide_request(network, request.id)
     network.run_rounds(2, hours=0)
     finish_tasks(network.peers["scout"])
     network.run_rounds(4, hours=0)

@@ -99,9 +99,9 @@ def test_remote_shell_task_always_needs_approval_and_agent_task_only_outside_the
     if needs_approval:
         network.run_rounds()
         [row] = list_signed_requests(network.peers["kay"])
-        assert (row["from"], row["text"]) == ("scout", "make clean")
-        assert "core@" in row["rule"]
-        decide_request(network, row["id"][:8])
+        assert (row.sender, row.text.splitlines()[0]) == ("scout", "make clean")
+        assert "core@" in row.details["rule"]
+        decide_request(network, row.id[:8])
         network.run_rounds(2)
         assert run_ready_tasks(scout) == ["make clean"]
     network.run_rounds(2)

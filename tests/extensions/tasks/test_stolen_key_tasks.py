@@ -85,9 +85,9 @@ def test_approval_that_a_reset_voids_has_to_be_given_again() -> None:
     def approve() -> None:
         network.run_rounds(2)
         rows = list_signed_requests(network.peers["kay"])
-        (request,) = [row for row in rows if row["state"] == "open" and row["id"] not in seen]
-        seen.add(request["id"])
-        decide_request(network, request["id"])
+        (request,) = [row for row in rows if row.state == "open" and row.id not in seen]
+        seen.add(request.id)
+        decide_request(network, request.id)
         network.run_rounds(2)
 
     seen: set[str] = set()

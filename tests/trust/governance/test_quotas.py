@@ -360,7 +360,7 @@ def test_steward_over_quota_can_still_approve_open_request(
     for number in range(12):
         approve(f"{number:064x}")
     for _ in range(3):
-        approve(request.hash)
+        approve(request.digest)
     delegated.tick()
     assert not homes.list_open_approvals(network.peers["core"])
     assert count_unversioned(delegated, "core") <= 5, "only one approval may exceed the quota"

@@ -33,7 +33,7 @@ from peer.trust.approvals.kinds import (
     require_approval,
     store_decision,
 )
-from peer.trust.approvals.store import Approval
+from peer.trust.approvals.store import Approval, ApprovalStore
 from soma_protocol.records import field_names, replace
 
 if TYPE_CHECKING:
@@ -165,6 +165,12 @@ def store_tools(peer: LocalPeer, approval: Approval, tools: Sequence[str]) -> No
     with peer.home.db.atomic(durable=True):
         store_decision(peer, replace(approval, state=state, details={"tools": list(tools)}))
         peer.home.problems.resolve("tool_server", peer.clock.wall_ms(), approval.subject)
+
+
+def list_approved_tools(peer: LocalPeer, key: str) -> Sequence[str]:
+    """Return the tools of an approval, even if the server's definition has changed since."""
+    approvals = peer.home[ApprovalStore].select(kind="server", subject=key, state="approved")
+    return [tool for approval in approvals for tool in approval.details["tools"]]
 
 
 def _load_salt(peer: LocalPeer) -> str:

@@ -33,7 +33,6 @@ from peer.extensions.tasks.worker.attempt import Attempt
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
-from peer.trust.approvals.store import ApprovalStore
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError, UsageError
 
@@ -173,9 +172,7 @@ def approve_server(peer: LocalPeer, request: ToolRequest, patterns: Sequence[str
     """
     require_user(peer.caller, "approve MCP servers")
     assert request.definition is not None
-    key = request.approval.subject
-    earlier = peer.home[ApprovalStore].select(kind="server", subject=key, state="approved")
-    tools = patterns or (earlier[0].details["tools"] if earlier else ["*"])
+    tools = patterns or approvals.list_approved_tools(peer, request.approval.subject) or ["*"]
     if not request.definition.is_sandboxed:
         with ExitStack() as stack:
             gateway = GatewayProcess(peer, stack, peer.entropy.random_bytes(8).hex())

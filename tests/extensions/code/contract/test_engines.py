@@ -264,7 +264,7 @@ def test_engine_gets_only_its_task_tools_and_approved_mcp_tools_and_reports_its_
         ):
             path.write_text(json.dumps(json.loads(path.read_text()) | {key: {"private": entry}}))
         task_id = rig.submit("Fix the price.", "--repo", str(shop), *options.split())
-        rig.wait_for(task_id, lambda task: "peer task allow" in (task["reason"] or ""))
+        rig.wait_for(task_id, lambda task: "peer approve" in (task["reason"] or ""))
         assert not requests
         approve_servers(rig.account, "--tool", "run", "--tool", "Get-*")
         task = rig.wait_for(task_id)

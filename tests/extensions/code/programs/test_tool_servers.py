@@ -93,7 +93,7 @@ def test_task_on_another_machine_uses_its_equipment_and_cannot_steal_a_servers_t
             account("tick")
         options = ("--json", "--repo", str(shop), "--on", "desktop")
         task_id = laptop("do", *options, "Migrate the prices.").json["id"]
-        wait_for(lambda task: "peer task allow" in (task["reason"] or ""))
+        wait_for(lambda task: "peer approve" in (task["reason"] or ""))
         assert not model.requests
         assert TOKEN not in desktop("task", "allow").stdout + desktop("status").stdout
         approve_servers(desktop, "--tool", "[!e]*")

@@ -72,7 +72,8 @@ def wait_for_task(account: PeerCli, task_id: str, state: str = "") -> Json:
         account("tick", "--all", env={"PEER_NAME": ""})
         if task["awaiting_approval"]:
             for request in account("steward", "approvals", "--json", env={"PEER_NAME": ""}).json:
-                account("steward", "approve", request["id"], env={"PEER_NAME": ""})
+                if request["decider"] == "steward":
+                    account("steward", "approve", request["id"], env={"PEER_NAME": ""})
     pytest.fail(f"the task hangs: {task}")
 
 

@@ -70,7 +70,7 @@ def submit(shop: RepositoryPeer, *tools: str, **repository_servers: object) -> T
 
 def approve(shop: RepositoryPeer, *tools: str) -> None:
     request = list_tool_requests(shop.peer)[-1]
-    tool_servers.decide_tool_request(shop.peer, request, tools, is_approved=True)
+    tool_servers.approve_server(shop.peer, request, tools)
 
 
 def call_tools(shop: RepositoryPeer, *calls: str) -> list[str | None]:
@@ -178,7 +178,7 @@ def test_broken_server_of_the_owner_is_not_approved_and_its_secret_is_not_shown(
     define_owner_servers(Path.home(), docs=OWNER_SERVER | {"args": arguments})
     with pytest.raises(tool_servers.ServerStartError, match=r"rejected \[secret\]"):
         submit(shop)
-    assert not list_tool_requests(shop.peer)[0].is_approved
+    assert not list_tool_requests(shop.peer)[0].tools
 
 
 def test_late_call_does_not_restart_a_stopped_server() -> None:
