@@ -55,7 +55,7 @@ def test_agent_shell_task_waits_for_approval_of_that_exact_task() -> None:
     assert again.awaiting_approval, "an approval covers one task"
 
 
-@pytest.mark.parametrize("end", ["denied", "lapsed"])
+@pytest.mark.parametrize("end", ["denied", "expired"])
 def test_denied_or_expired_request_fails_the_task_and_retry_asks_again(end: str) -> None:
     network = make_governed_network()
     core = network.peers["core"]
@@ -71,7 +71,7 @@ def test_denied_or_expired_request_fails_the_task_and_retry_asks_again(end: str)
     current = homes.get_task(core, task.id)
     reason = {
         "denied": "denied by a steward: no!",
-        "lapsed": "the approval request expired without a decision",
+        "expired": "the approval request expired without a decision",
     }[end]
     assert (current.state, current.reason) == ("failed", reason)
     commands.retry_task(core, task.id)

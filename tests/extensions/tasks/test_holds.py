@@ -13,7 +13,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.mail.publication import extend_superseded
 from peer.kernel.mail.replies import retract_item
 from peer.trust.approvals.mailbox import list_signed_requests
-from peer.trust.governance.escalations import send_escalations
+from peer.trust.approvals.signed import advance_requests
 from peer.trust.governance.refresh import refresh_documents
 from soma_protocol.errors import NotFoundError, SomaError
 from soma_protocol.governance.documents import Rule
@@ -168,7 +168,7 @@ def test_released_item_is_held_again_if_the_charter_tightens_before_it_is_sent()
     network.sign_charter(ALLOW_NOOP)
     core.last_polled_ms.clear()
     refresh_documents(core)
-    send_escalations(core)
+    advance_requests(core)
     assert homes.list_approvals(core)[0].state == "withdrawn"
     network.sign_charter(HOLD_INSIGHTS)
     assert list_states(network) == ["open"]

@@ -13,7 +13,8 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.approvals.decisions import decide, list_approvals
 from soma_protocol.errors import HumanNeededError, UsageError
 from tests.support.homes import tasks as homes
-from tests.support.tasks.drafts import add_draft, claim_next_task, core, show
+from tests.support.tasks.cli import claim_next_task
+from tests.support.tasks.drafts import add_draft, core, show
 
 __all__ = ["core"]
 

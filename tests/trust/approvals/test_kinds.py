@@ -124,7 +124,8 @@ def test_request_disappears_with_its_subject(
     [item] = list_action_items(core, offline=True)
     assert (item.kind, item.needs_user, "upload shop" in item.text) == ("approval", True, True)
     deploys.SCRIPT.unlink()
-    assert list_action_items(core, offline=True) == list_approvals(core) == []
+    assert not list_action_items(core, offline=True)
+    assert not list_approvals(core)
     network.tick("core")
     assert core.home[ApprovalStore].select(kind="deploy") == []
 
@@ -146,7 +147,7 @@ def test_agent_neither_reads_nor_decides_a_request(
 
 @pytest.mark.integration
 def test_commands_list_and_decide_the_added_kind(tmp_path: Path) -> None:
-    cli = make_network(tmp_path, "core")
+    cli = make_network(tmp_path)
     script = install_extension(tmp_path / "site")
     cli.env |= {"PYTHONPATH": str(tmp_path / "site"), "PEER_NAME": "core"}
     cli("tick")
@@ -155,7 +156,7 @@ def test_commands_list_and_decide_the_added_kind(tmp_path: Path) -> None:
         assert "upload shop" in screen
         assert f"peer approve {request['id']}" in screen
         assert "steward" not in screen
-    cli("approve", request["id"], env={"CLAUDECODE": "1"}, code=6)
+    cli("approve", request["id"], env={"GEMINI_CLI": "1"}, code=6)
     assert cli("approve", request["id"], "--json").json["state"] == "approved"
     assert cli("approve", "--json").json == []
     script.write_text("erase shop")
