@@ -6,11 +6,12 @@ from collections.abc import Iterator, Sequence
 
 import click
 
-from peer.interfaces.cli.arguments import TextCommand, reason_option, require_single_line
+from peer.interfaces.cli.arguments import TextCommand, reason_option
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.signing import open_signing, passphrase_option
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
+from peer.interfaces.parameters import parse_line
 from peer.interfaces.views.approvals import describe_approvals, format_id, suggest_decision
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.approvals.decisions import decide, find_approval
@@ -126,7 +127,7 @@ def run_decision(
     Raises:
         HumanNeededError: The request needs a steward, and `peer` is not a steward's mailbox.
     """
-    reason = require_single_line(reason, "the reason")
+    reason = parse_line(reason, "the reason")
     if request.decider == "user":
         decided = decide(peer, request, approve=approve, reason=reason, parts=parts)
         output.print_committed(invocation, decided, lambda: format_approval(decided))
