@@ -39,6 +39,7 @@ from soma_protocol.errors import HomeError, NotFoundError, UsageError
 from soma_protocol.governance.documents import Member, Roster
 from soma_protocol.governance.pools import derive_worker_prefix
 from soma_protocol.names import get_worker_pool
+from soma_protocol.remote_text import RemoteText
 
 if TYPE_CHECKING:
     from peer.kernel.storage.knowledge.graph import KnowledgeNode
@@ -335,6 +336,15 @@ def allows(peer: LocalPeer, action: Action, *authors: str) -> bool:
 def is_hidden_from_caller(peer: LocalPeer, *authors: str) -> bool:
     """Return whether a model is calling, and may not be shown these authors' text (SESS-7)."""
     return peer.caller.is_agent and not allows(peer, Action.SHOW_TEXT, *authors)
+
+
+def show(peer: LocalPeer, text: str | RemoteText) -> str:
+    """Return a text for the caller, or `WITHHELD_TEXT` if that is a model that may not see it."""
+    if isinstance(text, str):
+        return text
+    party = Party.UNKNOWN if text.author is None else classify(peer, text.author)
+    is_hidden = peer.caller.is_agent and not is_allowed(Action.SHOW_TEXT, [party])
+    return WITHHELD_TEXT if is_hidden else text.reveal()
 
 
 class ReceivedMessage(Protocol):

@@ -12,6 +12,7 @@ place and may be read stale, so they are numbered.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Annotated, Any, Final, Literal, Protocol, TypeVar
 
@@ -248,6 +249,7 @@ def verify_card(data: bytes, network: str, name: str, cluster: str) -> Card:
 
 
 HEARTBEAT: Final = "soma/heartbeat/1"
+LIFECYCLES: Final = ("warm", "busy", "idle", "paused", "left")
 
 
 @record(kw_only=True)
@@ -338,7 +340,7 @@ class Heartbeat:
         tick: The number of ticks run. A heartbeat written only to announce mail keeps the old
             value.
         next_tick_ms: The announced interval until the next tick.
-        lifecycle: `warm`, `busy`, `idle`, `paused` or `left`. Newer versions may use other words.
+        lifecycle: One of `LIFECYCLES`. Newer versions may use other words.
         resident: Whether a daemon runs the peer, so that a joiner can expect a prompt answer.
         feed: The newest page of the peer's feed.
         pending_recipients: The peers that have messages waiting in this peer's outbox.
@@ -432,6 +434,7 @@ def verify_heartbeat(data: bytes, network: str, author: str) -> Heartbeat:
 
 
 RECEIPT: Final = "soma/receipt/1"
+_PAGE_RULE_PATTERN = r"(CANON|CRYPT|ENV|ITEM|PAGE|POOL|SIG|STREAM)-[0-9]{1,3}"
 SeqRange = tuple[Seq, Seq]
 
 
@@ -542,7 +545,16 @@ def verify_receipt(data: bytes, network: str, recipient: str, author: str) -> Re
     receipt = verify_peer_document(data, RECEIPT, Receipt, "RCPT", expected)
     for stream in receipt.streams:
         _check_stream_counters(stream)
-    return receipt
+    return replace(receipt, streams=tuple(map(_keep_rule_ids, receipt.streams)))
+
+
+def _keep_rule_ids(stream: StreamReceipt) -> StreamReceipt:
+    """Replace each `rule` that is no id of a rule for pages, because it is free text (RCPT-17)."""
+    refused = tuple(
+        page if re.fullmatch(_PAGE_RULE_PATTERN, page.rule) else replace(page, rule="unknown")
+        for page in stream.refused
+    )
+    return replace(stream, refused=refused) if refused else stream
 
 
 def _check_stream_counters(stream: StreamReceipt) -> None:

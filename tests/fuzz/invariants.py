@@ -130,7 +130,7 @@ def _check_no_alarms(world: World, name: str) -> Iterator[str]:
     peer = world.network.peers[name]
     for problem in homes.list_problems(peer):
         if problem.key.startswith(ALARM_PREFIXES):
-            yield f"raised a false alarm: {problem.key}: {problem.text}"
+            yield f"raised a false alarm: {problem.key}: {problem.text!r}"
     if homes.get_pause_reason(peer) is not None:
         yield f"paused itself: {homes.get_pause_reason(peer)}"
     for proof in homes.list_proofs(peer):

@@ -36,4 +36,4 @@ def check_notifications(identities: Iterable[tuple[str, Identity]]) -> Findings:
                 if all(problem.subject != name for problem in failures):
                     yield finding_ok(check, f"{name} has a valid URL")
         for problem in failures:
-            yield finding_warn(check, problem.text, problem.remedy)
+            yield finding_warn(check, str(problem.text), problem.remedy)

@@ -21,6 +21,7 @@ from peer.kernel.base.text import Row, format_timestamp
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import Identity
 from peer.service.findings import Findings, finding_critical, finding_warn
+from peer.trust.policy import show
 from soma_protocol.errors import SomaError
 
 _STALE_AFTER_MS = 30 * 60_000
@@ -72,7 +73,7 @@ def check_forges(identities: Iterable[tuple[str, Identity]]) -> Findings:
 def _list_problems(peer: LocalPeer) -> Iterator[ActionItem]:
     for problem in peer.home.problems.list_open("forge", "publication"):
         kind, _, subject, severity, text, remedy, since_ms, *_ = problem
-        yield make_action_item(peer, kind, subject, text, remedy, since_ms, severity)
+        yield make_action_item(peer, kind, subject, show(peer, text), remedy, since_ms, severity)
     yield from list_stale_poll_items(peer)
 
 

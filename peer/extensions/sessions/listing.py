@@ -13,7 +13,6 @@ from peer.kernel.base.text import (
     format_timestamp,
     truncate,
 )
-from peer.trust.policy import is_hidden_from_caller
 from soma_protocol.records import record
 
 
@@ -53,7 +52,6 @@ def list_sessions(peer: LocalPeer) -> list[Session]:
             None if session.stuck_at is None else format_timestamp(session.stuck_at),
         )
         for session in list_cluster_sessions(peer)
-        if not is_hidden_from_caller(peer, session.peer)
     ]
 
 

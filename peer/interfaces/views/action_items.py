@@ -34,7 +34,7 @@ from peer.kernel.storage.problems import OUTAGE_REMEDY, Problem
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import has_agents
 from peer.trust.governance.refresh import read_local_documents, verify_marker
-from peer.trust.policy import WITHHELD_TEXT, is_hidden_from_caller
+from peer.trust.policy import WITHHELD_TEXT, is_hidden_from_caller, show
 from peer.trust.stewards.verify import list_signed_halts
 from soma_protocol.errors import ShareError
 from soma_protocol.messages import Escalation
@@ -65,7 +65,7 @@ def list_action_items(
     for hooks in list_hooks(ViewHooks):
         items = hooks.revise_action_items(peer, items)
     items = [redact_untrusted(peer, item, item.sender) for item in items]
-    if peer.caller.session_id is not None:
+    if peer.caller.is_agent:
         items = list(_restrict_to_agent(peer, items))
     return sorted(items, key=lambda item: (not item.needs_user, item.severity != "critical"))
 
@@ -148,7 +148,7 @@ def _list_agent_items(peer: LocalPeer) -> Iterator[ActionItem]:
 
 def _convert_problem(peer: LocalPeer, problem: Problem) -> ActionItem:
     kind, author, subject, severity, text, remedy, since_ms, item_id, *_ = problem
-    item = make_action_item(peer, kind, subject, text, remedy, since_ms, severity)
+    item = make_action_item(peer, kind, subject, show(peer, text), remedy, since_ms, severity)
     return replace(item, sender=peer.short_name(author or peer.address), id=item_id)
 
 

@@ -22,7 +22,7 @@ from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.mail.message import Message
 from peer.kernel.storage.problems import Problem
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.policy import is_hidden_from_caller
+from peer.trust.policy import is_hidden_from_caller, show
 
 T = TypeVar("T")
 GroupKey = tuple[str, str]
@@ -96,11 +96,13 @@ def _summarize_problems(peer: LocalPeer, problems: list[Problem]) -> Iterator[Ra
         if problem.author:
             suffix = ", now resolved" if problem.resolved_at else ""
             text = f"{peer.short_name(problem.author)} reported a problem{suffix}"
-            quote = problem.text.removeprefix(f"{problem.author}: ")
+            quote = show(peer, problem.text).removeprefix(f"{problem.author}: ")
             entry = make_entry(problem.since_ms, text, quote, "message", problem.item or "")
         else:
             suffix = " (resolved)" if problem.resolved_at else ""
-            entry = make_entry(problem.since_ms, one_line(problem.text, _MAX_QUOTE_CHARS) + suffix)
+            entry = make_entry(
+                problem.since_ms, one_line(show(peer, problem.text), _MAX_QUOTE_CHARS) + suffix
+            )
         yield 3 if problem.resolved_at else 7, problem.since_ms, entry
 
 

@@ -24,7 +24,7 @@ from peer.kernel.storage.turns import TurnRecord
 from peer.kernel.storage.usage import UsageStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import open_home_peer
-from peer.trust.policy import Action, find_allowed_ids
+from peer.trust.policy import Action, find_allowed_ids, show
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError, SomaError
 from soma_protocol.peer_documents import AgentStatus
@@ -105,7 +105,7 @@ def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSumma
             if name not in get_authorization(peer).active_members:
                 status = replace(status, state="joining", reason="it is not admitted")
             elif problems := agent.home.problems.list_open("paused"):
-                status = replace(status, state="paused", reason=problems[0].text)
+                status = replace(status, state="paused", reason=show(peer, problems[0].text))
             elif status.state == "busy" and launcher.find_dead_turn(agent):
                 status = replace(status, state="idle")
             unread = agent.home.messages.list_inbox(include_read=False, limit=_MAX_SCANNED_MESSAGES)

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from peer.kernel.base.effective_documents import load_effective_roster
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery.hooks import may_disclose
 from peer.kernel.storage import Home
 from peer.kernel.storage.mail.message_events import EVENT_TYPES, MessageEvent
-from peer.trust.policy import Action, allows
+from peer.trust.policy import Action, Classifier, allows
 from soma_protocol import limits
 from soma_protocol.peer_documents import MessageProgress, ProgressEvent
 
@@ -49,12 +50,16 @@ def build_progress(peer: LocalPeer, author: str) -> tuple[MessageProgress, ...] 
                 reason=event.reason or None,
             )
             for event in store.list_events(item_id)[-limits.progress_events_max :]
-            # A guest learns neither which session got a message nor when it was read.
-            if is_trusted or (event.reason == "untrusted" and not event.session)
+            if is_trusted or _is_for_guests(event)
         )
         if events:
             entries.append(MessageProgress(item=item_id, events=events))
     return tuple(entries) or None
+
+
+def _is_for_guests(event: MessageEvent | ProgressEvent) -> bool:
+    """Return whether an event neither tells about a session nor contains a freely chosen word."""
+    return event.reason == "untrusted" and not event.session
 
 
 def _may_report_to(peer: LocalPeer, author: str) -> bool:
@@ -73,8 +78,12 @@ def extract_reported_events(
         now_ms: The wall-clock time. The recipient's clock may be wrong, so each event's time is
             limited to the period between the sending of its message and this time.
     """
+    if not receipt.progress:
+        return {}
+    roster = load_effective_roster(home, receipt.network, receipt.author.partition("@")[2])
+    is_trusted = Classifier(home, receipt.author, roster).allows(Action.SHOW_TEXT, receipt.reader)
     events_by_id = {}
-    for entry in receipt.progress or ():
+    for entry in receipt.progress:
         sent_ms = home.message_events.get_sent_time(entry.item, receipt.reader)
         if sent_ms is not None:
             events_by_id[entry.item] = [
@@ -85,7 +94,7 @@ def extract_reported_events(
                     event.reason or "",
                 )
                 for event in entry.events
-                if event.event in EVENT_TYPES
+                if event.event in EVENT_TYPES and (is_trusted or _is_for_guests(event))
             ]
     return events_by_id
 

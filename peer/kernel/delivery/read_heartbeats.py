@@ -39,7 +39,7 @@ from soma_protocol.failure_detector import classify_liveness, update_mean_interv
 from soma_protocol.governance.documents import ORDER, Member
 from soma_protocol.names import get_worker_pool
 from soma_protocol.page import ALL, Stream
-from soma_protocol.peer_documents import Heartbeat, verify_heartbeat
+from soma_protocol.peer_documents import LIFECYCLES, Heartbeat, verify_heartbeat
 from soma_registry import layout, peer_folder
 from soma_registry.interface import content_digest
 
@@ -313,7 +313,7 @@ def _build_neighbour(
         heartbeat.seq,
         heartbeat.tick,
         heartbeat.at,
-        heartbeat.lifecycle,
+        heartbeat.lifecycle if heartbeat.lifecycle in LIFECYCLES else "other",
         heartbeat.next_tick_ms,
         mean_ms,
         now.boot_id,

@@ -22,6 +22,7 @@ from peer.trust.governance.charter_rules import (
     find_exceeded_budget,
     is_within_auto_send_limit,
 )
+from peer.trust.policy import show
 from soma_protocol import DAY_MS, canonical, health_issues
 from soma_protocol.health_issues import HealthIssue, IssueState
 from soma_protocol.messages import Alert, ItemHead, Severity, build_item
@@ -102,7 +103,7 @@ def _resolve_if_due(peer: LocalPeer, problem: Problem, result: CheckResult | Non
     if not is_gone or health_issues.next_alert_action(None, state, peer.age_ms) != "resolve":
         return None
     peer.home.problems.resolve("health_check", peer.clock.wall_ms(), problem.subject)
-    text = f"{RESOLVED_TEXT}: {problem.text}" if problem.item else None
+    text = f"{RESOLVED_TEXT}: {show(peer, problem.text)}" if problem.item else None
     if text and not _publish_alert(peer, text, "info", problem.item) and _may_publish_later(peer):
         return None
     peer.home.problems.clear_alert_state(problem.subject)

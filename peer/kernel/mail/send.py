@@ -58,6 +58,7 @@ from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import Authorization, get_authorization
 from peer.trust.governance.pool_rights import check_pool_mail
 from peer.trust.governance.secret_screening import screen_body
+from peer.trust.policy import show
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import (
     HumanNeededError,
@@ -485,7 +486,7 @@ def check_may_send(peer: LocalPeer) -> Authorization:
     authorization = get_authorization(peer)
     if authorization.member is None and not key_state.is_rotation_due(peer):
         if joining := peer.home.problems.list_open("joining"):
-            raise HumanNeededError(joining[0].text, joining[0].remedy)
+            raise HumanNeededError(show(peer, joining[0].text), joining[0].remedy)
         raise HumanNeededError(
             f"{peer.name} is not admitted as of its last sync; ask a steward to run `peer member "
             f"admit {peer.name}`, then run `peer tick`"

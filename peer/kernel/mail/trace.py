@@ -424,7 +424,7 @@ def _inspect_receipt(
     try:
         data = read_receipt(share, recipient, cluster, author)
     except UndecryptableError as error:
-        yield "refused", path, f"the file is not a valid receipt: {error.violation}", None
+        yield "refused", path, f"the file is not a valid receipt ({error.violation.rule})", None
         return
     except (MissingError, ShareDeniedError, *INVALID_FILE_ERRORS):
         yield (
@@ -437,7 +437,7 @@ def _inspect_receipt(
     try:
         receipt = verify_receipt(data, network, message.audience, message.author)
     except RuleError as error:
-        yield "refused", path, f"the file is not a valid receipt: {error}", None
+        yield "refused", path, f"the file is not a valid receipt ({error.rule})", None
         return
     status, text = _describe_page_status(receipt, *position)
     text = f"receipt {receipt.seq} from {recipient}: {text}"

@@ -20,7 +20,7 @@ from peer.kernel.mail.wake_reasons import DESCRIPTIONS
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import open_home_peer
-from peer.trust.policy import Action, build_classifier, is_allowed, is_for_steward_only
+from peer.trust.policy import Action, build_classifier, is_allowed, is_for_steward_only, show
 from soma_protocol import canonical, limits
 from soma_protocol.encrypted_fields import (
     build_heartbeat_context,
@@ -32,6 +32,7 @@ from soma_protocol.failure_detector import classify_liveness
 from soma_protocol.page import ALL
 from soma_protocol.peer_documents import HEARTBEAT
 from soma_protocol.records import record
+from soma_protocol.remote_text import RemoteText
 from soma_protocol.signing import parse_envelope
 from soma_registry import layout
 from soma_registry.batch import get_batching
@@ -107,7 +108,7 @@ def explain_recipient(peer: LocalPeer, name: str, to_session: str) -> NotWoken |
         status = _read_agent_status(peer, name)
         if status.get("state") == "paused":
             detail = one_line(str(status.get("reason", "")), limits.line_chars_max)
-            return NotWoken(name, "paused", detail)
+            return NotWoken(name, "paused", show(peer, RemoteText(detail, name)))
     return NotWoken(name, reason) if reason else None
 
 

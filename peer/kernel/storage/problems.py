@@ -7,11 +7,12 @@ open until it is resolved. `peer.interfaces.views.action_items` shows the open o
 
 from __future__ import annotations
 
-from collections.abc import Container
-from typing import TYPE_CHECKING, NamedTuple
+from collections.abc import Container, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from peer.kernel.storage.database import Store
 from soma_protocol import DAY_MS
+from soma_protocol.remote_text import RemoteText
 
 if TYPE_CHECKING:
     from soma_protocol.health_issues import IssueState
@@ -40,9 +41,10 @@ class Problem(NamedTuple):
     """A condition that the user should know about.
 
     Attributes:
-        author: The address of the peer whose item the text quotes, or "" for a local problem.
+        author: The address of the peer whose words the text quotes, or "" for a local problem.
         subject: Distinguishes the problems of one kind, such as by a peer's name.
         severity: `info`, `warn`, or `critical` if a person has to act.
+        text: The description, which is a `RemoteText` if the problem has an author.
         since_ms: The wall-clock time at which it was opened.
         item: The id of the item that the text quotes, or of a health check's first alert.
         resolved_at: The wall-clock time at which it was resolved.
@@ -58,7 +60,7 @@ class Problem(NamedTuple):
     author: str
     subject: str
     severity: Severity
-    text: str
+    text: str | RemoteText
     remedy: str
     since_ms: int
     item: str | None
@@ -78,6 +80,13 @@ class Problem(NamedTuple):
 _SELECT = f"SELECT {', '.join(Problem._fields)} FROM problem"
 _HEALTH_CHECK = "kind = 'health_check'"
 _ORDER = "ORDER BY since_ms, kind, author, subject"
+
+
+def _load_problem(row: Sequence[Any]) -> Problem:
+    problem = Problem(*row)
+    if problem.author and isinstance(problem.text, str):
+        return problem._replace(text=RemoteText(problem.text, problem.author))
+    return problem
 
 
 class ProblemStore(Store):
@@ -105,12 +114,11 @@ class ProblemStore(Store):
         self,
         kind: str,
         severity: Severity,
-        text: str,
+        text: str | RemoteText,
         remedy: str,
         now_ms: int,
         subject: str = "",
         *,
-        author: str = "",
         item: str | None = None,
     ) -> None:
         """Open a problem, or replace the content of the open one.
@@ -118,6 +126,10 @@ class ProblemStore(Store):
         A new text resets the problem's time to the wall-clock time `now_ms`; a new severity alone
         does not. `Problem` describes the other arguments.
         """
+        author = ""
+        if isinstance(text, RemoteText):
+            assert text.author, "an unverified text is quarantined instead"
+            author, text = text.author, text.reveal()
         self._db.write(
             "INSERT INTO problem (kind, author, subject, severity, text, remedy, since_ms, item)"
             " VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8) ON CONFLICT (kind, author, subject) DO UPDATE"
@@ -154,7 +166,7 @@ class ProblemStore(Store):
     def list_open(self, *kinds: str) -> list[Problem]:
         """Return the open problems of the given kinds, or of all kinds, oldest first."""
         rows = self._db.read_cached(f"{_SELECT} WHERE resolved_at IS NULL {_ORDER}")
-        return [Problem(*row) for row in rows if not kinds or row[0] in kinds]
+        return [_load_problem(row) for row in rows if not kinds or row[0] in kinds]
 
     def get_subjects(self, kind: str) -> set[str]:
         """Return the subjects of the open problems of a kind."""
@@ -163,7 +175,7 @@ class ProblemStore(Store):
     def list_since(self, since_ms: int) -> list[Problem]:
         """Return the problems opened since a wall-clock time, resolved or not, oldest first."""
         rows = self._db.read(f"{_SELECT} WHERE since_ms >= ? {_ORDER}", since_ms)
-        return [Problem(*row) for row in rows]
+        return [_load_problem(row) for row in rows]
 
     def prune(self, now_ms: int) -> None:
         """Delete the problems that were resolved long ago, and resolve the expired ones."""
@@ -198,7 +210,7 @@ class ProblemStore(Store):
     def get_failed_checks(self) -> dict[str, Problem]:
         """Return the health checks' problems by subject, until their resolution is published."""
         rows = self._db.read_cached(f"{_SELECT} WHERE {_HEALTH_CHECK} AND last_seen_ms IS NOT NULL")
-        return {problem.subject: problem for problem in map(Problem._make, rows)}
+        return {problem.subject: problem for problem in map(_load_problem, rows)}
 
     def save_alert_state(self, subject: str, state: IssueState) -> None:
         """Store the alert history of a health check's problem."""

@@ -52,6 +52,7 @@ from soma_protocol.messages import (
     build_item,
 )
 from soma_protocol.page import ALL
+from soma_protocol.remote_text import RemoteText
 
 MAX_AUTO_DEPTH = 4
 MAX_AUTO_QUESTIONS = 16  # per peer and thread
@@ -238,7 +239,13 @@ def _apply_local_effect(peer: LocalPeer, effect: Effect, item: Item, audience: s
                 item.id if target is None else _find_original_item(peer, author, target) or item.id
             )
             home.problems.open_or_update(
-                "message", severity, text, remedy, now_ms, original_id, author=author, item=item.id
+                "message",
+                severity,
+                RemoteText(text, author),
+                remedy,
+                now_ms,
+                original_id,
+                item=item.id,
             )
             # An all-clear from the author's next epoch can overtake the alert. One from another
             # cluster may be unverified, so it does not count here.

@@ -25,6 +25,7 @@ from soma_protocol.messages import Alert, Answer, Body, Item, ItemHead, build_it
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 from soma_protocol.relay import build_relay, cluster_of, daily_forwarding_limit, linked_clusters
+from soma_protocol.remote_text import RemoteText
 
 MAX_REFRESH_MS = 30_000
 # Further alerts appear only in the inbox.
@@ -272,14 +273,14 @@ def store_forwarded_alert(peer: LocalPeer, alert: Item, bridge: str) -> None:
     open_count = sum(problem.bridge == bridge for problem in home.relays.list_alert_problems())
     if alert.body.severity != "info" and open_count < max_problems and not is_muted(home, author):
         line = " ".join(alert.body.text.split())[:300]
+        text = f"{authors.label_author(alert.id, author)} via {peer.short_name(bridge)}: {line}"
         home.problems.open_or_update(
             kind,
             "warn",
-            f"{authors.label_author(alert.id, author)} via {peer.short_name(bridge)}: {line}",
+            RemoteText(text, reporter),
             f"contact its author with `peer message reply {alert.id[:8]} TEXT`",
             now_ms,
             subject,
-            author=reporter,
             item=alert.id,
         )
 

@@ -243,7 +243,7 @@ def _check_database(folder: str, identity: Identity, clock: Clock) -> Findings:
 def _check_paused(identity: Identity, home: Home) -> Findings:
     for problem in home.problems.list_open("joining"):
         make_finding = finding_critical if problem.severity == "critical" else finding_warn
-        yield make_finding(f"{identity.name}: joining", problem.text, problem.remedy)
+        yield make_finding(f"{identity.name}: joining", str(problem.text), problem.remedy)
     reason = home.state.get(state_keys.PAUSE_REASON)
     if reason is not None:
         yield finding_critical(f"{identity.name}: paused", reason, CLONE_FIX)

@@ -150,9 +150,11 @@ def _is_published_alert(peer: LocalPeer, problem: Problem) -> bool:
 
 def _build_escalation(problem: Problem, count: int) -> Escalation:
     """Convert a problem to an escalation message, truncating long texts."""
+    # Only a person reads an escalation, so it may quote any peer.
+    text = problem.text if isinstance(problem.text, str) else problem.text.reveal()
     return Escalation(
         key=_to_printable_line(problem.key),
-        text=problem.text[:MAX_TEXT_CHARS],
+        text=text[:MAX_TEXT_CHARS],
         remedy=problem.remedy[:MAX_TEXT_CHARS],
         severity=problem.severity,
         report_count=count,

@@ -73,7 +73,7 @@ def fail_ready_tasks(peer: LocalPeer) -> None:
 
 def list_failures(peer: LocalPeer) -> list[str]:
     return [
-        problem.text
+        str(problem.text)
         for problem in homes.list_problems(peer)
         if problem.key.startswith("notification:")
     ]

@@ -9,6 +9,7 @@ import pytest
 from peer.kernel.mail.quarantine import describe_content, get_claimed_author, suggest_remedy
 from peer.kernel.storage.mail.quarantine import QuarantineEntry
 from soma_protocol import canonical
+from soma_protocol.remote_text import RemoteText
 
 LOCAL_ADDRESS = "scout@lab"
 
@@ -28,7 +29,16 @@ class Entry:
     def stored(self) -> QuarantineEntry:
         size = len(self.data) if self.size < 0 else self.size
         return QuarantineEntry(
-            7, self.file, self.author, self.rule, "because", size, self.data, self.item, 0, 1
+            7,
+            self.file,
+            self.author,
+            self.rule,
+            RemoteText("because", None),
+            size,
+            self.data,
+            self.item,
+            0,
+            1,
         )
 
 

@@ -21,7 +21,7 @@ def test_full_quarantine_drops_oldest_file_contents_but_keeps_rejection_reasons(
             home.quarantine.add(f"file {number}", bytes([number]) * 100, error, number)
         home.quarantine.trim(1)
     entries = home.quarantine.list_all()
-    assert [(entry.reason, len(entry.data), entry.size) for entry in entries] == [
+    assert [(entry.reason.reveal(), len(entry.data), entry.size) for entry in entries] == [
         ("reason 2", 0, 100),
         ("reason 3", 0, 100),
         ("reason 4", 100, 100),

@@ -198,7 +198,7 @@ def test_expiry_problem_counts_all_expired_messages_to_recipient() -> None:
     (problem,) = [
         entry for entry in homes.list_problems(network.peers["core"]) if entry.key.startswith("exp")
     ]
-    assert problem.text.startswith("2 messages to scout expired")
+    assert str(problem.text).startswith("2 messages to scout expired")
 
 
 def test_expiry_is_postponed_if_page_cannot_be_removed_from_shared_folder() -> None:

@@ -10,6 +10,7 @@ from peer.kernel.storage.problems import Problem
 from peer.kernel.storage.turns import TurnRecord
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Severity
+from soma_protocol.remote_text import RemoteText
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_records, _read_rows
 
 
@@ -82,8 +83,11 @@ def pause_peer(owner: HomeOwner, reason: str) -> None:
 
 
 def list_problems(owner: HomeOwner) -> list[Problem]:
-    """Return the open problems, oldest first."""
-    return _get_home(owner).problems.list_open()
+    """Return the open problems, oldest first, with their texts as the user reads them."""
+    return [
+        problem if isinstance(problem.text, str) else problem._replace(text=problem.text.reveal())
+        for problem in _get_home(owner).problems.list_open()
+    ]
 
 
 def get_problem_history(owner: ReadableHome) -> dict[str, bool]:
@@ -106,7 +110,8 @@ def open_problem(
     """Open a problem, or replace the content of the open one."""
     home = _get_home(owner)
     with home.db.atomic():
-        home.problems.open_or_update(kind, severity, text, remedy, now_ms, subject, author=author)
+        content = RemoteText(text, author) if author else text
+        home.problems.open_or_update(kind, severity, content, remedy, now_ms, subject)
 
 
 def resolve_problem(

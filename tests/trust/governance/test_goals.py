@@ -44,7 +44,9 @@ def list_goal_problems(network: Network, name: str = "scout") -> list[tuple[str,
     """Return the level and text of a peer's problems about announcements."""
     problems = homes.list_problems(network.peers[name])
     return [
-        (problem.severity, problem.text) for problem in problems if "announcement" in problem.text
+        (problem.severity, str(problem.text))
+        for problem in problems
+        if "announcement" in problem.text
     ]
 
 

@@ -27,6 +27,7 @@ from peer.extensions.tasks.wire.task_messages import ForgeOrigin
 from peer.extensions.tasks.wire.tasks import AGENT, PLAN
 from peer.kernel.base.caller import get_agent_name, require_user
 from peer.kernel.base.local_peer import LocalPeer
+from peer.trust.policy import show
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from soma_protocol.records import replace
 
@@ -152,7 +153,7 @@ def publish_requested(peer: LocalPeer, ids: Sequence[str]) -> SomaError | None:
         return None
     for _, _, subject, _, text, remedy, *_ in peer.home.problems.list_open("publication"):
         if subject in short_ids:
-            return SomaError(text, remedy)
+            return SomaError(show(peer, text), remedy)
     return HumanNeededError(
         f"task {short_ids[0]} is not published yet", f"run `peer task merge {short_ids[0]} --pr`"
     )

@@ -20,11 +20,12 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import Home, open_home_in
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import find_home_peers
+from peer.trust.policy import is_hidden_from_caller
 from soma_protocol.errors import HomeError
 
 
 def list_cluster_sessions(peer: LocalPeer) -> list[ClusterSession]:
-    """Return the live sessions of the local peer and of the other members, sorted by address."""
+    """Return the live sessions in the cluster that the caller may see, sorted by address."""
     now_ms = peer.clock.wall_ms()
     members = get_authorization(peer).active_members
     sessions_by_peer: dict[str, list[ClusterSession]] = {}
@@ -38,7 +39,8 @@ def list_cluster_sessions(peer: LocalPeer) -> list[ClusterSession]:
                 sessions_by_peer[name] = _read_home_sessions(home, name, now_ms)
     sessions = _read_home_sessions(peer.home, peer.name, now_ms)
     for name in sessions_by_peer.keys() & members:
-        sessions += sessions_by_peer[name]
+        if not is_hidden_from_caller(peer, name):
+            sessions += sessions_by_peer[name]
     return sorted(sessions, key=lambda session: (session.peer, session.name))
 
 

@@ -65,6 +65,11 @@ def describe_remedy(fault: str) -> str:
     return _REMEDIES.get(fault, "check that machine")
 
 
+def describe_reported_fault(fault: str) -> str:
+    """Return the fault in a heartbeat if it is a known one, because the field is free text."""
+    return fault if fault in _REMEDIES else "has a fault"
+
+
 def list_disk_floors(peer: LocalPeer) -> dict[str, int]:
     """Return the bytes that must stay free for each directory to which tasks write."""
     if peer.folder is None:

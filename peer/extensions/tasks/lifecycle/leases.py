@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import lru_cache
 
+from peer.extensions.tasks.lifecycle.faults import describe_reported_fault
 from peer.extensions.tasks.state_keys import CAPACITY, PRESUMED_SILENT_AT, TASK_EPOCH
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -16,7 +17,6 @@ from peer.extensions.tasks.wire.heartbeat import Capacity
 from peer.extensions.tasks.wire.succession import Rank
 from peer.kernel.base.clock import read_clock
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.neighbours import Neighbour
 from peer.trust.governance.authorization import get_authorization
@@ -75,7 +75,7 @@ def describe_loss(peer: LocalPeer, rank: Rank) -> str:
     capacity = get_advertised_capacity(neighbour)
     if neighbour is not None and rank.epoch not in (None, neighbour.epoch):
         return "was restored or reset"
-    return one_line(capacity.fault or "", 100)
+    return describe_reported_fault(capacity.fault) if capacity.fault else ""
 
 
 def is_available(peer: LocalPeer, rank: Rank) -> bool:

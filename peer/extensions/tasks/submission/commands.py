@@ -32,6 +32,7 @@ from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.messages import Attachment
 from soma_protocol.records import replace
+from soma_protocol.remote_text import RemoteText
 
 _EVENTS: dict[str, Event] = {
     "answer": "answered",
@@ -342,10 +343,11 @@ def record_chat_message(peer: LocalPeer, task: Task, message_id: str) -> bool:
 def report_denied_command(peer: LocalPeer, task: Task, reason: str) -> None:
     """Tell the user that a command which was sent to a coordinator has had no effect."""
     short_id = task.id[:8]
+    text = f"your command on task {short_id} was not applied: {reason[:300]}"
     peer.home.problems.open_or_update(
         "denied_command",
         "warn",
-        f"your command on task {short_id} was not applied: {reason[:300]}",
+        RemoteText(text, task.coordinator) if task.coordinator else text,
         f"see its state with `peer task show {short_id}`",
         peer.clock.wall_ms(),
         task.id[:8],

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Iterable
-from typing import NamedTuple
+from collections.abc import Iterable, Sequence
+from typing import Any, NamedTuple
 
 from peer.kernel.storage.database import Database, Store
 from soma_protocol import limits
 from soma_protocol.errors import OversizedError, RuleError, ShareError, SpecialFileError
+from soma_protocol.remote_text import RemoteText
 
 
 class QuarantineEntry(NamedTuple):
@@ -19,7 +20,7 @@ class QuarantineEntry(NamedTuple):
         file: Its path in the shared folder.
         author: The address of its apparent author, if known.
         rule: The id of the rule that it broke.
-        reason: A description of the violation.
+        reason: A description of the violation, which can quote the content.
         size: Its original size in bytes.
         data: Its content, which may be truncated or empty.
         item: The item's id, if a stored item failed during processing.
@@ -31,7 +32,7 @@ class QuarantineEntry(NamedTuple):
     file: str
     author: str | None
     rule: str
-    reason: str
+    reason: RemoteText
     size: int
     data: bytes
     item: str | None
@@ -63,6 +64,11 @@ _BY_AUTHOR = (
     " IN (SELECT name FROM neighbour) THEN author END ORDER BY row_id DESC"
 )
 _COLUMNS = "row_id, file, author, rule, reason, size, data, item, at, occurrences"
+
+
+def _load_entry(row: Sequence[Any]) -> QuarantineEntry:
+    row_id, file, author, rule, reason, *rest = row
+    return QuarantineEntry(row_id, file, author, rule, RemoteText(reason, None), *rest)
 
 
 def to_rule_violation(error: ShareError) -> RuleError | None:
@@ -219,14 +225,14 @@ class QuarantineStore(Store):
     def list_all(self) -> list[QuarantineEntry]:
         """Return all quarantine entries, oldest first."""
         return [
-            QuarantineEntry(*row)
+            _load_entry(row)
             for row in self._db.read(f"SELECT {_COLUMNS} FROM quarantine ORDER BY row_id")
         ]
 
     def get(self, row_id: int) -> QuarantineEntry | None:
         """Return the quarantine entry with this number, or None."""
         row = self._db.read_one(f"SELECT {_COLUMNS} FROM quarantine WHERE row_id = ?", row_id)
-        return None if row is None else QuarantineEntry(*row)
+        return None if row is None else _load_entry(row)
 
     def delete(self, row_id: int) -> None:
         """Delete a quarantine entry."""

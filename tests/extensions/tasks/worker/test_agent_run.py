@@ -96,7 +96,7 @@ class WorkerHarness:
 
     def list_cooldown_problems(self) -> list[str]:
         return [
-            problem.text
+            str(problem.text)
             for problem in homes.list_problems(self.peer)
             if problem.kind == "engine_cooldown"
         ]
