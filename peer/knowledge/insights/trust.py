@@ -3,13 +3,12 @@
 `filter_trustworthy` is the only such check for the local cluster's insights, and `LinkedFilter` for
 those of linked clusters. The rules, in order:
 
-1. A trusted peer wrote the insight, or the person behind a trusted peer endorsed it. An agent's
-   feedback never qualifies a local insight, so it cannot be talked into granting trust. A lesson
-   counts as written by its author and by each of its contributors, of which none may be
-   discredited (LESSON-4). For an agent that reads linked insights, the reputation of a linked
-   author can take the place of trust (TRUST-5).
+1. `peer.trust.policy` allows its author and its contributors, of which none is discredited
+   (LESSON-4). If the policy asks, the person behind a trusted peer has endorsed it. An agent's
+   feedback is no endorsement, so it cannot be talked into granting trust. For an agent that reads
+   linked insights, the reputation of a linked author can take the place of that (TRUST-5).
 2. Its author is verified: the signing key is in the roster of the author's cluster, and is not
-   compromised. The author is not muted.
+   compromised.
 3. Its author is not discredited (`soma_protocol.reputation.is_discredited`).
 4. The local peer, or its agent, has not disputed it.
 5. No more trusted peers dispute it than stand behind it. The author, or else the endorser, is one
@@ -38,14 +37,15 @@ from peer.knowledge.reputation.linked import LinkedAuthors
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.audiences import may_declare_rules
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.muting import is_muted
 from peer.trust.governance.remote_members import ForwardedAuthors
-from peer.trust.policy import Action, build_classifier, list_writers
+from peer.trust.policy import Action, Verdict, build_classifier, decide, list_writers
 from soma_protocol import canonical
 from soma_protocol.messages import Insight
 
 
-def filter_trustworthy(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
+def filter_trustworthy(
+    peer: LocalPeer, nodes: Iterable[KnowledgeNode], action: Action = Action.SHOW_INSIGHT
+) -> list[KnowledgeNode]:
     """Return the local cluster's insights that may enter a prompt, in their original order.
 
     Visibility, scope and validity are separate checks.
@@ -54,9 +54,13 @@ def filter_trustworthy(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[
     if not is_agent_home(peer.home):
         insights = [node for node in insights if not has_linked_input(node)]
     scorer = ReputationScorer(peer.home, peer.address)
-    return _apply_rules(
-        peer, scorer, insights, lambda node: all(map(scorer.is_credible, list_writers(node)))
-    )
+
+    def has_credible_writers(node: KnowledgeNode) -> bool:
+        writers = list_writers(node)
+        is_discredited = any(map(scorer.is_discredited, writers))
+        return scorer.classifier.allows(action, *writers) and not is_discredited
+
+    return _apply_rules(peer, scorer, action, insights, has_credible_writers)
 
 
 class LinkedFilter:
@@ -92,7 +96,9 @@ class LinkedFilter:
     def filter(self, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
         """Return the linked insights that the rules admit. Pass them to `limit_probation` last."""
         insights = [node for node in nodes if self._may_read and _is_linked(self._peer, node)]
-        return _apply_rules(self._peer, self._scorer, insights, self._has_reputation)
+        return _apply_rules(
+            self._peer, self._scorer, Action.SHOW_INSIGHT, insights, self._has_reputation
+        )
 
     def limit_probation(self, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
         """Return admitted insights without repetitions, and without those that find no place."""
@@ -112,7 +118,10 @@ class LinkedFilter:
     def _has_reputation(self, node: KnowledgeNode) -> bool:
         if not self._is_agent or node.kind != Insight.kind:
             return False
-        return node.author in self.authors.established or node.author in self.authors.on_probation
+        is_reputable = node.author in self.authors.established | self.authors.on_probation
+        return is_reputable and self._scorer.classifier.allows(
+            Action.SHOW_REPUTABLE_INSIGHT, node.author
+        )
 
 
 def record_linked_input(peer: LocalPeer, briefed: Iterable[KnowledgeNode]) -> None:
@@ -143,6 +152,7 @@ def has_linked_input(node: KnowledgeNode) -> bool:
 def _apply_rules(
     peer: LocalPeer,
     scorer: ReputationScorer,
+    action: Action,
     insights: Sequence[KnowledgeNode],
     has_trusted_author: Callable[[KnowledgeNode], bool],
 ) -> list[KnowledgeNode]:
@@ -156,13 +166,11 @@ def _apply_rules(
     forwarded_keys = peer.home.knowledge.get_forwarded_keys(insight_ids)
     classifier = scorer.classifier
     remote_authors = ForwardedAuthors(peer.home, classifier.roster, peer.clock.wall_ms())
-    rejected_authors = {
-        author
-        for author in {insight.author for insight in insights}
-        if is_muted(peer.home, author) or scorer.is_discredited(author)
-    }
 
     def is_trustworthy(insight: KnowledgeNode) -> bool:
+        parties = map(classifier.classify, list_writers(insight))
+        if decide(action, parties) == Verdict.DENY or scorer.is_discredited(insight.author):
+            return False
         opinions = opinions_by_id[insight.id]
         if opinions and is_declared_rule(insight) and scorer.is_credible(insight.author):
             opinions = {name: entry for name, entry in opinions.items() if not entry.is_feedback}
@@ -175,10 +183,8 @@ def _apply_rules(
         if len(opinions) - len(endorsements) > len(endorsements) + is_author_trusted:
             return False
         if insight.id in forwarded_keys:
-            is_verified = not remote_authors.is_unverified(insight.id, insight.author)
-        else:
-            is_verified = classifier.is_valid_signer(insight.author, keys.get(insight.id))
-        return is_verified and insight.author not in rejected_authors
+            return not remote_authors.is_unverified(insight.id, insight.author)
+        return classifier.is_valid_signer(insight.author, keys.get(insight.id))
 
     return [insight for insight in insights if is_trustworthy(insight)]
 

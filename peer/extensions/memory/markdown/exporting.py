@@ -28,6 +28,7 @@ from peer.knowledge.insights.trust import filter_trustworthy
 from peer.knowledge.insights.visibility import build_owner_beliefs
 from peer.trust.governance.muting import is_muted
 from peer.trust.governance.secret_screening import refuse_closed_path
+from peer.trust.policy import Action
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Insight
 from soma_protocol.records import record
@@ -76,7 +77,7 @@ def export_insights(peer: LocalPeer, directory: str) -> ExportResult:
     agent_peer = peer if peer.caller.is_agent else None
     beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms(), agent_peer)
     for nodes in _iter_current_insights(peer, beliefs):
-        selected = filter_trustworthy(peer, nodes)
+        selected = filter_trustworthy(peer, nodes, Action.EXPORT_INSIGHT)
         untrusted_count += len(nodes) - len(selected)
         for node in selected:
             body = node.item.body

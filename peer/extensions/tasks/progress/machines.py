@@ -15,7 +15,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
 from peer.kernel.base.clock import read_clock
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_duration
+from peer.kernel.base.text import format_duration, one_line
 from peer.kernel.delivery.heartbeat_age import (
     estimate_silence_ms,
     measure_heartbeat_age_ms,
@@ -95,7 +95,7 @@ def _convert_fault(name: str, fault: str | None) -> Progress | None:
         name,
         f"{name} cannot work",
         remedy,
-        f"it {faults.describe_reported_fault(fault)}",
+        f"it {one_line(fault, 140)}",
     )
 
 
