@@ -47,7 +47,7 @@ def request_tick(peer: LocalPeer, *, in_background: bool = False) -> str:
             peer.home.state.put(state_keys.REQUESTED_CHANGES, poll.changes)
             peer.home.state.put(state_keys.TICK_REQUESTED_AT, peer.clock.wall_ms())
     outage = peer.home.problems.get_outage()
-    return outage.text if outage else ""
+    return str(outage.text) if outage else ""
 
 
 def _tick_here(peer: LocalPeer, changes: bytes, *, has_news: bool) -> str:

@@ -59,7 +59,7 @@ def _entry_to_json(entry: QuarantineEntry, local_address: str) -> Row:
         "file": entry.file,
         "author": entry.author,
         "rule": entry.rule,
-        "reason": entry.reason,
+        "reason": entry.reason.reveal(),
         "at": format_timestamp(entry.at),
         "size": entry.size,
         "occurrences": entry.occurrences,
