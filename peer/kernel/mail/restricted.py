@@ -90,7 +90,7 @@ def store_restricted(peer: LocalPeer, item: Item) -> None:
     if len(item.data) >= _MAX_COPIED_BYTES:
         raise UsageError(f"the item has {len(item.data)} bytes; shorten it, or share it in parts")
     if decision.verdict == "notice":
-        peer.home.approvals.count_action("notice", decision.effect, decision.kind)
+        peer.home.outgoing.count_action("notice", decision.effect, decision.kind)
     peer.home.restricted.add_own(item, peer.clock.wall_ms())
     ingest.ingest_knowledge(peer, item, RESTRICTED)
     audiences.apply_sharing(peer, item)

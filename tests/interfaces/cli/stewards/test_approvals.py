@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from peer import HumanNeededError, Peer
-from peer.interfaces.views.status import list_approvals
+from peer.trust.approvals.decisions import list_approvals
 from tests.support.governance.two_homes import TwoHomeNetwork
 
 
