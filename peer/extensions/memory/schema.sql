@@ -48,3 +48,12 @@ CREATE TABLE IF NOT EXISTS imported_part (
     PRIMARY KEY (file, digest)
 );
 CREATE INDEX IF NOT EXISTS imported_part_insight ON imported_part (insight_id);
+
+-- The embedding of each searchable node, the compact codes of 1,024 nodes per `chunk`, and the
+-- ranges of row ids that are embedded. See `peer.extensions.memory.storage.vectors`.
+CREATE TABLE IF NOT EXISTS vector (row_id INTEGER PRIMARY KEY, embedding BLOB NOT NULL);
+CREATE TABLE IF NOT EXISTS vector_code (chunk INTEGER PRIMARY KEY, codes BLOB NOT NULL);
+CREATE TABLE IF NOT EXISTS vector_range (
+    first_row_id INTEGER PRIMARY KEY,
+    last_row_id  INTEGER NOT NULL
+);

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
 
 POLL_TIMEOUT_S = 2.0
 ALL = "all"
+RESTRICTED = "restricted"
 REPLY_KINDS = ("note", "question", "answer")
 ANNOUNCEMENT = "announcement"
 _STEWARD = "steward"
@@ -246,7 +247,7 @@ class Mailbox:
         return Message(
             id=stored.id,
             sender=self._shorten(stored.author),
-            to=self._shorten(stored.audience),
+            to=RESTRICTED if stored.is_restricted else self._shorten(stored.audience),
             kind=kind,
             text=self._render_text(stored.author, kind, body) if understood else "",
             at=format_timestamp(value["at"]),

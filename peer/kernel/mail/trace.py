@@ -20,7 +20,7 @@ from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import JsonModel, format_timestamp
 from peer.kernel.delivery.progress import extract_reported_events
 from peer.kernel.mail.hooks import get_routing
-from peer.kernel.mail.mailbox import ALL, Mailbox
+from peer.kernel.mail.mailbox import ALL, RESTRICTED, Mailbox
 from peer.kernel.mail.wake_reasons import DESCRIPTIONS
 from peer.kernel.mail.wake_report import NotWoken, explain_recipient
 from peer.kernel.storage import Home, open_home_in, statistics
@@ -179,12 +179,14 @@ def trace_message(
     if {"acknowledged", "quarantined"} & set(states):
         states = [state for state in states if state not in ("delivered", "forwarded")]
     held = "held" if message.state == "held" else None
-    final = message.state if message.state in _FINAL_STATES else None
+    final = message.state if message.state in (*_FINAL_STATES, RESTRICTED) else None
     may_wake = not decisive and message.audience != ALL
     return Trace(
         id=message.id,
         sender=to_short_name(message.author, identity.cluster),
-        to=to_short_name(message.audience, identity.cluster),
+        to=RESTRICTED
+        if message.is_restricted
+        else to_short_name(message.audience, identity.cluster),
         state=held or final or decisive or last_session_state or states[-1],
         events=events,
         other_peers=(),

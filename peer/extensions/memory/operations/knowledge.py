@@ -202,8 +202,8 @@ def share_lessons(
         if (restriction := node.item.head.restriction)
     )
     place = describe_repository(repository)
-    readers = audiences.describe_readers(peer, own, "them")
-    lines = [f"{format_count(count, 'lesson')} for {place}; {readers}"]
+    readers = audiences.describe_readers(peer, own, "it" if count == 1 else "them")
+    lines = [f"{format_count(count, 'lesson')} for {place}", f"  {readers}"]
     warnings = []
     if squad and end:
         lines = [f"Squad {squad} gets no further lessons for {place}; it keeps those that it has"]

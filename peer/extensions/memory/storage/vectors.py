@@ -23,15 +23,8 @@ from soma_protocol import canonical
 
 CODE_BYTES = 48
 _CODES_PER_ROW = 1_024  # Balances few rows to read against little to rewrite for a new code.
-_BATCH = 500  # Bound values per query.
-_TABLES_EXIST = "SELECT 1 FROM sqlite_master WHERE name = 'vector'"
+_BATCH = 500  # Deletions per request.
 _KINDS = ", ".join(map(repr, SEARCHABLE_KINDS))
-_TABLES = (
-    "CREATE TABLE IF NOT EXISTS vector (row_id INTEGER PRIMARY KEY, embedding BLOB NOT NULL)",
-    "CREATE TABLE IF NOT EXISTS vector_code (chunk INTEGER PRIMARY KEY, codes BLOB NOT NULL)",
-    "CREATE TABLE IF NOT EXISTS vector_range (first_row_id INTEGER PRIMARY KEY,"
-    " last_row_id INTEGER NOT NULL)",
-)
 _SHARING_TABLES_EXIST = "SELECT 1 FROM sqlite_master WHERE name = 'vector_copy'"
 _SHARING_TABLES = (
     "CREATE TABLE IF NOT EXISTS vector_copy (row_id INTEGER PRIMARY KEY)",
@@ -51,7 +44,7 @@ class NodeVector(NamedTuple):
 
 
 class VectorStore(Store):
-    """Node embeddings, in the lazily created tables `vector`, `vector_code` and `vector_range`."""
+    """Node embeddings, in the tables `vector`, `vector_code` and `vector_range`."""
 
     def list_unembedded(self, max_nodes: int) -> tuple[list[tuple[int, bytes]], RowRange | None]:
         """Return the next batch of nodes that need an embedding, newest first.
@@ -77,14 +70,8 @@ class VectorStore(Store):
 
     def count_unembedded(self) -> int:
         """Count the searchable nodes that have no embedding yet."""
-        counts = [
-            self._db.read(
-                f"SELECT count(*) FROM node WHERE row_id BETWEEN ? AND ? AND kind IN ({_KINDS})",
-                *gap,
-            )[0][0]
-            for gap in self._find_gaps()
-        ]
-        return sum(counts)
+        sql = f"SELECT count(*) FROM node WHERE row_id BETWEEN ? AND ? AND kind IN ({_KINDS})"
+        return sum(self._db.read_int(sql, *gap) for gap in self._find_gaps())
 
     def put(self, vectors: Sequence[NodeVector], covered: RowRange | None = None) -> None:
         """Store vectors, skipping any node that was deleted meanwhile.
@@ -93,7 +80,6 @@ class VectorStore(Store):
             vectors: The vectors. Copies require `enable_sharing`.
             covered: A range from `list_unembedded` in which every node now has a vector.
         """
-        self._create_tables()
         with self._db.atomic():
             existing = set(self._select_present("node", [vector.row_id for vector in vectors]))
             current = [vector for vector in vectors if vector.row_id in existing]
@@ -122,15 +108,12 @@ class VectorStore(Store):
     def enable_sharing(self) -> None:
         """Start to record copies and deletions for a shared index."""
         if not self._is_sharing():
-            self._create_tables()
             with self._db.atomic():
                 for table in _SHARING_TABLES:
                     self._db.write(table)
 
     def filter_missing(self, row_ids: Collection[int]) -> list[int]:
         """Return those of the row ids that have no vector."""
-        if self._db.read_one(_TABLES_EXIST) is None:
-            return sorted(row_ids)
         return sorted(set(row_ids).difference(self._select_present("vector", row_ids)))
 
     def filter_copies(self, row_ids: Collection[int]) -> list[int]:
@@ -139,8 +122,6 @@ class VectorStore(Store):
 
     def list_row_ids(self) -> list[int]:
         """Return the row ids of all nodes that have a vector."""
-        if self._db.read_one(_TABLES_EXIST) is None:
-            return []
         return [row[0] for row in self._db.read("SELECT row_id FROM vector")]
 
     def list_deletions(self) -> list[str]:
@@ -161,8 +142,6 @@ class VectorStore(Store):
 
         A row id without a vector has a code of zeros.
         """
-        if self._db.read_one(_TABLES_EXIST) is None:
-            return [], b""
         rows = self._db.read("SELECT chunk, codes FROM vector_code ORDER BY chunk")
         return [row[0] * _CODES_PER_ROW for row in rows], b"".join(row[1] for row in rows)
 
@@ -181,20 +160,13 @@ class VectorStore(Store):
             where: A further SQL condition on `node`, starting with AND, such as `NodeFilter.sql`.
             *values: The parameters of that condition.
         """
-        embeddings: dict[int, bytes] = {}
-        for start in range(0, len(row_ids), _BATCH):
-            batch = row_ids[start : start + _BATCH]
-            embeddings |= {
-                row[0]: row[1]
-                for row in self._db.read(
-                    "SELECT vector.row_id, vector.embedding FROM vector JOIN node"
-                    " ON node.row_id = vector.row_id WHERE vector.row_id IN"
-                    f" ({', '.join('?' * len(batch))}){where}",
-                    *batch,
-                    *values,
-                )
-            }
-        return embeddings
+        rows = self._db.read(
+            "SELECT vector.row_id, embedding FROM vector JOIN node ON node.row_id = vector.row_id"
+            f" WHERE vector.row_id IN (SELECT value FROM json_each(?)){where}",
+            canonical.encode(list(row_ids)).decode(),
+            *values,
+        )
+        return dict(rows)
 
     def _is_sharing(self) -> bool:
         return self._db.read_one(_SHARING_TABLES_EXIST) is not None
@@ -208,13 +180,10 @@ class VectorStore(Store):
 
     def _find_gaps(self) -> list[RowRange]:
         """Return the ranges of row ids that have not been embedded, newest first."""
-        row = self._db.read_one("SELECT max(row_id) FROM node")
-        top = 0 if row is None or row[0] is None else int(row[0])
-        covered = []
-        if self._db.read_one(_TABLES_EXIST) is not None:
-            covered = self._db.read(
-                "SELECT first_row_id, last_row_id FROM vector_range ORDER BY first_row_id DESC"
-            )
+        top = self._db.read_int("SELECT max(row_id) FROM node")
+        covered = self._db.read(
+            "SELECT first_row_id, last_row_id FROM vector_range ORDER BY 1 DESC"
+        )
         gaps = []
         for low, high in covered:
             if high < top:
@@ -239,12 +208,6 @@ class VectorStore(Store):
             max([high, *(row[1] for row in adjacent)]),
         )
 
-    def _create_tables(self) -> None:
-        if self._db.read_one(_TABLES_EXIST) is None:
-            with self._db.atomic():
-                for table in reversed(_TABLES):  # `vector` is last, since it marks all as created.
-                    self._db.write(table)
-
 
 def delete_vector(db: Database, row_id: int, published_id: str | None) -> None:
     """Delete a node's vector, if it has one. Must be called inside a transaction.
@@ -254,8 +217,6 @@ def delete_vector(db: Database, row_id: int, published_id: str | None) -> None:
         row_id: The node's row id.
         published_id: The item's id if it was published, and so may be in a shared index.
     """
-    if db.read_one(_TABLES_EXIST) is None:
-        return
     if published_id is not None and db.read_one(_SHARING_TABLES_EXIST) is not None:
         db.write("DELETE FROM vector_copy WHERE row_id = ?", row_id)
         db.write("INSERT OR IGNORE INTO vector_deletion VALUES (?)", published_id)

@@ -81,6 +81,12 @@ class StoredMessage:
         return str(canonical.decode(self.data).get("agent") or "") if self.has_content else ""
 
     @property
+    def is_restricted(self) -> bool:
+        """Whether it is knowledge for some readers only, which travels in direct messages."""
+        is_outside_feed = self.audience == "all" and self.row_id > 0 and self.seq is None
+        return is_outside_feed and b'"restriction":{' in self.data
+
+    @property
     def is_internal(self) -> bool:
         """Whether a session or the user of this home sent it to another of them."""
         return self.state == INTERNAL
