@@ -103,10 +103,6 @@ class ServiceHooks:
         """Do the part of a setting's change that cannot wait for a tick, and return any notes."""
         return ()
 
-    def describe_new_member(self, peer: LocalPeer) -> tuple[Mapping[str, object], Sequence[str]]:
-        """Return JSON fields for `peer join`, and lines that replace its advice on what to do."""
-        return {}, ()
-
     def describe_trusted_member(self, *, is_coordinator: bool) -> Iterable[str]:
         """Return sentences on what else an invited machine or colleague will be able to do."""
         return ()

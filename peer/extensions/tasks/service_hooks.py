@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
@@ -48,12 +48,6 @@ class TaskServiceHooks(ServiceHooks):
         )
         yield from check_progress(identities)
         yield from check_skills(identities)
-
-    def describe_new_member(self, peer: LocalPeer) -> tuple[Mapping[str, object], Sequence[str]]:
-        from peer.extensions.tasks.views.engines import describe_squad_readiness, format_readiness
-
-        readiness = describe_squad_readiness(peer)
-        return {"work": readiness}, list(format_readiness(readiness)) if readiness else []
 
     def describe_trusted_member(self, *, is_coordinator: bool) -> Iterable[str]:
         yield "It can wake your sessions, run your tasks with their code, and give you tasks."

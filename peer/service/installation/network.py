@@ -38,8 +38,7 @@ from peer.trust.stewards.create_network import check_not_a_network, find_marker
 from peer.trust.stewards.steward_keys import discard_unused_entry, list_keychain_entries
 from soma_protocol import limits
 from soma_protocol.errors import HomeError, ShareError, UsageError, WrongShareError
-from soma_protocol.governance.documents import Root
-from soma_protocol.records import record, replace
+from soma_protocol.records import record
 from soma_registry import layout, steward_documents
 from soma_registry.git.url import parse_git_location
 
@@ -57,7 +56,6 @@ class NetworkChoice:
         code: The invitation code, for `join`.
         identity: The existing identity, for `keep` and `resume`.
         replaces_local: Whether a network that only this machine could reach is set aside.
-        encrypted: Whether a new network encrypts its files, for `create`.
     """
 
     action: Literal["create", "join", "resume", "keep"]
@@ -66,16 +64,6 @@ class NetworkChoice:
     code: str = ""
     identity: Identity | None = None
     replaces_local: bool = False
-    encrypted: bool = True
-
-
-def disable_encryption(home: str, choice: NetworkChoice) -> NetworkChoice:
-    """Apply `--no-encryption`, or raise UsageError if the network exists and is encrypted."""
-    if choice.action != "create":
-        root = verify_network_marker(fetch_marker(choice.share, home), None)[1].body
-        if isinstance(root, Root) and root.encrypted:
-            raise UsageError("this network is permanently encrypted", "remove --no-encryption")
-    return replace(choice, encrypted=False)
 
 
 def get_local_share(home: str) -> str:
@@ -261,9 +249,7 @@ def _enter_network(
         fields = {"share": share, "name": name, "cluster": cluster}
         paths.write_private(journal, json.dumps(fields).encode())
         try:
-            create_network_with_mailbox(
-                home, share, cluster, name, secret, clock, entropy, encrypted=choice.encrypted
-            )
+            create_network_with_mailbox(home, share, cluster, name, secret, clock, entropy)
         except (UsageError, ShareError):
             if not paths.list_identities(home, "stewards"):  # The location was refused.
                 delete_tree(journal)

@@ -584,8 +584,8 @@ def _replace_key(member: Member, card: Card, change: KeyChange) -> Member:
         raise UsageError(_describe_key_conflict(card))
     if member.get_key_state(card.key) is not None:
         raise UsageError(
-            f"the key of {name} was retired or revoked and cannot be reused; run `peer member "
-            f"rekey --as {name}`, then `peer member admit {name} --rekey`"
+            f"the key of {name} was retired or revoked and cannot be reused; run `peer join "
+            f"--rekey --as {name}`, then `peer member admit {name} --rekey`"
         )
     if len(member.keys) >= limits.member_keys_max:
         raise UsageError(

@@ -97,9 +97,7 @@ def issue_ticket(
         _check_can_issue(roster, name)
         expected = include_invited(roster)
         # No roster lists a pool's workers, so the mailbox takes their place in the squad.
-        holder = (
-            _find_pool_admitter(expected, steward, squad) if pool else Member(name=name, keys=())
-        )
+        holder = _find_pool_admitter(roster, steward, squad) if pool else Member(name=name, keys=())
         changed = {holder.name: holder}
         if squad is not None:
             check_not_reserved(expected, squad)

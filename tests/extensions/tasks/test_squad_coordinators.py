@@ -146,10 +146,8 @@ def test_peer_invited_to_squad_needs_no_settings(
 
     server("join", "share", "--code", code)
     laptop("tick")
-    readiness = server("join", "share", "--code", code, "--json").json["work"]
+    assert server("join", "share", "--code", code, "--json").json["admitted"]
 
-    assert (readiness["squads"], readiness["coordinates"]) == (["dev"], ["dev"])
-    assert "codex" in readiness["engines"]
     assert laptop("squad", "coordinator", "dev", "server", "--json").json["warning"] is None
     laptop("member", "invite", "desktop")  # This signature absorbs the server's admission.
     assert get_squad(laptop)["coordinator"] == "server"

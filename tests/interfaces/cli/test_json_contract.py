@@ -296,9 +296,9 @@ def test_pending_admission_is_shown_to_steward_and_applicant(tmp_path: Path) -> 
     peer = PeerCli(tmp_path)
     share = str(tmp_path / "share")
     peer("network", "create", share, "--cluster", "lab", "--steward", "kay", "--no-passphrase")
-    assert peer("member", "admit", "--json").json == []
+    assert peer("network", "show", "--json").json["waiting"] == []
     late = peer("join", share, "--name", "late", "--json").json["fingerprint"]
-    (row,) = peer("member", "admit", "--json").json
+    (row,) = peer("network", "show", "--json").json["waiting"]
     assert (row["name"], row["fingerprint"]) == ("late", late)
     for command in ("status", "status attention"):
         assert (
@@ -309,9 +309,9 @@ def test_pending_admission_is_shown_to_steward_and_applicant(tmp_path: Path) -> 
     screen = peer("status", "--as", "late").stdout
     assert "not admitted" in screen.splitlines()[0]
     assert "Nothing needs you" not in screen + peer("status", "attention", "--as", "late").stdout
-    command = re.findall("peer member admit .*", peer("member", "admit").stdout)[0]
+    command = re.findall("peer member admit .*", peer("network", "show").stdout)[0]
     peer(*command.split()[1:])
-    assert peer("member", "admit", "--json").json == []
+    assert peer("network", "show", "--json").json["waiting"] == []
     assert peer("status", "attention", "--as", "kay", "--json").json == []
 
 
@@ -347,9 +347,9 @@ def test_steward_rejoining_a_moved_shared_folder_updates_its_saved_path(tmp_path
     options = ("--cluster", "lab", "--steward", "kay", "--no-passphrase")
     peer("network", "create", str(share), *options)
     share.rename(tmp_path / "moved")
-    peer("member", "admit", code=5)
+    peer("member", "admit", "kay", code=5)
     peer("join", str(tmp_path / "moved"), "--name", "kay")
-    peer("member", "admit")
+    peer("member", "admit", "kay")
 
 
 def test_tick_and_status_report_same_tick_count(peer: PeerCli) -> None:

@@ -9,6 +9,7 @@ import pytest
 
 from peer.service.scheduling.crontab import is_cron_running
 from soma_protocol.errors import HomeError
+from tests.support.links import invite_bridge
 from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
 from tests.support.scheduler_tools import FakeSchedulerTools
 
@@ -34,11 +35,11 @@ def laptop(tmp_path: Path) -> PeerCli:
 
 
 @pytest.fixture
-def plant(laptop: PeerCli) -> str:
-    """Return the shared folder of an unrelated network."""
+def plant(laptop: PeerCli) -> tuple[str, ...]:
+    """Return the arguments that link to an unrelated network."""
     folder = str(laptop.base / "plant")
     laptop("network", "create", folder, "--cluster", "plant", "--steward", "pia", "--no-passphrase")
-    return folder
+    return (folder, *invite_bridge(laptop, "lab"))
 
 
 @pytest.mark.integration
@@ -75,7 +76,7 @@ def test_join_status_and_admit_commands_suggest_the_same_command_to_admit_a_new_
         "admit_command"
     ]
     assert command in laptop("status").stdout
-    assert peer("member", "admit").stdout.endswith(f"{command}\n")
+    assert peer("network", "show").stdout.endswith(f"{command}\n")
 
 
 def test_steward_key_restored_from_backup_can_sign_a_halt(peer: PeerCli, laptop: PeerCli) -> None:
@@ -122,8 +123,10 @@ def test_join_code_in_wrong_folder_does_not_suggest_creating_network(
 
 
 @pytest.mark.integration
-def test_network_show_lists_unconfirmed_halt_after_link_add(peer: PeerCli, plant: str) -> None:
-    peer("network", "link", "add", plant, *CORE)
+def test_network_show_lists_unconfirmed_halt_after_link_add(
+    peer: PeerCli, plant: tuple[str, ...]
+) -> None:
+    peer("network", "link", "add", *plant, *CORE)
     peer("halt")
     assert "not confirmed yet by core" in peer("network", "show").stdout
 
@@ -177,8 +180,11 @@ def test_inbox_receives_messages_right_after_rekey_admission(peer: PeerCli) -> N
 
 
 @pytest.mark.integration
-def test_link_add_shows_how_to_message_linked_cluster(peer: PeerCli, plant: str) -> None:
-    assert "`peer send NAME@plant TEXT" in peer("network", "link", "add", plant, *CORE).stdout
+def test_link_add_shows_how_to_message_linked_cluster(
+    peer: PeerCli, laptop: PeerCli, plant: tuple[str, ...]
+) -> None:
+    assert "`peer send NAME@plant TEXT" in peer("network", "link", "add", *plant, *CORE).stdout
+    laptop("tick")
     peer("send", "pia@plant", "hello", "--as", "scout")
     assert "  en route  " in peer("message", "trace", "--as", "scout").stdout
 

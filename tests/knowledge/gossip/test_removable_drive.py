@@ -95,7 +95,7 @@ def test_tick_reports_unplugged_link_drive_as_unavailable_without_failing(
         reports = {report["peer"]: report for report in plant_site("tick", "--all", "--json").json}
         assert reports["plant"]["state"] == "outage"
         assert reports["gate"]["seq"]
-    into_region, _ = (
+    [into_region] = (
         link
         for link in plant_site("network", "show", "--json").json["links"]
         if link["cluster"] == "region"

@@ -81,7 +81,13 @@ BUGS = (
     Bug(
         "ticket-used-twice",
         "Admits every request that it has read while the ticket was open.",
-        (Edit("peer.trust.membership.admitter:_record_admission", "if all(", "if False and all("),),
+        (
+            Edit(
+                "peer.trust.membership.admitter:_record_admission",
+                "or not any(",
+                "or False and not any(",
+            ),
+        ),
         scenario="racing-joins",
     ),
 )

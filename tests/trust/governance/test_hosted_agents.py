@@ -142,7 +142,7 @@ def test_second_machine_removes_an_agent_and_adds_its_name_again(laptop: Machine
     server = laptop.invite("server", "--mine")
     server.add_agent("backup")
     assert server("agent", "remove", "backup", "--json").json["revoke_command"] is None
-    assert laptop("member", "admit", "--json").json == []
+    assert laptop("network", "show", "--json").json["waiting"] == []
 
     add_and_admit(laptop, server, "backup")
     laptop.add_agent("backup", code=2)

@@ -18,7 +18,7 @@ from peer.trust.governance.remote_members import publish_remote_rosters
 from peer.trust.governance.ticket_codes import TicketCode
 from peer.trust.membership.admitter import admit_joiners
 from peer.trust.membership.tickets import build_request, get_ticket_status, publish_request
-from peer.trust.stewards.admission import absorb_admissions
+from peer.trust.stewards.admission import absorb_admissions, link_cluster
 from peer.trust.stewards.delegation import revoke_key
 from peer.trust.stewards.key_rotation import rotate_cluster_key
 from peer.trust.stewards.signing import load_current_roster
@@ -27,10 +27,11 @@ from peer.trust.stewards.tickets import cancel_ticket, issue_ticket
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.errors import HumanNeededError, ShareError, UsageError
 from soma_protocol.file_encryption import FileKey
-from soma_protocol.governance.documents import Revocation, Roster
+from soma_protocol.governance.documents import PoolTerms, Revocation, Roster
 from soma_protocol.governance.remote_roster import can_replace_chain, verify_roster_chain
 from soma_protocol.governance.tickets import JOIN_REQUEST, Admission
 from soma_protocol.governance.trust import find_authorization_error
+from soma_protocol.governance.verify import verify_document
 from soma_protocol.governance.verify_tickets import sign_admission
 from soma_protocol.records import replace
 from soma_protocol.signing import Signer, root_fingerprint, sign_envelope
@@ -455,3 +456,53 @@ def test_linked_cluster_sees_admissions_and_refuses_their_rollback(invitation: I
     for older, newer in pairwise(chains):
         assert can_replace_chain(newer, older, anchor, 0, 0)
         assert not can_replace_chain(older, newer, anchor, 0, 0)
+
+
+def test_roster_refuses_a_ticket_with_the_fields_of_another_purpose(invitation: Invitation) -> None:
+    """TICKET-1."""
+    roster = invitation.get_roster()
+    ticket = roster.get_ticket("ann")
+    assert ticket is not None
+    terms = PoolTerms(size=2, lease_ms=DAY_MS)
+    for flawed in (
+        replace(ticket, pool=terms),
+        replace(ticket, purpose="pool", pool=terms, roles=("squad/dev",)),
+        replace(ticket, admitter_key=None),
+        replace(ticket, purpose="bridge"),
+        replace(ticket, purpose="bridge", roles=("link/plant", "steward")),
+    ):
+        assert replace(roster, tickets=(flawed,)).find_inconsistency()
+
+
+@pytest.mark.parametrize("pinned", ["a" * 26, "b" * 26])
+def test_admitter_cannot_replace_the_root_of_a_linked_cluster(
+    invitation: Invitation, pinned: str
+) -> None:
+    """TICKET-9."""
+    link_cluster(invitation.signing, None, "plant", pinned, None)
+    code = invitation.invite(link="plant")
+    joiner, _ = invitation.build_request()
+    request = canonical.decode(build_request(code, joiner.identity, joiner.signer, "a" * 26))
+    core = invitation.network.peers["core"]
+    admission = Admission(request=request, at=core.clock.wall_ms(), key=core.signer.key)
+    data = sign_admission(admission, core.signer)
+    path = layout.ticket_file_path("admission", code.signer.key, data)
+    ticket_files.publish_file(invitation.network.memory, path, data)
+    assert invitation.get_roster().get_linked_root("plant") == pinned
+    assert invitation.is_member() == (pinned == "a" * 26)
+
+
+def test_roster_with_a_pool_of_version_0_4_stays_readable_and_can_be_followed() -> None:
+    """FORMAT-11."""
+    network = Network()
+    current = load_current_roster(network.signing)
+    pool = {"name": "ci", "key": STRANGER.key, "squad": "dev", "size": 2, "lease_ms": 1, "until": 1}
+    fields = canonical.decode(current.data)["signed"]
+    fields |= {"version": current.number + 1, "prev": current.hash, "pools": [pool]}
+    data = sign_envelope(current.type, fields, [network.steward])
+    network.signing.place(verify_document(data, network.signing.load_catalog().trust))
+    update_squad(network.signing, "dev", ["core"], add=True)
+    network.tick("core")
+    roster = get_authorization(network.peers["core"]).roster
+    assert roster is not None
+    assert (roster.version, roster.pools) == (current.number + 2, ())

@@ -201,7 +201,7 @@ def test_join_rejects_truncated_or_altered_invitation_code(kay: Machine, tmp_pat
     code = invite_peer(kay, "codex")
     other = str(replace(parse_code(code), expires_ms=0xFFFFFFFF * 60_000))
     ended = Machine(tmp_path, "laptop")("join", str(kay.share), "--code", other, code=6)
-    assert "`peer member invite codex`" in ended.stderr, "changing the expiry changes the key"
+    assert "`peer member invite`" in ended.stderr, "changing the expiry changes the key"
     for text in ("codex", code[:-3], code + "aaaa", "."):
         output = Machine(tmp_path, "laptop")("join", str(kay.share), "--code", text, code=2).stderr
         assert "`peer member invite`" in output

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
 from typing import Any
 
-from peer.extensions.engines.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
 from peer.extensions.engines.selection import billing
 from peer.extensions.engines.selection.engines import get_engine
 from peer.extensions.engines.selection.login_exposure import find_login_refusal
@@ -25,11 +23,8 @@ from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.dispatch.select_engine import is_engine_available
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.interfaces.formatting.output import sanitize_line
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_timestamp
-from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.squads import find_owner_squad, find_squad_coordinator
 
 
 def clear_cooldowns(peer: LocalPeer) -> None:
@@ -105,46 +100,3 @@ def select_engines_by_level(peer: LocalPeer) -> dict[str, Any]:
         )
         for level in LEVELS
     }
-
-
-def describe_squad_readiness(peer: LocalPeer) -> dict[str, Any] | None:
-    """Describe whether this machine can run its squads' tasks, or return None without a squad.
-
-    Returns:
-        A JSON object with the peer's `owner`, its `squads`, those that it `coordinates`, the
-        installed `engines` and the `sandbox_problem`, which is None if the sandbox works or is
-        turned off.
-    """
-    member = get_authorization(peer).member
-    if member is None or not member.squads:
-        return None
-    problem = find_sandbox_problem(peer) if peer.settings[WORK].sandbox == "on" else None
-    return {
-        "owner": find_owner_squad(peer) or None,
-        "squads": list(member.squads),
-        "coordinates": [
-            squad for squad in member.squads if find_squad_coordinator(peer, squad) == peer.address
-        ],
-        "engines": [engine["name"] for engine in describe_engines(peer) if engine["installed"]],
-        "sandbox_problem": None if problem is None else problem.description,
-    }
-
-
-def format_readiness(readiness: dict[str, Any]) -> Iterator[str]:
-    """Yield the peer's squads and anything that it still needs in order to run their tasks."""
-    for squad in readiness["squads"]:
-        if squad == readiness["owner"] and squad in readiness["coordinates"]:
-            yield f"it runs and coordinates {squad}'s tasks, so leave this machine on"
-        elif squad == readiness["owner"]:
-            yield f"it runs {squad}'s tasks"
-        elif squad in readiness["coordinates"]:
-            yield f"it coordinates the squad {squad}, so leave this machine on"
-        else:
-            yield f"it is in the squad {squad}"
-    if readiness["engines"]:
-        yield f"agents for its tasks: {', '.join(readiness['engines'])}"
-    else:
-        yield "no agent is installed, so it cannot run agent tasks; see `peer agent engines`"
-    if readiness["sandbox_problem"] is not None:
-        yield f"the sandbox does not work ({sanitize_line(readiness['sandbox_problem'])})"
-        yield f"checks and agents' commands need it; {SANDBOX_REMEDY}"

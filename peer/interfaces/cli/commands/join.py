@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import suppress
 
 import click
@@ -23,8 +23,6 @@ from peer.interfaces.cli.scheduling import (
 from peer.interfaces.formatting import output
 from peer.kernel.base.clock import SystemClock, SystemEntropy
 from peer.kernel.base.schedule import describe_schedule
-from peer.kernel.extension_points import list_hooks
-from peer.service.hooks import ServiceHooks
 from peer.trust.governance.ticket_codes import is_code
 from peer.trust.membership.join import JoinResult, join_by_code, join_network, request_new_key
 from peer.trust.membership.pending_join import check_join
@@ -153,20 +151,14 @@ def _join_by_code(invocation: Invocation, share: str, code: str, every: str | No
     print_git_notes(joined.identity.share)
     output.print_warning(joined.warning)
     cron = schedule_and_tick(invocation, joined.identity, every)
-    fields: dict[str, object] = {}
-    advice: list[str] = []
     # The first tick has reported these errors. It may also have seen the admitter's decision.
     with (
         suppress(HomeError, ShareError, UsageError),
         select_identity(invocation, joined.identity).open_peer() as peer,
     ):
         joined = replace(joined, pending=check_join(peer.local))
-        for hooks in list_hooks(ServiceHooks):
-            own_fields, lines = hooks.describe_new_member(peer.local)
-            fields |= own_fields
-            advice += lines
-    value = _join_to_json(joined) | {"every": cron} | fields
-    output.print_committed(invocation, value, lambda: _format_join(joined, cron, advice))
+    value = _join_to_json(joined) | {"every": cron}
+    output.print_committed(invocation, value, lambda: _format_join(joined, cron))
 
 
 def _join_to_json(joined: JoinResult) -> dict[str, object]:
@@ -185,9 +177,7 @@ def _join_to_json(joined: JoinResult) -> dict[str, object]:
     }
 
 
-def _format_join(
-    joined: JoinResult, cron: str | None = None, advice: Sequence[str] = ()
-) -> Iterator[str]:
+def _format_join(joined: JoinResult, cron: str | None) -> Iterator[str]:
     """Yield the new peer's address, its membership state and the next step."""
     name = joined.identity.name
     yield f"{output.bold(joined.identity.address)}  {joined.fingerprint}"
@@ -200,12 +190,9 @@ def _format_join(
         else:
             yield joined.pending.text
             yield "after that, any command here completes the join, such as `peer status`"
-        if advice:
-            yield from advice
-        else:
-            if joined.pending is None:
-                yield f"next: peer inbox --as {name}"
-            yield "to add this machine's agents and the service: peer setup"
+        if joined.pending is None:
+            yield f"next: peer inbox --as {name}"
+        yield "to add this machine's agents and the service, and to check them: peer setup"
     else:
         if cron:
             yield f"syncs {describe_schedule(cron)} once the peer is admitted"

@@ -12,7 +12,6 @@ from peer.interfaces.cli.arguments import parse_name, parse_shared_folder
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.invitation_code import CODE_OPTION, can_ask_for_code, read_code
 from peer.interfaces.cli.invocation import Invocation
-from peer.interfaces.cli.networks import NO_ENCRYPTION_OPTION
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.cli.progress import Progress
 from peer.interfaces.cli.signing import (
@@ -33,7 +32,6 @@ from peer.kernel.platform.terminal import is_terminal
 from peer.kernel.storage.paths import list_identities
 from peer.service.installation.network import (
     choose_network,
-    disable_encryption,
     enter_network,
     is_local_share,
     needs_invitation,
@@ -66,7 +64,6 @@ _PROTECTIONS = {
 @click.argument("location", metavar="[DIR_OR_URL]", required=False)
 @CODE_OPTION
 @YES_OPTION
-@NO_ENCRYPTION_OPTION
 @new_passphrase_options
 def command(
     invocation: Invocation,
@@ -74,7 +71,6 @@ def command(
     location: str | None,
     code: str | None,
     yes: bool,
-    no_encryption: bool,
     no_passphrase: bool,
     passphrase_file: str | None,
     **extra_options: object,
@@ -96,8 +92,6 @@ def command(
         code = "-"
     network = choose_network(invocation, share, None if code is None else read_code(code))
     parse_name(network.name)
-    if no_encryption:
-        network = disable_encryption(home, network)
     may_ask = not yes and is_terminal(sys.stdin)
     plan = plan_setup(home, network, extra_options, may_ask=may_ask)
     is_new = network.action == "create"

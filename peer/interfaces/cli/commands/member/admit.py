@@ -18,9 +18,7 @@ from peer.kernel.base.keys import list_public_keys
 from peer.kernel.platform.terminal import is_terminal
 from peer.kernel.storage.paths import get_identity_dir
 from peer.trust.stewards.admission import admit_peer
-from peer.trust.stewards.applicants import list_applicants
 from peer.trust.stewards.describe import format_key_fingerprint
-from peer.trust.stewards.signing import load_admitted_roster
 from peer.trust.stewards.squads import add_own_machine, load_draft_roster
 from soma_protocol.errors import UsageError
 
@@ -29,7 +27,6 @@ from soma_protocol.errors import UsageError
     "admit",
     short_help="Make a peer that has joined a member.",
     examples=[
-        "peer member admit",
         "peer member admit core",
         "peer member admit core --fingerprint abcde-fghi-jklm-nopqr-stuv-wxyz",
         "peer member admit core --rekey",
@@ -37,7 +34,7 @@ from soma_protocol.errors import UsageError
         "peer member admit lee --steward --fingerprint FP",
     ],
 )
-@click.argument("name", required=False)
+@click.argument("name")
 @click.option("--fingerprint", metavar="FP", help="The key's fingerprint, as reported by its owner")
 @click.option("--rekey", is_flag=True, help="Replace the peer's key after `peer join --rekey`")
 @click.option(
@@ -54,7 +51,7 @@ from soma_protocol.errors import UsageError
 def command(
     invocation: Invocation,
     *,
-    name: str | None,
+    name: str,
     fingerprint: str | None,
     rekey: bool,
     compromised: bool,
@@ -63,7 +60,7 @@ def command(
     mine: bool,
     passphrase_file: str | None,
 ) -> None:
-    """Admit the peer NAME as a member; without NAME, list the peers that asked to join.
+    """Admit the peer NAME as a member. `peer network show` lists those that have asked.
 
     Run it where members are admitted. Anyone can join under any name, so get the key's
     fingerprint from its owner and pass it with --fingerprint. Without it, only peers of this home,
@@ -73,13 +70,6 @@ def command(
         raise UsageError(
             "--reuse admits a different peer and cannot be combined with --rekey or --compromised"
         )
-    if name is None:
-        if fingerprint or rekey or compromised or reuse or steward or mine:
-            raise UsageError(
-                "these options need a peer name; run `peer member admit` alone to list applicants"
-            )
-        _list_applicants(invocation)
-        return
     name = parse_name(name)
     signing = open_signing(invocation, passphrase_file)
     confirm = cache(_make_fingerprint_prompt(name))
@@ -122,22 +112,6 @@ def command(
     if not member.host and os.path.exists(folder) and key in list_public_keys(folder):
         lines.append(f"next: peer tick --as {name}")
     output.print_committed(invocation, value, lambda: lines)
-
-
-def _list_applicants(invocation: Invocation) -> None:
-    """Print the peers that asked to join, with the command that admits each."""
-    signing = open_signing(invocation, None)
-    roster = load_admitted_roster(signing)
-    applicants = list_applicants(signing.share, signing.identity, roster)
-    value = [
-        {"name": applicant.name, "fingerprint": applicant.fingerprint, "member": applicant.member}
-        for applicant in applicants
-    ]
-    lines = ["Confirm each fingerprint with its owner, then run:"]
-    lines += [f"  {applicant.command}" for applicant in applicants]
-    output.print_result(
-        invocation, value, lambda: lines if applicants else ["No peers are waiting to be admitted"]
-    )
 
 
 def _make_fingerprint_prompt(name: str) -> Callable[[str], bool]:

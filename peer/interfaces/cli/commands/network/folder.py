@@ -138,21 +138,15 @@ def _create_subcluster(
 
 def _format_next_steps(summary: dict[str, Any]) -> Iterator[str]:
     """Yield a summary of the new network and the commands that add a peer."""
-    yield f"created the network {output.bold(summary['cluster'])} in {summary['share']}"
-    yield f"  network  {summary['root']} (its fingerprint)"
-    yield f"  steward  {summary['steward']}, whose key is in {summary['key']}"
-    if not summary["encrypted"]:
-        yield "           (unencrypted: anyone who can read it can sign for the network)"
-    mailbox = summary["mailbox"]
-    network_option = ""
-    if "parent" in summary:  # The home now has two clusters, so commands must select one.
-        mailbox = f"{mailbox}@{summary['cluster']}"
-        network_option = f" --network {quote_argument(summary['share'])}"
-    yield f"  mailbox  {mailbox}; read your messages: peer inbox --as {mailbox}"
-    yield "next, for each peer:"
     share = quote_argument(summary["share"])
+    option = f" --network {share}" if "parent" in summary else ""  # The home has two clusters.
+    yield f"created the network {output.bold(summary['cluster'])} in {summary['share']}"
+    yield f"you are {summary['steward']}, and your key is in {summary['key']}"
+    if not summary["encrypted"]:
+        yield "  it is unencrypted: anyone who can read it can sign for the network"
+    yield "next, for each peer:"
     yield f"  peer join {share} --name core --fingerprint {summary['root']}"
-    yield f"  peer member admit core{network_option}"
+    yield f"  peer member admit core{option}"
 
 
 @group.command("show", examples=["peer network show", "peer network show --json"])
