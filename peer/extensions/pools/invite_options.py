@@ -64,7 +64,7 @@ def options(
     value = {"token": token, "workers": workers, "lease_ms": terms.lease_ms, "squad": squad}
     tasks = f"the tasks of squad {squad}" if squad else "your tasks"
     notes = [
-        "Save this token in a file, and start each worker with `peer run --token-file FILE`.",
+        "Save this token in a file, and start workers with `peer run --token-file FILE`.",
         f"Up to {format_count(workers, 'worker')} at a time can run {tasks}, until {issued.until}.",
         "Keep it secret: its holder receives those tasks, their code and their insights.",
         f"{issued.admitter} admits and coordinates the workers, so that machine should stay on.",

@@ -31,10 +31,10 @@ def test_no_output_about_tasks_names_stewards_roots_rosters_or_baselines(tmp_pat
     screen.cli("config", "set", "engines.hand", f"sh {tmp_path / 'agent.sh'}")
 
     def look(task_id: str) -> None:
-        for words in (("task", "list"), ("task", "show", task_id), ("task", "log", task_id)):
-            screen(*words, code=None)
-        for words in (("status",), ("status", "report"), ("status", "attention")):
-            screen(*words)
+        for line in ("task list", f"task show {task_id}", f"task log {task_id}"):
+            screen(*line.split(), code=None)
+        for line in ("status", "status report", "status attention"):
+            screen(*line.split())
         screen.browse("kay", f"/tasks/{task_id}")
 
     do = ("do", "--engine", "hand", "--wait", "--timeout", "60")

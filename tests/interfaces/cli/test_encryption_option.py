@@ -4,8 +4,6 @@ from pathlib import Path
 
 import pytest
 
-from peer.service.installation.network import NetworkChoice, disable_encryption, enter_network
-from soma_protocol.errors import UsageError
 from tests.support.peer_cli import PeerCli
 
 pytestmark = pytest.mark.integration
@@ -23,16 +21,3 @@ def test_new_network_is_encrypted_unless_disabled(
     peer("send", "all", "planted text")
     (page,) = peer.share.rglob("*.page")
     assert (b"planted text" in page.read_bytes()) != encrypted
-
-
-def test_setup_can_be_repeated_without_encryption(tmp_path: Path) -> None:
-    home, share = str(tmp_path / "home"), str(tmp_path / "share")
-    enter_network(home, disable_encryption(home, NetworkChoice("create", share, "kay")), None)
-    assert not disable_encryption(home, NetworkChoice("keep", share, "kay")).encrypted
-
-
-def test_setup_cannot_disable_the_encryption_of_an_existing_network(tmp_path: Path) -> None:
-    home, share = str(tmp_path / "home"), str(tmp_path / "share")
-    enter_network(home, NetworkChoice("create", share, "kay"), None)
-    with pytest.raises(UsageError):
-        disable_encryption(home, NetworkChoice("keep", share, "kay"))

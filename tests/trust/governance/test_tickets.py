@@ -24,14 +24,14 @@ from peer.trust.stewards.key_rotation import rotate_cluster_key
 from peer.trust.stewards.signing import load_current_roster
 from peer.trust.stewards.squads import set_coordinator, update_squad
 from peer.trust.stewards.tickets import cancel_ticket, issue_ticket
-from soma_protocol import DAY_MS, canonical
+from soma_protocol import DAY_MS, canonical, wire
 from soma_protocol.errors import HumanNeededError, ShareError, UsageError
 from soma_protocol.file_encryption import FileKey
 from soma_protocol.governance.documents import PoolTerms, Revocation, Roster
 from soma_protocol.governance.remote_roster import can_replace_chain, verify_roster_chain
 from soma_protocol.governance.tickets import JOIN_REQUEST, Admission
 from soma_protocol.governance.trust import find_authorization_error
-from soma_protocol.governance.verify import verify_document
+from soma_protocol.governance.verify import sign_document, verify_document
 from soma_protocol.governance.verify_tickets import sign_admission
 from soma_protocol.records import replace
 from soma_protocol.signing import Signer, root_fingerprint, sign_envelope
@@ -492,14 +492,22 @@ def test_admitter_cannot_replace_the_root_of_a_linked_cluster(
     assert invitation.is_member() == (pinned == "a" * 26)
 
 
-def test_roster_with_a_pool_of_version_0_4_stays_readable_and_can_be_followed() -> None:
+def test_roster_with_a_pool_of_version_0_4_stays_readable_and_can_be_followed(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """FORMAT-11."""
     network = Network()
     current = load_current_roster(network.signing)
+    assert isinstance(current.body, Roster)
     pool = {"name": "ci", "key": STRANGER.key, "squad": "dev", "size": 2, "lease_ms": 1, "until": 1}
-    fields = canonical.decode(current.data)["signed"]
-    fields |= {"version": current.number + 1, "prev": current.hash, "pools": [pool]}
-    data = sign_envelope(current.type, fields, [network.steward])
+    body = replace(current.body, version=current.number + 1, prev=current.hash)
+    dump = wire.dump
+    with monkeypatch.context() as patch:
+        patch.setattr(
+            wire, "dump", lambda value: dump(value) | ({"pools": [pool]} if value == body else {})
+        )
+        data = sign_document(body, network.network, network.steward)
+    assert b'"pools"' in data
     network.signing.place(verify_document(data, network.signing.load_catalog().trust))
     update_squad(network.signing, "dev", ["core"], add=True)
     network.tick("core")

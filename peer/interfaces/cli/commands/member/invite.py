@@ -160,7 +160,12 @@ def _describe_holder(issued: IssuedTicket, squad: str | None, cluster: str) -> I
         yield f"{name} will be {group_name}: your agents act on its messages."
         for hooks in list_hooks(ServiceHooks):
             yield from hooks.describe_trusted_member(is_coordinator=issued.coordinator == name)
-    yield "It can read the list of members and the shared insights, also earlier ones."
+    if issued.coordinator is None:
+        yield "It can read the list of members and the shared insights, also earlier ones."
+    elif squad:
+        yield "It can read the list of members, and the cluster's and the squad's insights."
+    else:
+        yield "It can read the list of members and all your insights, also earlier ones."
 
 
 def issue(
