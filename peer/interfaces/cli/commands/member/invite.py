@@ -154,7 +154,7 @@ def _describe_holder(issued: IssuedTicket, squad: str | None, cluster: str) -> I
     if cluster:
         yield f"{name} will carry insights and messages between {cluster} and your cluster."
     elif issued.coordinator is None:
-        yield f"{name} will be a guest: its messages reach your inbox, but not your agents."
+        yield f"{name} will be a guest: it can write to you, but only reply to your agents."
     else:
         group_name = f"in the squad {squad} with you" if squad else "one of your machines"
         yield f"{name} will be {group_name}: your agents act on its messages."
