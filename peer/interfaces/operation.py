@@ -93,12 +93,17 @@ class Result(NamedTuple, Generic[T_co]):
     warnings: Iterable[str | None] = ()
     json: object = None
     error: SomaError | None = None
-    on_shown: Callable[[], None] = lambda: None
+    on_shown: Callable[[], None] | None = None
 
     def to_json(self) -> Any:
         """Return the JSON document."""
         document = self.json() if callable(self.json) else self.json
         return self.value if document is None else document
+
+    def confirm_shown(self) -> None:
+        """Run `on_shown`, if there is one."""
+        if self.on_shown is not None:
+            self.on_shown()
 
     def list_problems(self) -> list[str]:
         """Return the warnings and the error, for an interface that shows them with the text."""
@@ -186,6 +191,8 @@ class Parameter(NamedTuple):
     @property
     def click_type(self) -> click.ParamType[Any]:
         """The converter from text to one value."""
+        if self.kind is int and (bounds := self.details.bounds):
+            return click.IntRange(*map(int, bounds))
         return click.Choice(self.choices) if self.choices else click.types.convert_type(self.kind)
 
     def validate(self, value: Any) -> Any:
@@ -254,7 +261,7 @@ class Operation(Generic[S, P, T]):
     def _run_from_python(self, subject: S, /, *args: Any, **kwargs: Any) -> Result[T]:
         arguments = inspect.signature(self.function).bind(subject, *args, **kwargs).arguments
         result = self.run(subject, dict(list(arguments.items())[1:]))
-        result.on_shown()
+        result.confirm_shown()
         return result
 
     def get_subject(self, peer: PeerHandle) -> Any:

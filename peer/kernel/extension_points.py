@@ -78,8 +78,7 @@ def list_commands_with(trait: str) -> tuple[str, ...]:
     """Return the words of the extensions' commands that have a trait, without importing them.
 
     Args:
-        trait: `agent` if an agent may run the command, and `user_flag` for its flags that still
-            need the user, as in `agent engines --retry`. `common` lists it in the short help.
+        trait: `common` lists the command in the short help.
             With `naming`, its `--as` never means an agent; with `peer`, it means a peer although
             the command's group is for stewards. `urgent` runs it without advancing a join first.
             `large` defers garbage collection, because it imports many modules.

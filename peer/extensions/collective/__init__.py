@@ -19,12 +19,6 @@ class Extension(Manifest):
         "charter vote": "commands.vote:command",
     }
     command_traits = {
-        "agent": (
-            "charter vote",
-            "charter vote cast",
-            "charter vote list",
-            "charter vote propose",
-        ),
         "peer": ("charter vote",),
     }
     jobs = {"processed": "jobs:PROCESSED", "sending": "jobs:SENDING", "retention": "jobs:RETENTION"}

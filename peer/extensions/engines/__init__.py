@@ -17,7 +17,6 @@ class Extension(Manifest):
         "TurnHooks": "turn_hooks:EngineTurnHooks",
         "ServiceHooks": "service_hooks:EngineServiceHooks",
     }
-    command_traits = {"agent": ("agent engines",), "user_flag": ("agent engines --retry",)}
     jobs = {"retention": "jobs:RETENTION"}
     setup_steps = {"sandbox": "setup_step:EngineSetup"}
     tools = {"turn": "gateway.tools:add_tools", "task": "gateway.tools:add_tools"}

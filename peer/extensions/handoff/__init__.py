@@ -9,7 +9,6 @@ class Extension(Manifest):
     requires = ("code", "sessions")
     commands = {"handoff": "commands:group"}
     command_summaries = {"handoff": "Continue a session elsewhere, and take it back"}
-    command_traits = {"agent": ("handoff start",)}
     hooks = {
         "SessionHooks": "session_hooks:HandoffSessionHooks",
         "MergeHooks": "merge_hooks:HandoffMergeHooks",

@@ -18,7 +18,6 @@ class Extension(Manifest):
     commands = {
         "knowledge index": "commands.index:index_knowledge",
     }
-    command_traits = {"agent": ("knowledge index",)}
     jobs = {"written": "jobs:WRITTEN"}
     conversions = {
         "'branches' IN (SELECT name FROM pragma_table_info('imported_path'))": "from_0_4.sql"

@@ -25,7 +25,6 @@ class Extension(Manifest):
     }
     command_summaries = {"connect": "Connect Claude Code, Codex or another agent"}
     command_traits = {
-        "agent": ("hook",),
         "naming": ("connect",),
         "urgent": ("hook",),
     }

@@ -43,7 +43,6 @@ class Extension(Manifest):
         "task": "List, control, review and merge tasks",
     }
     command_traits = {
-        "agent": ("do", "task plan", "work"),
         "common": ("do", "task"),
         "large": ("task",),
         "urgent": ("work",),

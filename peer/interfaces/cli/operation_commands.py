@@ -126,8 +126,8 @@ def print_operation_result(
     print_value(invocation, result.to_json() if invocation.json else None, select_output)
     for warning in result.warnings:
         output.print_warning(warning)
-    if is_query:
+    if is_query and result.on_shown:
         output.ensure_output_written()
-    result.on_shown()
+    result.confirm_shown()
     if result.error is not None:
         raise result.error

@@ -30,20 +30,6 @@ if TYPE_CHECKING:
 C = TypeVar("C", bound=Callable[..., Any])
 R = TypeVar("R")
 _ALLOW_SECRET_KEY = "peer.cli.allow_secret"
-# The commands of the core that an agent may run, by group. Every other command needs the user.
-_AGENT_COMMANDS = {
-    "": "demo doctor help inbox mcp send simulate tick",
-    "agent": "briefing list",
-    "charter": "diff show",
-    "knowledge": "add ask dispute endorse experts feed list retract search show",
-    "message": "alert cancel erase outbox reply save show thread trace",
-    "network": "show",
-    "squad": "list",
-    "status": "attention show spend",
-    "steward": "approvals",
-}
-# The flags of those commands that also need the user.
-_USER_FLAGS = ("doctor --fix",)
 # For these commands, `--as NAME` never means an agent.
 _NAMING_COMMANDS = ("init", "join", "network create", "setup")
 # These commands do not advance unfinished joins first. They do so themselves, must not be delayed,
@@ -268,7 +254,7 @@ def _check_agent_access(agent: str, task: str) -> None:
         # then only checks for a halt, and refusing it would block every tool.
         return
     assert isinstance(context.command, PeerCommand)
-    if "agent" not in context.command.callers and is_human_only(command_path):
+    if "agent" not in context.command.callers:
         # An extension's flag can change what the command does, so the user needs it too.
         extras = (param for extra in context.command.extras for param in extra.params)
         flags = [param.opts[0] for param in extras if context.params.get(str(param.name)) is True]
@@ -276,10 +262,6 @@ def _check_agent_access(agent: str, task: str) -> None:
         raise HumanNeededError(
             f"the caller is an agent and may not run `{command}`; ask your user to run it"
         )
-    for entry in _USER_FLAGS + list_commands_with("user_flag"):
-        words, _, flag = entry.partition(" --")
-        if words == command_path and context.params.get(flag):
-            raise HumanNeededError(f"an agent may not use --{flag}; ask your user to run it")
     if context.meta.get(_ALLOW_SECRET_KEY):
         raise HumanNeededError(
             "an agent may not use --allow-secret; remove the secret, or ask your user to send it"
@@ -302,13 +284,6 @@ def _check_agent_access(agent: str, task: str) -> None:
         raise HumanNeededError("the caller is an agent and cannot act as another peer; remove --as")
     if attempt_id:
         _check_task_access(attempt_id)
-
-
-def is_human_only(command_path: str) -> bool:
-    """Return whether agents are barred from a command, such as `task merge`."""
-    group, _, name = command_path.rpartition(" ")
-    is_core_command = name in _AGENT_COMMANDS.get(group, "").split()
-    return not is_core_command and command_path not in list_commands_with("agent")
 
 
 def _check_task_access(attempt_id: str) -> None:

@@ -56,4 +56,4 @@ def format_tool_result(result: Result[Any]) -> Iterator[str]:
     first, *rest = [line for line in lines if not isinstance(line, IdLine)] or ["done"]
     yield f"{first}; id {' '.join(ids)}" if ids else first
     yield from rest
-    result.on_shown()
+    result.confirm_shown()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from typing import Annotated
 
 from peer.interfaces import reading
@@ -47,8 +48,8 @@ def inbox(
     ):
         warnings.append(f"{format_count(omitted, 'older message')} left out; see --limit")
     lines = _format_inbox(messages, peer.name, include_read, omitted)
-    marked = messages if mark_read else []
-    return Result(messages, lines, warnings, on_shown=lambda: reading.mark_read(peer, marked))
+    on_shown = partial(reading.mark_read, peer, messages) if mark_read else None
+    return Result(messages, lines, warnings, on_shown=on_shown)
 
 
 def _format_inbox(

@@ -61,7 +61,7 @@ def submit_form(peer: Peer, form: Form, path: str) -> FormResult:
     else:
         result = operation.run(operation.get_subject(peer), arguments, "form")
         lines = [*result.lines, *result.list_problems()]
-        result.on_shown()
+        result.confirm_shown()
         if operation.publishes:
             with suppress(ShareError):  # The item is queued then.
                 tick_unattended_agents(peer.local)  # An agent that it wakes should start at once.

@@ -11,7 +11,6 @@ from typing import Literal
 
 from peer.kernel.base.text import JsonModel, Row
 from peer.kernel.item_kinds import find_refusal
-from peer.kernel.mail.mailbox import ALL
 from peer.kernel.storage import Home
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.trust.approvals.store import ApprovalStore
@@ -65,8 +64,6 @@ def cancel_message(home: Home, prefix: str, now_ms: int) -> Cancelled:
 
 def _explain_too_late(message: StoredMessage, short_id: str) -> str:
     """Explain why a message in a signed page cannot be cancelled, and suggest an alternative."""
-    if message.audience == ALL:
-        return f"is already published; remove its content with `peer message erase {short_id}`"
     if message.acknowledged_at is not None or message.processed_at is not None:
         status = "was already received"
     else:

@@ -10,7 +10,6 @@ import pytest
 from peer import Peer
 from peer.extensions.engines.selection.ranking import record_connection
 from peer.interfaces.cli import cli as root_command
-from peer.interfaces.cli.options import is_human_only
 from peer.interfaces.views.action_items import list_action_items
 from peer.kernel.base.caller import UNREGISTERED, Caller
 from peer.kernel.base.local_peer import LocalPeer
@@ -19,6 +18,7 @@ from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.documents import Rule
 from soma_protocol.records import replace
 from tests.docs.reference import walk_commands
+from tests.support.agent_commands import list_agent_commands
 from tests.support.agents.sessions import SessionOpener, open_session
 from tests.support.network import Network, make_network
 
@@ -145,8 +145,9 @@ def test_mail_that_the_charter_restricts_reaches_a_steward_but_no_agent(
 
 def test_every_command_that_signs_or_decides_needs_the_user() -> None:
     """AGENT-41."""
+    allowed = list_agent_commands()
     for context in walk_commands(root_command, click.Context(root_command, info_name="peer")):
         if any("--passphrase-file" in option.opts for option in context.command.params):
-            assert is_human_only(context.command_path.partition(" ")[2])
+            assert context.command_path.partition(" ")[2] not in allowed
     decisions = [f"task {verb}" for verb in ("accept", "reject", "merge", "allow", "future")]
-    assert all(map(is_human_only, [*decisions, "uninstall", "join", "config set"]))
+    assert allowed.isdisjoint([*decisions, "uninstall", "join", "config set"])

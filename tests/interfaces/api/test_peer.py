@@ -300,7 +300,6 @@ def test_send_with_wait_times_out_but_message_stays_in_outbox(peers: PeersByName
         lambda core: core.send("scout", ""),
         lambda core: core.send("scout", "x", kind="insight"),
         lambda core: core.send("scout", "x", topics=["metal"]),
-        lambda core: core.send("all", "x", wait="processed"),
         lambda core: core.send("scout", "\ud800"),
         lambda core: core.send("scout", "x" * (limits.text_chars_max + 1)),
         lambda core: core.send("scout", "x", reply_to="a"),
@@ -352,9 +351,9 @@ def test_inbox_warns_if_receiving_times_out(
     """TICK-8."""
     scout = peers["scout"]
     peers["core"].send("scout", "hello")
-    monkeypatch.setattr("peer.interfaces.api.inbox.RECEIVE_TIMEOUT_MS", 0)
+    monkeypatch.setattr("peer.interfaces.reading.RECEIVE_TIMEOUT_MS", 0)
     assert (scout.inbox(), bool(scout.warning)) == ([], True)
-    monkeypatch.setattr("peer.interfaces.api.inbox.RECEIVE_TIMEOUT_MS", 60_000)
+    monkeypatch.setattr("peer.interfaces.reading.RECEIVE_TIMEOUT_MS", 60_000)
     assert (len(scout.inbox()), scout.warning) == (1, None)
 
 

@@ -249,7 +249,7 @@ def test_text_arguments_can_come_from_file_or_stdin(peer: PeerCli) -> None:
             assert peer("message", "show", item, "--as", name, "--json").json["text"] == "body\n", (
                 args
             )
-    peer("knowledge", "rate", *as_core, "wrong", insight, "--reason", "-", stdin="body\n")
+    peer("knowledge", "rate", *as_core, insight, "wrong", "--reason", "-", stdin="body\n")
     for source in (("--reason", "-"), ("--file", "-"), ("--file", "body")):
         assert peer("halt", *source, "--json", stdin="body\n").json["reason"] == "body"
     peer("send", *as_core, "librarian", "text", "--file", "body", code=2)
@@ -325,11 +325,11 @@ def test_status_reports_missing_shared_folder(peer: PeerCli) -> None:
     assert status["peers"] == {"unknown": 2}, "liveness cannot be determined"
 
 
-def test_knowledge_command_counts_insights_that_have_no_topic(peer: PeerCli) -> None:
+def test_knowledge_command_lists_the_newest_insights(peer: PeerCli) -> None:
     peer("knowledge", "add", "--as", "core", "copper conducts")
     peer("tick", "--as", "scout")
-    assert "1 insight without a topic" in peer("knowledge", "--as", "scout").stdout
-    assert "No knowledge" in peer("knowledge", "--as", "librarian").stdout
+    assert "copper conducts" in peer("knowledge", "--as", "scout").stdout
+    assert "No matching knowledge" in peer("knowledge", "--as", "librarian").stdout
 
 
 def test_errors_for_existing_network_do_not_suggest_creating_one(peer: PeerCli) -> None:

@@ -96,7 +96,7 @@ def test_messages_are_marked_read_only_by_the_read_command_or_mark_read_option(
     assert peer("inbox", *as_librarian, "--json").json == rows
     listing = peer("inbox", *as_librarian).stdout
     assert [row["id"][:8] in listing for row in rows] == [True] * 3
-    peer("message", "show", *as_librarian, rows[0]["id"])
+    peer("message", "trace", *as_librarian, rows[0]["id"])
     assert len(peer("inbox", *as_librarian, "--json").json) == 3
     assert "one" in peer("message", "show", *as_librarian, rows[0]["id"][:6]).stdout
     assert [row["text"] for row in peer("inbox", *as_librarian, "--json").json] == ["two", "three"]
@@ -143,10 +143,11 @@ def test_reply_reaches_sender_in_same_thread(peer: PeerCli) -> None:
     follow_up = peer(
         "send", "--as", "core", "scout", "listen", "--reply-to", answer["id"][:8], "--json"
     ).json["ids"][0]
-    thread = peer("message", "show", "--as", "core", question, "--json").json
+    thread = peer("message", "show", "--as", "core", question, "--json").json["conversation"]
     assert [row["id"] for row in thread] == [question, answer["id"], follow_up]
     assert [
-        row["id"] for row in peer("message", "show", "--as", "core", follow_up, "--json").json
+        row["id"]
+        for row in peer("message", "show", "--as", "core", follow_up, "--json").json["conversation"]
     ] == [row["id"] for row in thread]
     assert peer("message", "show", "--as", "core", follow_up).stdout.count("  | ") == 3
     note = peer("message", "reply", "--as", "core", answer["id"], "thank you", "--json").json[

@@ -39,7 +39,6 @@ def test_out_of_range_number_error_states_allowed_range(peer: PeerCli) -> None:
             "peer: --priority must be a number from 0 to 4;",
         ),
         (["knowledge", "feed", "--limit", "0"], "peer: --limit must be a number from 1 to 10000;"),
-        (["message", "quarantine", "list", "0"], "peer: N must be a number of at least 1;"),
     ):
         assert peer(*args, "--as", "core", code=2).stderr.startswith(expected)
 
@@ -53,22 +52,18 @@ def test_cancelling_delivered_item_fails_and_suggests_alternatives(peer: PeerCli
     peer.tick_all(2)
     assert "already received" in peer("message", "erase", sent, "--as", "core", code=1).stderr
     peer("message", "erase", sent, "--as", "scout", code=2)
-    published = peer("knowledge", "add", "--as", "core", "news", "--json").json["ids"][0]
-    assert (
-        "peer message erase" in peer("message", "erase", published, "--as", "core", code=1).stderr
-    )
 
 
 @pytest.mark.integration
 def test_erase_removes_own_published_item_everywhere(peer: PeerCli) -> None:
-    """ERASE-1, ERASE-3: an unknown ID exits with 3; a message or another peer's item with 2."""
+    """ERASE-1, ERASE-3: an unknown ID exits with 3; another peer's item with 2."""
     (id,) = peer("knowledge", "add", "--as", "core", "a slip", "--topic", "metal", "--json").json[
         "ids"
     ]
     (message,) = peer("send", "--as", "core", "scout", "hello", "--json").json["ids"]
     peer.tick_all(2)
     peer("message", "erase", "--as", "core", "zzzzzz", code=3)
-    assert "message erase" in peer("message", "erase", "--as", "core", message, code=2).stderr
+    assert "already received" in peer("message", "erase", "--as", "core", message, code=1).stderr
     peer("message", "erase", "--as", "scout", id, code=2)
     erasure = peer("message", "erase", "--as", "core", id[:8], "--json").json
     assert (erasure["id"], erasure["state"], erasure["share"]) == (id, "erased", "delivered")
@@ -137,7 +132,7 @@ def test_thread_indents_replies_by_depth(peer: PeerCli) -> None:
     peer.tick_all(2)
     peer("message", "reply", first, "second", "--as", "scout")
     peer.tick_all(2)
-    rows = peer("message", "show", first, "--as", "core", "--json").json
+    rows = peer("message", "show", first, "--as", "core", "--json").json["conversation"]
     assert [(row["text"], row["level"], row["orphan"]) for row in rows] == [
         ("first", 0, False),
         ("second", 1, False),

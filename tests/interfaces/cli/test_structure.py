@@ -249,7 +249,7 @@ def test_no_arguments_print_help_and_usage_errors_exit_2_with_a_hint(peer: PeerC
     assert "First steps" in result.stderr
     assert "send" in peer("sned", "x", code=2).stderr, "a suggestion"
     assert "peer send --help" in peer("send", "--bogus", code=2).stderr
-    assert "--" in peer("send", "--as", "core", "librarian", "-5 degrees", code=2).stderr
+    assert "--" in peer("send", "--as", "core", "librarian", "-5degrees", code=2).stderr
     assert "peer message erase --help" in peer("message", "erase", code=2).stderr
     peer("tick", "more", code=2)
     assert peer("--version").stdout.startswith("soma-network ")

@@ -28,7 +28,7 @@ def test_turn_gets_the_tools_of_the_core(locator: Locator, monkeypatch: pytest.M
     pytest.importorskip("mcp")
     monkeypatch.setenv(TURN_VARIABLE, "turn.json")
     tools = pytest.importorskip("anyio").run(main.build_server(locator).list_tools)
-    assert [tool.name for tool in tools] == TURN_TOOLS.split()
+    assert {tool.name for tool in tools} == set(TURN_TOOLS.split())
 
 
 @pytest.mark.parametrize("attempt", ["", "core@lab/task:1"])

@@ -366,7 +366,7 @@ def test_form_submitted_repeatedly_is_executed_once(
         sent = [
             pool.submit(kay.post, "/run/send", form="1", to="core", text="once") for _ in "1234"
         ]
-        assert all("was sent" in future.result() for future in sent)
+        assert all("delivered to core" in future.result() for future in sent)
     kay.post("/run/send", form="2", to="core", text="once")
     core.tick()
     assert [message.text for message in core.inbox()] == ["once", "once"]

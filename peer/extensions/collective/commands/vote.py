@@ -19,6 +19,7 @@ from peer.kernel.base.text import format_count, format_minute
 
 @group.group(
     "vote",
+    callers=("agent",),
     examples=[
         "peer charter vote propose pace slow",
         "peer charter vote list",
@@ -31,6 +32,7 @@ def command(invocation: Invocation) -> None:
 
 @command.command(
     "propose",
+    callers=("agent",),
     examples=[
         "peer charter vote propose pace slow",
         'peer charter vote propose pace slow --reason "the drive cannot keep up"',
@@ -59,7 +61,7 @@ def propose_value(invocation: Invocation, key: str, value: str, reason: str) -> 
             output.print_note(f"waiting for the votes of{_format_names(proposal.missing)}")
 
 
-@command.command("cast", examples=["peer charter vote cast k3vab2c7 yes"])
+@command.command("cast", callers=("agent",), examples=["peer charter vote cast k3vab2c7 yes"])
 @click.argument("id", callback=parse_item_id)
 @click.argument("ballot", metavar="yes|no", type=click.Choice(("yes", "no")))
 def cast_vote(invocation: Invocation, id: str, ballot: str) -> None:
@@ -71,7 +73,11 @@ def cast_vote(invocation: Invocation, id: str, ballot: str) -> None:
     output.print_sent(invocation, Votes(invocation.open_peer()).vote(id, ballot == "yes"))
 
 
-@command.command("list", examples=["peer charter vote list", "peer charter vote list --all --json"])
+@command.command(
+    "list",
+    callers=("agent",),
+    examples=["peer charter vote list", "peer charter vote list --all --json"],
+)
 @click.option("--all", "include_all", is_flag=True, help="Include outdated and older proposals")
 def list_proposals(invocation: Invocation, include_all: bool) -> None:
     """List open, agreed and recent proposals as of your last tick.

@@ -31,6 +31,7 @@ _SESSION_WAIT_S = 30
 
 @group.command(
     "start",
+    callers=("agent",),
     examples=["peer handoff start --engine codex", 'peer handoff start scout "finish the tests"'],
 )
 @click.argument("on", metavar="[PEER]", default="")

@@ -24,7 +24,7 @@ from peer.kernel.storage import open_home_in
 from soma_protocol.errors import HomeError
 
 
-@group.command("index", examples=["peer knowledge index"])
+@group.command("index", callers=("agent",), examples=["peer knowledge index"])
 @click.option("--download-only", is_flag=True, help="Only download the model; this needs no peer")
 def index_knowledge(invocation: Invocation, download_only: bool) -> None:
     """Turn on semantic search: download the model and build the index.

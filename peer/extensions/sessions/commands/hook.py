@@ -30,7 +30,7 @@ HALT_CHECK_TIMEOUT_SECONDS = 15
 MONITOR_EVENT = "Monitor"
 
 
-@click.command(cls=PeerCommand, examples=["peer hook Stop --as claude"])
+@click.command(cls=PeerCommand, callers=("agent",), examples=["peer hook Stop --as claude"])
 @click.argument("event", type=click.Choice([*hooks.EVENTS, MONITOR_EVENT]))
 def command(invocation: Invocation, event: str) -> None:
     """Handle a hook event from an agent CLI; `peer connect` installs these hooks.

@@ -58,6 +58,7 @@ _Preparer = Callable[[LocalPeer, NewTask], PreparedTasks]
 
 @click.command(
     cls=TextCommand,
+    callers=("agent",),
     examples=[
         'peer do "audit all plans for stale version numbers"',
         "peer do --plan plan.toml --squad dev",

@@ -24,7 +24,7 @@ from peer.kernel.storage.paths import Identity, read_identity
 from peer.service.environment import use_user_environment
 
 
-@click.command(cls=PeerCommand, examples=["peer work", "peer work --as core"])
+@click.command(cls=PeerCommand, callers=("agent",), examples=["peer work", "peer work --as core"])
 @click.option("--idle-marker", default="", hidden=True)
 def command(invocation: Invocation, idle_marker: str) -> None:
     """Run pending tasks until none is left.

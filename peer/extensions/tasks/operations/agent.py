@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any
+from typing import Annotated, Any
 
 from peer.extensions.engines.selection.login_exposure import format_opt_in
 from peer.extensions.tasks.task_paths import get_skills_dir
@@ -15,7 +15,7 @@ from peer.extensions.tasks.views.engines import (
 )
 from peer.extensions.tasks.views.skills import describe_skills
 from peer.interfaces.formatting import output
-from peer.interfaces.operation import Result, operation
+from peer.interfaces.operation import Param, Result, operation
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, format_minute, one_line
 from peer.kernel.storage.paths import make_private_folder
@@ -26,9 +26,16 @@ Json = dict[str, Any]
 _DESCRIPTION_CHARS = 48
 
 
-@operation("agent engines", examples=["peer agent engines", "peer agent engines --json"])
+@operation(
+    "agent engines",
+    callers=("agent",),
+    examples=["peer agent engines", "peer agent engines --json"],
+)
 def show_engines(
-    peer: LocalPeer, *, retry: bool = False, skills_folder: bool = False
+    peer: LocalPeer,
+    *,
+    retry: Annotated[bool, Param(is_user_only=True)] = False,
+    skills_folder: bool = False,
 ) -> Result[Json]:
     """Show the engines and skills that can run tasks on this machine.
 

@@ -11,7 +11,7 @@ from peer.interfaces.demo.run import run_demo
 from peer.interfaces.formatting import output
 
 
-@click.command(cls=PeerCommand, examples=["peer demo", "peer demo /tmp/try-it"])
+@click.command(cls=PeerCommand, callers=("agent",), examples=["peer demo", "peer demo /tmp/try-it"])
 @click.argument("dir", required=False)
 def command(invocation: Invocation, dir: str | None) -> None:
     """Show a team of agents and a linked cluster at work, in the new folder DIR.

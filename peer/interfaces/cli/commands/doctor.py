@@ -13,6 +13,7 @@ from peer.interfaces.cli.confirmation import shorten_paths
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.formatting import output
+from peer.kernel.base.caller import Caller, require_user
 from peer.kernel.base.clock import SystemClock
 from peer.kernel.base.text import format_count
 from peer.kernel.extension_points import list_hooks
@@ -28,6 +29,7 @@ _PATH_INDENT = " " * 8
 
 @click.command(
     cls=PeerCommand,
+    callers=("agent",),
     examples=["peer doctor", "peer doctor --as core --json", "peer doctor --fix"],
 )
 @click.option("--fix", is_flag=True, help="Fix what can safely be fixed, and check again")
@@ -41,6 +43,7 @@ def command(invocation: Invocation, fix: bool) -> None:
     """
     fix_results: list[FixResult] = []
     if fix:
+        require_user(Caller(), "use --fix")
         findings, fix_results = fix_and_recheck(lambda: _run_checks(invocation))
     else:
         findings = _run_checks(invocation)

@@ -11,7 +11,9 @@ from peer.interfaces.formatting import output
 
 
 @click.command(
-    cls=PeerCommand, examples=["peer help --all", "peer help send", "peer help agent add"]
+    cls=PeerCommand,
+    callers=("agent",),
+    examples=["peer help --all", "peer help send", "peer help agent add"],
 )
 @click.argument("names", metavar="[COMMAND]", nargs=-1)
 @click.option("--all", "include_all", is_flag=True, help="List all commands")

@@ -9,7 +9,7 @@ from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.mcp.main import serve_stdio
 
 
-@click.command(cls=PeerCommand, examples=["peer mcp --as core"])
+@click.command(cls=PeerCommand, callers=("agent",), examples=["peer mcp --as core"])
 def command(invocation: Invocation) -> None:
     """Run an MCP server for an agent on stdin and stdout.
 

@@ -26,7 +26,9 @@ MAX_LISTED_ERRORS = 3
 
 
 @click.command(
-    cls=PeerCommand, examples=["peer simulate team.toml", "peer simulate team.toml --seed 7"]
+    cls=PeerCommand,
+    callers=("agent",),
+    examples=["peer simulate team.toml", "peer simulate team.toml --seed 7"],
 )
 @click.argument("scenario", type=parse_path)
 @click.option("--seed", default=1, metavar="N", help="Vary the run  [default: 1]")

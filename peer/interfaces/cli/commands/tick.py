@@ -33,7 +33,9 @@ EXIT_HUMAN_NEEDED = 6
 
 
 @click.command(
-    cls=PeerCommand, examples=["peer tick", "peer tick --as core --json", "peer tick --all"]
+    cls=PeerCommand,
+    callers=("agent",),
+    examples=["peer tick", "peer tick --as core --json", "peer tick --all"],
 )
 @click.option("--all", "all_peers", is_flag=True, help="Sync every peer of this home in turn")
 @click.option("--scheduled", "is_background", is_flag=True, hidden=True)

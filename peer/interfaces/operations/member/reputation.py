@@ -32,7 +32,9 @@ from soma_protocol.errors import UsageError
 def reputation(
     peer: LocalPeer, name: str | None = None, *, topics: Topics = ()
 ) -> Result[list[ReputationSummary] | ReputationSummary | list[Expert]]:
-    """Show other peers' reputation from 0 to 1, or the evidence about NAME.
+    """Show other peers' reputation, or the evidence about NAME.
+
+    A reputation runs from 0 to 1.
 
     The evidence is your endorsements and disputes, your agents' feedback on insights, the accepted
     and rejected results of your tasks, proofs of cheating, and the opinions of trusted peers. Each

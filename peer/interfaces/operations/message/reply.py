@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Annotated
 
 from peer.interfaces.operation import Note, Param, Result, Tool, operation
@@ -129,9 +128,11 @@ def erase(peer: LocalPeer, id: Id) -> Result[Erased | Cancelled]:
         SomaError: The item belongs to another peer, or is a direct message that has been sent.
     """
     check_may_withdraw(peer, id, "erase")
-    is_published = peer.home.messages.get(id).audience == ALL
-    with suppress(*[SomaError] * is_published):
+    try:
         return report_cancelled(cancel_message(peer.home, id, peer.clock.wall_ms()))
+    except SomaError:
+        if peer.home.messages.get(id).audience != ALL:
+            raise
     erasure = erase_item(peer, id)
     if erasure.history == "kept":
         lines = [f"{erasure.id} is withdrawn; other peers delete it at their next tick"]

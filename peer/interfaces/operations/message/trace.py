@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from typing import TYPE_CHECKING
 
 from peer.interfaces import reading
 from peer.interfaces.formatting import output
@@ -11,8 +12,10 @@ from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Id
 from peer.kernel.base.text import format_count, format_minute, truncate
 from peer.kernel.mail.message import Message
-from peer.kernel.mail.trace import Event, Trace, build_full_trace, explain_trace
 from soma_protocol.records import replace
+
+if TYPE_CHECKING:
+    from peer.kernel.mail.trace import Event, Trace
 
 PREVIEW_CHARS = 36
 _EVENT_LABELS = {
@@ -58,6 +61,8 @@ def trace_message(peer: PeerHandle, id: str, *, check_share: bool = False) -> Tr
     Raises:
         NotFoundError: The id is unknown.
     """
+    from peer.kernel.mail.trace import build_full_trace, explain_trace
+
     message = peer.home.messages.get(id, cancelled=True)
     history = build_full_trace(
         peer.home, peer.identity, peer.folder, message, check_folder=check_share

@@ -48,9 +48,17 @@ def show(peer: LocalPeer) -> Result[Status]:
     """
     fetch_updates(peer)
     status = build_status(peer)
-    unscheduled = peer.folder is None or not is_synced_in_background(peer.folder)
-    value = replace(status, next_tick=None, next_tick_s=None) if unscheduled else status
-    return Result(value, format_status(status, unscheduled=unscheduled))
+
+    def is_unscheduled() -> bool:  # Asking the scheduler starts a process, so Python skips it.
+        return not peer.folder or not is_synced_in_background(peer.folder)
+
+    def format_lines() -> Iterator[str]:
+        yield from format_status(status, unscheduled=is_unscheduled())
+
+    def build_json() -> Status:
+        return replace(status, next_tick=None, next_tick_s=None) if is_unscheduled() else status
+
+    return Result(status, format_lines(), json=build_json)
 
 
 @operation(

@@ -60,7 +60,7 @@ def test_recall_without_matches_reports_an_empty_result(peer: PeerCli) -> None:
         (b"knowledge", b"search", b"ab\xff"),
         (b"knowledge", b"search", b"--from", b"\xff"),
         (b"member", b"reputation", b"\xff"),
-        (b"knowledge", b"add", b"t", b"--supersedes", b"abcd\xff"),
+        (b"knowledge", b"add", b"t\xff"),
     ],
 )
 def test_arguments_that_are_not_utf8_are_rejected(peer: PeerCli, args: tuple[bytes, ...]) -> None:

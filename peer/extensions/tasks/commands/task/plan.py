@@ -20,6 +20,7 @@ _OPTIONS_OF_DO = (
 @group.command(
     "plan",
     params=[option for option in do.command.params if option.name in _OPTIONS_OF_DO],
+    callers=("agent",),
     examples=['peer task plan "Add discount codes" --attach spec.md'],
 )
 @text_options

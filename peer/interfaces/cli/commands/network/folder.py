@@ -149,7 +149,9 @@ def _format_next_steps(summary: dict[str, Any]) -> Iterator[str]:
     yield f"  peer member admit core{option}"
 
 
-@group.command("show", examples=["peer network show", "peer network show --json"])
+@group.command(
+    "show", callers=("agent",), examples=["peer network show", "peer network show --json"]
+)
 def show_network(invocation: Invocation) -> None:
     """Show the members, goals, halts and links of a network.
 

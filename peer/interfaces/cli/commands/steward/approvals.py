@@ -16,7 +16,11 @@ from peer.trust.approvals.decisions import find_approval
 from soma_protocol.errors import NotFoundError
 
 
-@group.command("approvals", examples=["peer steward approvals", "peer steward approvals --all"])
+@group.command(
+    "approvals",
+    callers=("agent",),
+    examples=["peer steward approvals", "peer steward approvals --all"],
+)
 @click.option("--all", "include_all", is_flag=True, help="Include decided and expired requests")
 def list_approvals(invocation: Invocation, include_all: bool) -> None:
     """List the requests that wait for a decision, as `peer approve` does.
