@@ -9,7 +9,9 @@ import pytest
 
 from peer.interfaces.cli import cli, main, options
 from peer.interfaces.formatting.hints import GIVEN_OPTIONS_KEY
+from peer.kernel.extension_points import list_manifests
 from soma_protocol.errors import HumanNeededError
+from tests.support.agent_commands import list_agent_commands
 
 _FOR_USERS = (
     "init, join, run, web, halt, resume, member invite, member admit, member revoke, "
@@ -93,3 +95,38 @@ def test_agent_that_runs_a_command_for_humans_gets_exit_code_6(
 ) -> None:
     monkeypatch.setenv("PEER_AGENT", "core")
     assert main(["--home", str(tmp_path), *line.split()]) == 6
+
+
+# Every command that an agent may run, by the extension that adds it.
+_AGENT_COMMANDS = {
+    "core": (
+        "agent briefing, agent list, charter diff, charter show, config schedule, demo, doctor, "
+        "help, inbox, knowledge add, knowledge ask, knowledge feed, knowledge rate, "
+        "knowledge retract, knowledge search, knowledge show, mcp, member list, member reputation, "
+        "message alert, message erase, message reply, message show, message trace, network show, "
+        "send, simulate, squad list, status attention, status show, status spend, "
+        "steward approvals, tick"
+    ),
+    "code": "task diff, task fetch",
+    "collective": "charter vote cast, charter vote list, charter vote propose",
+    "handoff": "handoff start",
+    "memory": "knowledge export, knowledge index",
+    "sessions": "agent sessions, hook",
+    "tasks": (
+        "agent engines, do, status report, task answer, task cancel, task list, task log, "
+        "task plan, task retry, task show, task tell, work"
+    ),
+}
+
+
+def test_agents_may_run_exactly_the_listed_commands() -> None:
+    installed = {"core", *(manifest.name for manifest in list_manifests())}
+    lists = [text for name, text in _AGENT_COMMANDS.items() if name in installed]
+    assert list_agent_commands() == set(", ".join(lists).split(", "))
+
+
+def test_agent_may_not_let_the_doctor_fix_anything(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PEER_AGENT", "core")
+    assert main(["--home", str(tmp_path), "doctor", "--fix"]) == 6
