@@ -192,7 +192,7 @@ class Parameter(NamedTuple):
     def click_type(self) -> click.ParamType[Any]:
         """The converter from text to one value."""
         if self.kind is int and (bounds := self.details.bounds):
-            return click.IntRange(*map(int, bounds))
+            return click.IntRange(int(bounds[0]), int(bounds[1]))
         return click.Choice(self.choices) if self.choices else click.types.convert_type(self.kind)
 
     def validate(self, value: Any) -> Any:
