@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import os
 import select
 import sqlite3
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from statistics import median, quantiles
 
@@ -48,13 +49,13 @@ def run(rounds: int) -> None:
     with temporary_network(("core", "librarian")) as network:
         for peer in network.peers.values():
             peer.home.close()
-        with run_daemons(network, ("core", "librarian")):
+        with run_service(network):
             _measure_notified_latency(network, rounds)
         polling = {"PEER_RUN_WATCH": "polling", "PEER_RUN_POLL_S": str(POLL_SECONDS)}
-        with run_daemons(network, ("librarian",), **polling):
+        with run_service(network, **polling):
             _measure_polling_latency(network)
-        with run_daemons(network, ("librarian",), "--cron", "0 0 29 2 *") as processes:
-            _measure_idle_daemon(network, processes[0].pid)
+        with run_service(network, "--cron", "0 0 29 2 *") as process:
+            _measure_idle_daemon(network, process.pid)
 
 
 def _measure_notified_latency(network: Network, rounds: int) -> None:
@@ -89,7 +90,7 @@ def _measure_polling_latency(network: Network) -> None:
 
 def _measure_idle_daemon(network: Network, parent: int) -> None:
     time.sleep(10)  # Let start-up work finish.
-    pids = [parent, *_list_children(parent)]
+    pids = [parent, _list_children(parent)[0]]
     files = _snapshot_files(network)
     memory_before = [_read_rss_kib(pid) for pid in pids]
     cpu_before = _read_cpu_seconds(pids)
@@ -98,7 +99,7 @@ def _measure_idle_daemon(network: Network, parent: int) -> None:
     cpu_fraction = (_read_cpu_seconds(pids) - cpu_before) / (time.monotonic() - started)
     memory_after = [_read_rss_kib(pid) for pid in pids]
     changed = _snapshot_files(network) ^ files
-    print(f"\n`peer run`, idle for {IDLE_SECONDS} s: supervisor and child together\n")
+    print(f"\n`peer run`, idle for {IDLE_SECONDS} s: supervisor and one child together\n")
     print(
         f"  memory {sum(memory_before) / 1024:.1f} MiB, then {sum(memory_after) / 1024:.1f} MiB\n"
     )
@@ -159,31 +160,26 @@ def _open_read_only(path: str) -> sqlite3.Connection:
 
 
 @contextmanager
-def run_daemons(
-    network: Network, names: Sequence[str], *options: str, **variables: str
-) -> Iterator[list[subprocess.Popen[str]]]:
-    """Run `peer run` for each peer, and yield the processes after their first ticks."""
+def run_service(
+    network: Network, *options: str, **variables: str
+) -> Iterator[subprocess.Popen[str]]:
+    """Run `peer run`, and yield its process after the first tick of every peer."""
     environment = {**os.environ, **variables, "PEER_HOME": network.home, "PYTHONPATH": ROOT}
+    command = [sys.executable, "-m", "peer", "run", "--json", *options]
     with ExitStack() as stack:
-        processes = []
-        for name in names:
-            command = [sys.executable, "-m", "peer", "run", "--as", name, "--json", *options]
-            process = subprocess.Popen(
-                command,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.DEVNULL,
-                text=True,
-                env=environment,
-            )
-            stack.enter_context(process)
-            stack.callback(process.terminate)
-            processes.append(process)
-        for process in processes:
-            assert process.stdout is not None
-            if not process.stdout.readline():  # The first line reports the first tick.
+        process = subprocess.Popen(
+            command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True, env=environment
+        )
+        stack.enter_context(process)
+        stack.callback(process.terminate)
+        assert process.stdout is not None
+        waiting = set(network.peers)
+        while waiting:
+            if not (line := process.stdout.readline()):
                 raise RuntimeError("`peer run` did not start")
-            stack.enter_context(_discard_output(process))
-        yield processes
+            waiting.discard(json.loads(line)["peer"])
+        stack.enter_context(_discard_output(process))
+        yield process
 
 
 @contextmanager

@@ -6,7 +6,7 @@ import os
 import time
 from statistics import median
 
-from benchmarks.daemon import run_daemons
+from benchmarks.daemon import run_service
 from benchmarks.measure import print_verdict
 from benchmarks.network import Network, temporary_network
 from peer.trust.stewards.halts import sign_halt, sign_resume
@@ -24,7 +24,7 @@ def run(rounds: int) -> None:
     with temporary_network(NAMES) as network:
         for peer in network.peers.values():
             peer.home.close()
-        with run_daemons(network, NAMES):
+        with run_service(network):
             halt_delays = []
             resume_delays = []
             for index in range(rounds):

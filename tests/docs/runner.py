@@ -21,7 +21,8 @@ from functools import lru_cache
 from pathlib import Path
 
 from peer.kernel.base.lock import is_held
-from peer.service.scheduling.service import ENABLED, SCHEDULED, disable_service
+from peer.service.marks import ENABLED, SCHEDULED
+from peer.service.scheduling.service import disable_service
 from tests.docs.pages import (
     ROOT,
     Step,

@@ -11,7 +11,7 @@ import psutil
 import pytest
 
 from peer.kernel.base.config.settings import strip_privileged_variables
-from peer.service import environment
+from peer.service import environment, marks
 from peer.service.scheduling import service
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
@@ -72,7 +72,7 @@ def test_tick_without_the_shells_variables_follows_the_users_latest_proxy(peer: 
 def test_service_that_the_job_starts_has_the_shells_variables(peer: PeerCli) -> None:
     """SERVICE-8."""
     folder = str(peer.get_peer_dir("kay"))
-    service.set_mark(folder, service.ENABLED)
+    marks.set_mark(folder, marks.ENABLED)
     assert run_as_cron(peer, "tick", "--scheduled") == 0
     status = service.wait_for_service(folder)
     assert status.state == "syncing"

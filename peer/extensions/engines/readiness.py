@@ -14,7 +14,7 @@ from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.storage.paths import Identity
 from peer.service.environment import load_account
 from peer.service.findings import Findings, finding_warn
-from peer.service.scheduling.service import ENABLED, has_mark
+from peer.service.marks import ENABLED, has_mark
 from soma_protocol.errors import SomaError
 
 NO_AGENT = finding_warn(

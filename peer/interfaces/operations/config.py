@@ -19,6 +19,7 @@ from peer.kernel.base.config.settings import ResolvedSetting
 from peer.kernel.base.schedule import NEVER, describe_schedule, parse_optional_schedule
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage.paths import get_home_root
+from peer.service import marks
 from peer.service.environment import record_user_environment
 from peer.service.hooks import ServiceHooks
 from peer.service.scheduling import install, service
@@ -132,7 +133,7 @@ def schedule(
         found = install.install_schedule(folder, every, scheduler).scheduler
         record_user_environment(peer.local)
         update_service_demand(peer.local)
-    elif service.has_mark(folder, service.SCHEDULED) and (installed := install.find_job(job.home)):
+    elif marks.has_mark(folder, marks.SCHEDULED) and (installed := install.find_job(job.home)):
         found = installed.scheduler
     row: Row = {"peer": peer.name, "service": service.read_service_status(folder).state}
     if found is None:

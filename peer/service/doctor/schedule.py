@@ -8,6 +8,7 @@ from functools import partial
 
 from peer.kernel.base.subprocesses import run_command
 from peer.kernel.storage.paths import Identity, get_home_root
+from peer.service import marks
 from peer.service.environment import build_rehearsal_environment
 from peer.service.findings import Finding, Findings, finding_critical, finding_ok, finding_warn
 from peer.service.scheduling import install, service
@@ -29,7 +30,7 @@ def check_schedule(home: str, identities: Sequence[tuple[str, Identity]]) -> Fin
             text = f"{job.scheduler.name} still syncs {job.home or 'a home'}, which is gone"
             yield finding_warn("schedule", text, f"remove the job {job.label}", job.remove)
     for folder, identity in identities:
-        if service.has_mark(folder, service.ENABLED):
+        if marks.has_mark(folder, marks.ENABLED):
             if not folders:
                 text = "no tick is scheduled, so nothing restarts the service"
                 yield finding_warn("schedule", text, "install cron, then run `peer setup`")
@@ -49,7 +50,7 @@ def _check_job(folder: str, jobs: list[install.InstalledJob]) -> Finding:
         text = f"the {scheduler.name} job is inactive, or belongs to another installation"
         return finding_warn("schedule", text, _REPAIR, fix)
     text, _, remedy = "".join(scheduler.list_notes()[:1]).partition("; ")
-    if remedy and (scheduler.name == "cron" or service.has_mark(folder, service.ENABLED)):
+    if remedy and (scheduler.name == "cron" or marks.has_mark(folder, marks.ENABLED)):
         return finding_warn("schedule", text, remedy)
     return finding_ok("schedule", f"the command of the {scheduler.name} job runs")
 

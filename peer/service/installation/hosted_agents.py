@@ -33,12 +33,13 @@ from peer.kernel.delivery import key_state
 from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.storage import Home, open_home_in, paths, state_keys
 from peer.kernel.tick.receiving import fetch_presence
+from peer.service import marks
 from peer.service.installation.agent_options import (
     AgentOptions,
     build_agent_config,
     check_directory,
 )
-from peer.service.scheduling import install, service
+from peer.service.scheduling import install
 from peer.service.scheduling.demand import update_service_demand
 from peer.service.ticks.agents import tick_agent
 from peer.trust.governance.authorization import get_authorization
@@ -337,7 +338,7 @@ def _schedule_host(host: LocalPeer) -> tuple[str | None, list[str]]:
     """Give the host a scheduled job if it has none. Return its description and any warnings."""
     assert host.folder is not None
     try:
-        is_scheduled = service.has_mark(host.folder, service.SCHEDULED)
+        is_scheduled = marks.has_mark(host.folder, marks.SCHEDULED)
         if is_scheduled and install.find_job(paths.get_home_root(host.folder)):
             return None, []
         cron, _, notes = install.install_schedule(host.folder)

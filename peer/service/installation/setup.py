@@ -17,6 +17,7 @@ from peer.kernel.base.git_remote.access import describe_unattended_problem
 from peer.kernel.platform.programs import find_program
 from peer.kernel.storage.location import diagnose_network_drive
 from peer.kernel.storage.paths import Identity, get_identity_dir, list_identities
+from peer.service import marks
 from peer.service.doctor.schedule import check_schedule
 from peer.service.environment import build_rehearsal_environment, record_user_environment
 from peer.service.findings import finding_critical, finding_warn
@@ -136,7 +137,7 @@ def _install_service(home: str, folder: str, scheduler: str | None, result: Setu
         cron = install.install_schedule(folder, None, scheduler).every
     if scheduler == "systemd":
         systemd.enable_lingering(Host(os.environ), home)
-    service.set_mark(folder, service.ENABLED)
+    marks.set_mark(folder, marks.ENABLED)
     service.revive_service(home)
     result.has_service = service.wait_for_service(folder).state == "syncing"
     for finding in check_schedule(home, [(folder, result.identity)]):

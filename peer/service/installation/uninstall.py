@@ -23,6 +23,7 @@ from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform import processes
 from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.storage import paths
+from peer.service import marks
 from peer.service.daemon.hand_back import hand_back_work_in
 from peer.service.environment import RECORD_FILE
 from peer.service.hooks import ServiceHooks, UninstallStep
@@ -68,8 +69,8 @@ def plan_uninstall(home: str, *, purge: bool) -> list[UninstallStep]:
         for job in jobs
         if job.belongs_to(home) or not os.path.isdir(job.home)
     ]
-    marks = product(_list_peer_folders(home), (service.SCHEDULED, service.ENABLED))
-    if any(service.has_mark(*mark) for mark in marks) or _find_processes(home):
+    candidates = product(_list_peer_folders(home), (marks.SCHEDULED, marks.ENABLED))
+    if any(marks.has_mark(*mark) for mark in candidates) or _find_processes(home):
         description = "stop the service and its processes, which interrupts running work"
         steps.append(UninstallStep(description, partial(_stop_processes, home)))
     if all(job.belongs_to(home) or not os.path.isdir(job.home) for job in jobs):

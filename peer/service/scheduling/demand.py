@@ -10,6 +10,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import get_home_root
+from peer.service import marks
 from peer.service.hooks import ServiceHooks
 from peer.service.scheduling import service
 from peer.trust.governance.admissions import expects_joiners
@@ -24,17 +25,17 @@ def update_service_demand(peer: LocalPeer) -> None:
     An agent's command starts nothing, because the service might be confined to its sandbox.
     """
     folder = peer.folder
-    if folder is None or not service.has_mark(folder, service.SCHEDULED):
+    if folder is None or not marks.has_mark(folder, marks.SCHEDULED):
         return
     is_needed = not peer.home.state.has(state_keys.HAS_LEFT) and bool(
         expects_joiners(peer)
         or any(hooks.needs_service(peer) for hooks in list_hooks(ServiceHooks))
         or list_agent_folders(folder)
         or list_bridge_folders(peer, include_remote=True)
-        or peer.schedule.compute_max_wait_ms(peer.clock.wall_ms()) < service.JOB_INTERVAL_MS
+        or peer.schedule.compute_max_wait_ms(peer.clock.wall_ms()) < marks.JOB_INTERVAL_MS
     )
     with suppress(OSError, SomaError):  # The job stands in for the service.
-        service.set_mark(folder, service.NEEDED, is_set=is_needed)
+        marks.set_mark(folder, marks.NEEDED, is_set=is_needed)
         if is_needed and not is_called_by_agent():
             service.start_service(get_home_root(folder))
 
@@ -46,5 +47,5 @@ def enable_squad_service(peer: LocalPeer) -> None:
         SomaError: The service cannot be started.
     """
     if peer.folder is not None and list_own_squads(peer):
-        service.set_mark(peer.folder, service.ENABLED)
+        marks.set_mark(peer.folder, marks.ENABLED)
         service.start_service(get_home_root(peer.folder))

@@ -21,6 +21,7 @@ from peer.kernel.storage.paths import (
     list_identities,
     make_private_file,
 )
+from peer.service import marks
 from peer.service.scheduling import service
 from peer.service.scheduling.crontab import Crontab
 from peer.service.scheduling.host import Host, SchedulerError
@@ -140,7 +141,7 @@ def install_schedule(
             if other.belongs_to(job.home) and not is_wanted:
                 other.remove()
         every = save_schedule(folder, every)
-        service.set_mark(folder, service.SCHEDULED)
+        marks.set_mark(folder, marks.SCHEDULED)
     if scheduler.name == "launchd":
         from peer.service.scheduling.access_check import find_access_problem
 
@@ -168,7 +169,7 @@ def remove_schedule(folder: str) -> None:
     """Stop syncing the peer in a directory in the background. The job goes with its last peer."""
     home = get_home_root(folder)
     with wait_for_lock(os.path.dirname(folder), "schedule.lock", lambda: None):
-        was_scheduled = service.has_mark(folder, service.SCHEDULED)
+        was_scheduled = marks.has_mark(folder, marks.SCHEDULED)
         service.disable_service(folder)
         if not list_scheduled_folders(home):
             for job in [job for job in list_jobs() if job.belongs_to(home)]:
@@ -180,11 +181,11 @@ def remove_schedule(folder: str) -> None:
 def list_scheduled_folders(home: str) -> list[str]:
     """Return the directories of the peers that a home's job ticks."""
     identities = list_identities(home, "peers", errors=[])
-    return [folder for folder, _ in identities if service.has_mark(folder, service.SCHEDULED)]
+    return [folder for folder, _ in identities if marks.has_mark(folder, marks.SCHEDULED)]
 
 
 def is_synced_in_background(folder: str) -> bool:
     """Return whether the service or a job ticks the peer in a directory, or an agent's host."""
     folder = find_host_folder(folder) or folder
-    is_scheduled = service.has_mark(folder, service.SCHEDULED)
-    return service.is_served(folder) or (is_scheduled and bool(find_job(get_home_root(folder))))
+    is_scheduled = marks.has_mark(folder, marks.SCHEDULED)
+    return marks.is_served(folder) or (is_scheduled and bool(find_job(get_home_root(folder))))

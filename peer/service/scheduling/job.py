@@ -9,8 +9,9 @@ from hashlib import sha256
 from typing import NamedTuple
 
 from peer.kernel.base.version import PEER_COMMAND
+from peer.service.marks import JOB_INTERVAL_MS
 from peer.service.scheduling.host import Host
-from peer.service.scheduling.service import JOB_INTERVAL_MS, LOG_FILE
+from peer.service.scheduling.service import LOG_FILE
 from soma_protocol.errors import UsageError
 
 LABEL_PREFIX = "soma-peer-"

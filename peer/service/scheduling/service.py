@@ -1,14 +1,8 @@
 """Start, watch and stop a home's service, which is `peer run --service` in the background.
 
-Empty files in a peer's directory say what runs for it:
-
-    SCHEDULED    The home's job ticks the peer, and the peer may ask for the service.
-    ENABLED      The service always runs it, after `peer setup` or for a member of a squad.
-    NEEDED       The service runs it while other peers depend on it (see `demand`).
-    REQUESTED    The service runs it while an open session keeps touching this file.
-
-The service exits when no peer wants it. It holds a lock in the home, and touches its status file.
-The job restarts a service that does not, and ticks the peers for which it reports no success.
+The service exits when no peer wants it (`peer.service.marks`). It holds a lock in the home, and
+touches its status file. The job restarts a service that does not, and ticks the peers for which it
+reports no success.
 
 Signals go to the service's process alone, so workers survive a restart.
 """
@@ -25,15 +19,11 @@ from peer.kernel.base import lock
 from peer.kernel.base.clock import SystemClock, sleep_ms
 from peer.kernel.base.version import PEER_COMMAND
 from peer.kernel.platform.processes import INTERRUPT, KILL, read_command_line, signal_process
-from peer.kernel.storage.paths import get_home_root, make_private_file
+from peer.kernel.storage.paths import get_home_root
 from peer.service.environment import start_user_process
+from peer.service.marks import ENABLED, NEEDED, REQUESTED, SCHEDULED, has_mark, is_served, set_mark
 from soma_protocol.errors import SomaError
 
-JOB_INTERVAL_MS = 300_000
-SCHEDULED = "scheduled"
-ENABLED = "service.enabled"
-NEEDED = "service.needed"
-REQUESTED = "service.requested"
 STATUS_FILE = "service.status"  # In the home.
 LOG_FILE = "schedule.log"  # In the home.
 SERVICE_OPTION = "--service"
@@ -55,31 +45,10 @@ class ServiceStatus(NamedTuple):
     error: str = ""
 
 
-def has_mark(folder: str | None, name: str) -> bool:
-    """Return whether a peer's directory has one of the files that say what runs for it."""
-    return folder is not None and os.path.exists(os.path.join(folder, name))
-
-
-def set_mark(folder: str, name: str, *, is_set: bool = True) -> None:
-    """Create or touch such a file, or delete it."""
-    path = os.path.join(folder, name)
-    if is_set:
-        make_private_file(path)
-        os.utime(path)
-    else:
-        with suppress(FileNotFoundError):
-            os.unlink(path)
-
-
 def should_service_run(folder: str) -> bool:
     """Return whether the peer in a directory wants the service."""
     is_requested = _get_age_ms(os.path.join(folder, REQUESTED)) < _REQUEST_LIFETIME_MS
     return is_requested or has_mark(folder, ENABLED) or has_mark(folder, NEEDED)
-
-
-def is_served(folder: str | None) -> bool:
-    """Return whether the service, in the background or in a terminal, runs a peer now."""
-    return lock.is_held(folder, lock.DAEMON_LOCK)
 
 
 def disable_service(folder: str) -> None:

@@ -18,6 +18,7 @@ from peer.kernel.storage.paths import (
     read_identity,
     write_private,
 )
+from peer.service import marks
 from peer.service.scheduling import service
 from peer.service.scheduling.demand import update_service_demand
 from peer.service.ticks.runner import announce_next_tick, run_monitored_tick
@@ -48,7 +49,7 @@ def expect_joiners(home: str, steward: Identity, admitter: str) -> None:
             read_local_documents(peer)
             if has_open_tickets(peer):
                 write_private(os.path.join(folder, ADMITTER_FILE), b"")
-            was_served = service.is_served(folder)
+            was_served = marks.is_served(folder)
             update_service_demand(peer)
             if service.should_service_run(folder) and not was_served:
                 service.wait_for_service(folder, _SERVICE_START_TIMEOUT_MS)

@@ -9,7 +9,8 @@ from peer.kernel.base.caller import Caller
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.mail.mailbox import poll_for_changes
 from peer.kernel.storage import state_keys
-from peer.service.scheduling.service import is_served, request_service
+from peer.service.marks import is_served
+from peer.service.scheduling.service import request_service
 from soma_protocol.errors import ShareError
 from soma_protocol.records import replace
 

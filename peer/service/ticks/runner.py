@@ -35,7 +35,7 @@ from peer.kernel.storage.paths import DATABASE_FILE
 from peer.kernel.storage.problems import Problem
 from peer.kernel.tick.jobs import Tick
 from peer.kernel.tick.phases import run_locked_tick
-from peer.service.scheduling.service import JOB_INTERVAL_MS, SCHEDULED, has_mark, is_served
+from peer.service.marks import JOB_INTERVAL_MS, SCHEDULED, has_mark, is_served
 from peer.trust.governance.admissions import expects_joiners
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import HomeError, ShareError, ShareUnavailableError, SomaError

@@ -10,8 +10,9 @@ from peer.kernel.base.push_turns import compute_jitter_ms, get_turn_wait_ms
 from peer.kernel.base.schedule import Schedule
 from peer.kernel.storage import open_home_in, state_keys
 from peer.kernel.storage.paths import Identity
+from peer.service import marks
 from peer.service.scheduling import service
-from soma_protocol.errors import HomeError, SomaError
+from soma_protocol.errors import SomaError
 
 MAX_LOG_BYTES = 1 << 20
 RETAINED_BYTES = 1 << 19
@@ -22,7 +23,7 @@ def find_tick_delay_ms(folder: str, identity: Identity, now_ms: int) -> int | No
 
     A failed tick is repeated by the next run. A damaged peer is due, so that its tick reports that.
     """
-    is_scheduled = service.has_mark(folder, service.SCHEDULED)
+    is_scheduled = marks.has_mark(folder, marks.SCHEDULED)
     if not is_scheduled or service.read_service_status(folder).state == "syncing":
         return None
     with suppress(SomaError), closing(open_home_in(folder)) as home:
@@ -35,18 +36,6 @@ def find_tick_delay_ms(folder: str, identity: Identity, now_ms: int) -> int | No
         wait_ms = get_turn_wait_ms(home, now_ms)
         return compute_jitter_ms(identity) if wait_ms is None else wait_ms
     return 0
-
-
-def is_active_here(folder: str) -> bool:
-    """Return whether the peer in a directory has not left its network.
-
-    A peer with a damaged home counts as active, so that its tick reports the damage.
-    """
-    try:
-        with closing(open_home_in(folder)) as home:
-            return not home.state.has(state_keys.HAS_LEFT)
-    except HomeError:
-        return True
 
 
 def trim_log(home: str) -> None:

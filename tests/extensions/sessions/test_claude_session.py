@@ -20,7 +20,7 @@ from peer.extensions.engines.programs.claude.waker import ClaudeWaker
 from peer.extensions.sessions.runtime.registry import list_live_sessions
 from peer.extensions.sessions.storage.agent_sessions import AgentSession
 from peer.kernel.storage import open_home_in
-from peer.service.scheduling.service import is_served
+from peer.service.marks import is_served
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import WAIT_TIMEOUT_S, wait_until
 

@@ -79,6 +79,7 @@ def test_task_started_by_a_scheduler_gets_the_variables_of_the_users_shell(shell
         "SHELL": "/bin/zsh",
         "PATH": os.environ["PATH"],
     }
+    shell.env["HTTPS_PROXY"] = variables["HTTPS_PROXY"]  # Every command refreshes it.
     shell("connect", "claude", "--as", "core", "--every", "never", env=variables)
     gate = add_gate(shell)
     task_id = add_task(shell, gate, **variables)

@@ -12,6 +12,7 @@ from peer.agents.turns.launcher import TURN_LOCK
 from peer.kernel.base import lock
 from peer.kernel.platform.processes import is_process_running
 from peer.kernel.storage import state_keys
+from peer.service import marks
 from peer.service.installation import hosted_agents
 from peer.service.scheduling import service
 from soma_protocol.errors import SomaError
@@ -186,7 +187,7 @@ def test_agents_are_a_demand_for_the_service(
 ) -> None:
     monkeypatch.setattr(service, "start_service", lambda home: None)
     folder = str(laptop.get_peer_dir("kay"))
-    service.set_mark(folder, service.SCHEDULED)
+    marks.set_mark(folder, marks.SCHEDULED)
     laptop.add_agent("research")
     assert service.should_service_run(folder)
     laptop("agent", "remove", "research")
@@ -205,11 +206,11 @@ def test_host_gets_the_only_job_and_removal_stops_a_running_turn(
     laptop = Machine(tmp_path, tools.environment | {"PATH": search_path, "LOGNAME": "kay"})
     laptop("init", str(laptop.share), "--no-passphrase", "--every", "never")
     script = "echo $$ $PPID > pid.new; mv pid.new pid; exec sleep 600"
+    laptop.warm = False  # The turn is found by its command line, which a fork cannot imitate fully.
     laptop(*ADD, "slow", "slow", "--run", script, "--yes")
     assert laptop("config", "schedule", "--json").json["every"]
     assert "slow" not in (tools.crontab or "")
     laptop("send", "slow", "Wait.")
-    laptop.warm = False  # The turn is found by its command line, which a fork cannot imitate fully.
     laptop("tick")
     wait_until((tmp_path / "slow/pid").exists)
     assert lock.is_held(str(laptop.get_peer_dir("slow")), TURN_LOCK)

@@ -119,7 +119,8 @@ def test_run_rejects_invalid_options_and_impossible_schedule(cli: PeerCli) -> No
     cli("run", "--as", "nobody", code=3)
     for name in NAMES:
         (cli.get_peer_dir(name) / "settings.toml").write_text('[schedule]\ncron = "0 3 30 2 *"\n')
-    result = cli("run", "--as", "core", code=2)
+    result = cli.run(["run"])
+    assert result.exit_code == 2
     assert "0 3 30 2 *" in result.stderr
 
 

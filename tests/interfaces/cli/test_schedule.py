@@ -12,6 +12,7 @@ import pytest
 
 from peer.kernel.base import lock
 from peer.kernel.storage import open_home_in, state_keys
+from peer.service import marks
 from peer.service.scheduling import service
 from peer.service.scheduling.host import Host, SchedulerError
 from peer.service.scheduling.install import install_schedule
@@ -62,7 +63,9 @@ def test_schedule_can_be_installed_shown_and_removed_idempotently(
     assert tools.modifying_calls == []
     for bad in ("at noon", "0 0 31 2 *"):
         peer("config", "schedule", bad, code=2)
-    shown = peer("config", "schedule", "--json").json
+    agent = {"PEER_AGENT": "core"}
+    peer("config", "schedule", "never", env=agent, code=6)
+    shown = peer("config", "schedule", "--json", env=agent).json
     assert (shown["every"], shown["scheduler"]) == ("5 */2 L * *", "systemd")
     for _ in range(2):
         assert peer("config", "schedule", "never", "--json").json["every"] is None
@@ -111,7 +114,7 @@ def test_heartbeat_allows_for_the_jobs_interval_and_a_shorter_schedule_gets_the_
     set_last_tick(peer, "core", 1_000_000_000_000)
     assert run_job(peer) == ["core"]
     wait_until(lambda: service.read_service_status(folder).state == "syncing")
-    assert not service.is_served(str(peer.get_peer_dir("scout")))
+    assert not marks.is_served(str(peer.get_peer_dir("scout")))
 
 
 def test_job_falls_back_to_cron_and_moves_to_the_named_scheduler(

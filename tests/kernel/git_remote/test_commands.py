@@ -14,7 +14,7 @@ import pytest
 from peer.kernel.base.git_remote.access import check_move_destination
 from peer.kernel.storage import open_home_in, state_keys
 from peer.kernel.storage.paths import Identity, read_identity
-from peer.service.scheduling import service
+from peer.service import marks
 from peer.service.ticks.scheduled import find_tick_delay_ms
 from soma_protocol.errors import UsageError
 from soma_registry.git.url import DEFAULT_REF
@@ -288,5 +288,5 @@ def test_scheduled_tick_waits_for_its_turn(team: GitTeam) -> None:
     [folder] = map(str, team.scout.home.glob("peers/scout*"))
     with closing(open_home_in(folder)) as home:
         homes.set_value(home, state_keys.TURN_OFFSET_MS, 135_000)
-    service.set_mark(folder, service.SCHEDULED)
+    marks.set_mark(folder, marks.SCHEDULED)
     assert find_tick_delay_ms(folder, read_identity(folder), 301_000) == 134_000

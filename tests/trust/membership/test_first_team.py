@@ -75,7 +75,7 @@ def test_join_with_code_installs_periodic_sync(kay: Machine, tmp_path: Path) -> 
     laptop.env |= tools.environment
     share = str(kay.share)
     code = invite_peer(kay, "codex")
-    laptop("join", share, "--code", code, "--every", "7m", code=2)
+    laptop("join", share, "--code", code, "--every", "7", code=2)
     assert not (tmp_path / "laptop").exists(), "a failed join must create nothing"
     output = laptop("join", share, "--code", code).stdout
     assert "5 minutes" in output

@@ -44,7 +44,7 @@ from peer.service.findings import (
     finding_ok,
     finding_warn,
 )
-from peer.service.scheduling.service import is_served
+from peer.service.marks import is_served
 from soma_protocol.errors import SomaError
 
 

@@ -5,6 +5,7 @@ Schedulers run this often, so imports that a plain tick does not need are deferr
 
 from __future__ import annotations
 
+from contextlib import closing
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -20,8 +21,8 @@ from peer.interfaces.formatting.ticks import (
 )
 from peer.kernel.base.agent_config import find_host_folder
 from peer.kernel.base.clock import SystemClock, sleep_ms
+from peer.kernel.storage import open_home_in, state_keys
 from peer.service.environment import apply_user_environment
-from peer.service.ticks import scheduled
 from soma_protocol.errors import HomeError, SomaError
 
 if TYPE_CHECKING:
@@ -63,9 +64,7 @@ def _tick_all(invocation: Invocation, *, is_job: bool) -> None:
     linked_reports: dict[str, TickReport] = {}
     exit_code = waited_ms = 0
     errors: list[HomeError] = []
-    identities = [
-        entry for entry in invocation.identities(errors) if scheduled.is_active_here(entry[0])
-    ]
+    identities = [entry for entry in invocation.identities(errors) if _is_active_here(entry[0])]
     labels = label_identities(identities)
     hosts_first = sorted(identities, key=lambda entry: bool(find_host_folder(entry[0])))
     plan = (
@@ -99,9 +98,22 @@ def _tick_all(invocation: Invocation, *, is_job: bool) -> None:
     raise click.exceptions.Exit(exit_code)
 
 
+def _is_active_here(folder: str) -> bool:
+    """Return whether the peer in a directory has not left its network.
+
+    A peer with a damaged home counts as active, so that its tick reports the damage.
+    """
+    try:
+        with closing(open_home_in(folder)) as home:
+            return not home.state.has(state_keys.HAS_LEFT)
+    except HomeError:
+        return True
+
+
 def _plan_job(home: str, identities: Identities) -> list[tuple[int, str, Identity]]:
     """Revive the service, and return the delay, directory and identity of each peer to tick."""
     from peer.service.scheduling.service import revive_service
+    from peer.service.ticks import scheduled
 
     scheduled.trim_log(home)
     try:

@@ -29,9 +29,10 @@ from peer.knowledge.gossip.bridges import OpenSteward, create_link
 from peer.knowledge.gossip.status import (
     list_unused_bridges,
 )
+from peer.service.marks import is_served
 from peer.service.scheduling.demand import update_service_demand
 from peer.service.scheduling.install import is_synced_in_background
-from peer.service.scheduling.service import is_served, should_service_run
+from peer.service.scheduling.service import should_service_run
 from peer.trust.stewards.admission import link_cluster, list_foreign_guests, unlink_cluster
 from peer.trust.stewards.delegation import resolve_keys, revoke_keys
 from peer.trust.stewards.signing import SigningSession, load_admitted_roster
