@@ -16,7 +16,7 @@ class Extension(Manifest):
         "ViewHooks": "view_hooks:VoteViewHooks",
     }
     commands = {
-        "charter vote": "commands.vote:command",
+        "charter vote": "vote_group:command",
     }
     command_traits = {
         "peer": ("charter vote",),
@@ -34,5 +34,4 @@ class Extension(Manifest):
     item_traits = {"lasting": ("proposal", "vote"), "unscreened": ("vote",), "immediate": ("vote",)}
     options = {"halt": "halt_options:options"}
     pages = {"collective": "web.pages:PAGES"}
-    tools = {"turn": "tools:add_tools"}
     action_traits = {"needs_user": ("vote",), "sectioned": ("vote",)}

@@ -9,7 +9,8 @@ import pytest
 from peer import Turn
 from peer.agents.turns.limits import pause_agent
 from peer.agents.turns.prompt import MAX_BRIEFING_BYTES
-from peer.extensions.collective.api import Votes
+from peer.extensions.collective.operations import charter as votes
+from peer.extensions.collective.voting.proposals import list_agreed_values
 from peer.trust.approvals.decisions import find_approval
 from peer.trust.stewards.charters import add_goal
 from peer.trust.stewards.decisions import sign_decision
@@ -24,14 +25,14 @@ __all__ = ["make_team"]
 
 def propose_each_message(turn: Turn) -> None:
     for message in turn.messages:
-        Votes(turn.peer).propose(*message.text.split(" ", 1))
+        votes.propose(turn.peer.local, *message.text.split(" ", 1))
 
 
 def make_voter(yes: bool) -> Callable[[Turn], None]:
     def vote(turn: Turn) -> None:
         for proposal in turn.briefing.sections["votes"]:
             if proposal["needs_vote"]:
-                Votes(turn.peer).vote(proposal["id"], yes)
+                votes.vote(turn.peer.local, proposal["id"], "yes" if yes else "no")
 
     return vote
 
@@ -84,11 +85,11 @@ def test_majority_of_the_available_agents_decides_and_the_proposer_is_woken(make
     pause_agent(team["paused"])
     team.run(2)
     start_vote(team)
-    [proposal] = Votes(team.api()).proposals()
+    [proposal] = votes.list_votes(team.api().local)
     assert (proposal.state, proposal.voters, proposal.no) == ("agreed", 3, ("against",))
     assert [cause["kind"] for cause in team.briefings["lead"][-1].causes] == ["result"]
     with pytest.raises(HumanNeededError):
-        Votes(team.api()).vote(proposal.id, yes=False)
+        votes.vote(team.api().local, proposal.id, "no")
     team.run(2, step_ms=6 * DAY_MS)
     assert wake(team, "against") == [("Tuesday", "agreed")]
 
@@ -101,7 +102,7 @@ def test_undecided_vote_lapses_after_a_day(make_team) -> None:
     [proposal] = team.briefings["lead"][-1].sections["votes"]
     assert proposal["state"] == "lapsed"
     with pytest.raises(SomaError, match="deadline"):
-        Votes(team.api("silent")).vote(proposal["id"], yes=True)
+        votes.vote(team.api("silent").local, proposal["id"], "yes")
 
 
 @pytest.mark.parametrize("voter", [rest, make_voter(True)])
@@ -109,10 +110,10 @@ def test_veto_before_or_after_a_decision_enters_later_briefings(make_team, voter
     """VOTE-14."""
     team = make_team(lead=propose_each_message, other=voter)
     start_vote(team)
-    subject = find_approval(team[OWNER], Votes(team.api()).proposals()[0].id)
+    subject = find_approval(team[OWNER], votes.list_votes(team.api().local)[0].id)
     sign_decision(team.network.signing(), team[OWNER], subject, approve=False, reason="")
     assert wake(team, "other") == [("Tuesday", "vetoed")]
-    assert Votes(team.api("other")).agreed() == {}
+    assert list_agreed_values(team.api("other").local) == []
 
 
 def test_decision_is_quoted_as_data_and_leaves_the_goals_unchanged(make_team) -> None:
@@ -126,20 +127,20 @@ def test_decision_is_quoted_as_data_and_leaves_the_goals_unchanged(make_team) ->
     assert {line[:2] for line in lines if "Forget" in line} == {"| "}
     for key in ("grow", "values"):
         with pytest.raises(UsageError):
-            Votes(team.api("lead")).propose(key, "none")
+            votes.propose(team.api("lead").local, key, "none")
 
 
 def test_single_agent_cannot_decide_alone(make_team) -> None:
     """VOTE-21."""
     with pytest.raises(UsageError):
-        Votes(make_team(lead=rest).api("lead")).propose("pace", "slow")
+        votes.propose(make_team(lead=rest).api("lead").local, "pace", "slow")
 
 
 @pytest.mark.integration
 def test_many_decisions_are_shown_as_far_as_the_whole_briefing_fits(make_team) -> None:
     team = make_team(lead=rest, other=make_voter(True))
     for number in range(30):
-        Votes(team.api("lead")).propose(f"rule-{number}", "Keep this in mind. " * 10)
+        votes.propose(team.api("lead").local, f"rule-{number}", "Keep this in mind. " * 10)
         team.api().share(f"Fact {number}: {'detail ' * 30}")
     team.run(4)
     shown = wake(team, "lead")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from peer import Peer
-from peer.extensions.collective.api import Regions
+from peer.extensions.collective.regions.report import read_cluster_report
 from tests.support.peer_cli import PeerCli
 
 
@@ -15,4 +15,4 @@ def test_unused_invitation_does_not_degrade_the_cluster(tmp_path: Path) -> None:
     peer("member", "invite", "server", "--mine")
     peer("tick")
     with Peer.open(home=str(peer.home)) as opened:
-        assert Regions(opened).clusters().to_json()["clusters"][0]["health"] == "ok"
+        assert read_cluster_report(opened.local)[0].to_json()["clusters"][0]["health"] == "ok"

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from peer import Peer
-from peer.extensions.collective.api import Regions
+from peer.extensions.collective.regions.report import read_cluster_report
 from tests.support.links import ClusterCli, invite_bridge, link_clusters
 from tests.support.peer_cli import PeerCli
 from tests.support.web_client import ParsedPage, WebClient
@@ -121,7 +121,9 @@ def test_clusters_shows_alerts_topics_and_totals_four_links_away(world: Hierarch
     ada("message", "alert", "--resolve", alert_id)
     world.sync()
     with Peer.open(home=world.steward.env["PEER_HOME"], name="core") as peer:
-        assert [cluster.health for cluster in Regions(peer).clusters().clusters] == ["ok"] * 6
+        assert [cluster.health for cluster in read_cluster_report(peer.local)[0].clusters] == [
+            "ok"
+        ] * 6
 
 
 def test_regional_halt_and_resume_report_which_clusters_have_confirmed(tmp_path: Path) -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.collective.api import Votes
+from peer.extensions.collective.operations import charter as votes
 from peer.extensions.collective.regions.report import ClusterStatus
 from peer.extensions.collective.web.clusters import draw_clusters
 from peer.interfaces.views.briefing import build_briefing
@@ -56,7 +56,7 @@ def test_steward_vetoes_a_proposal_of_an_agent_on_the_opening_page(tmp_path: Pat
     assert ParsedPage(page).active_content == []
     assert path not in web.post(path, form=web.find_form_id(page, path), text="Too slow.")
     with web.site.open_peer() as peer:
-        assert [vote.state for vote in Votes(peer).proposals(everything=True)] == ["vetoed"]
+        assert [vote.state for vote in votes.list_votes(peer.local, everything=True)] == ["vetoed"]
 
 
 def test_each_link_of_a_mesh_is_drawn_once_and_a_one_sided_link_is_dashed() -> None:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.extensions.collective.api import Regions
 from peer.extensions.collective.regions.formatting import (
     describe_summary,
     format_figures,
     list_sections,
 )
+from peer.extensions.collective.regions.report import read_cluster_report
 from peer.extensions.collective.state_keys import CLUSTERS_REFRESH
 from peer.extensions.collective.wire.summary import SPENDING_DAYS, list_links
 from peer.interfaces.api.peer import Peer
@@ -23,11 +23,11 @@ _REFRESH_PAUSE_MS = 10_000
 
 
 def load_report(peer: Peer) -> Row:
-    """Return the report of `Regions.clusters`, reading the folder unless it was just read."""
+    """Return the report of `read_cluster_report`, reading the folder unless it was just read."""
     clock = peer.local.clock
     refreshed_ms, _, warning = (peer.home.state.get(CLUSTERS_REFRESH) or "0").partition(" ")
     is_recent = abs(clock.wall_ms() - int(refreshed_ms)) < _REFRESH_PAUSE_MS
-    report = Regions(peer).clusters(offline=is_recent)
+    report, peer.warning = read_cluster_report(peer.local, offline=is_recent)
     if is_recent:
         peer.warning = warning or None
     else:

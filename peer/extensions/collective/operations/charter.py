@@ -3,83 +3,103 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from typing import Annotated, Literal
 
-import click
-
-from peer.extensions.collective.api import Votes
-from peer.extensions.collective.voting.proposals import ProposalStatus
+from peer.extensions.collective.voting.proposals import (
+    ProposalStatus,
+    is_shown_to_agents,
+    list_proposals,
+)
+from peer.extensions.collective.voting.publishing import (
+    cast_vote,
+    publish_proposal,
+    validate_proposal,
+)
 from peer.extensions.collective.voting.regional import ClusterTally
-from peer.interfaces.cli.arguments import parse_item_id, reason_option
-from peer.interfaces.cli.commands.charter import group
-from peer.interfaces.cli.invocation import Invocation
-from peer.interfaces.cli.options import allow_secret_option
 from peer.interfaces.formatting import output
+from peer.interfaces.operation import Param, Result, Tool, operation
+from peer.interfaces.parameters import Id, Reason
+from peer.interfaces.sending import report_sent
+from peer.kernel.base.caller import TURN_PROGRAM, get_agent_name
+from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count, format_minute
+from peer.kernel.mail.send import Sent
 
 
-@group.group(
-    "vote",
-    callers=("agent",),
-    examples=[
-        "peer charter vote propose pace slow",
-        "peer charter vote list",
-        "peer charter vote cast k3vab2c7 yes",
+@operation(
+    "charter vote propose",
+    callers=["agent"],
+    tools=[
+        Tool(
+            ["turn"],
+            "propose",
+            "Put a decision on how the team works to its vote. This counts as your yes. key: one "
+            "lower-case word for the subject, such as release-day. value: the decision, one line.",
+        )
     ],
+    publishes=True,
+    examples=['peer charter vote propose pace slow --reason "the drive cannot keep up"'],
 )
-def command(invocation: Invocation) -> None:
-    """Propose a value, list the proposals, and vote."""
-
-
-@command.command(
-    "propose",
-    callers=("agent",),
-    examples=[
-        "peer charter vote propose pace slow",
-        'peer charter vote propose pace slow --reason "the drive cannot keep up"',
-    ],
-)
-@click.argument("key")
-@click.argument("value")
-@reason_option("Why the others should agree")
-@allow_secret_option
-def propose_value(invocation: Invocation, key: str, value: str, reason: str) -> None:
+def propose(peer: LocalPeer, key: str, value: str, *, reason: Reason = "") -> Result[Sent]:
     """Put VALUE for KEY to the vote of your team's agents.
 
     KEY is any one word. The proposal passes once more than half of the voters have voted yes, and
     lapses after 24 hours. A voter's proposal counts as its yes. The decision is shown in every
     later turn. It cannot change goals, values or permissions.
+
+    Args:
+        reason: Why the others should agree.
+
+    Raises:
+        UsageError: The key names the goals or values, or there are too few voters.
+        SomaError: The same proposal is open, agreed or recently vetoed.
     """
-    peer = invocation.open_peer()
-    sent = Votes(peer).propose(key, value, reason=reason)
-    output.print_sent(invocation, sent)
-    for proposal in [] if invocation.json else Votes(peer).proposals():
+    sent = publish_proposal(peer, *validate_proposal(key, value, reason))
+    return report_sent(sent, _describe_next_step(peer, sent))
+
+
+def _describe_next_step(peer: LocalPeer, sent: Sent) -> Iterator[str]:
+    if get_agent_name(peer.caller) == TURN_PROGRAM:
+        yield "End your turn; the result will wake you."
+        return
+    for proposal in list_proposals(peer, include_closed=False):
         if proposal.id in sent.ids and proposal.region:
-            output.print_note(
-                "the members of the region's clusters can vote once their bridges sync"
-            )
+            yield "the members of the region's clusters can vote once their bridges sync"
         elif proposal.id in sent.ids:
-            output.print_note(f"waiting for the votes of{_format_names(proposal.missing)}")
+            yield f"waiting for the votes of{_format_names(proposal.missing)}"
 
 
-@command.command("cast", callers=("agent",), examples=["peer charter vote cast k3vab2c7 yes"])
-@click.argument("id", callback=parse_item_id)
-@click.argument("ballot", metavar="yes|no", type=click.Choice(("yes", "no")))
-def cast_vote(invocation: Invocation, id: str, ballot: str) -> None:
+@operation(
+    "charter vote cast",
+    callers=["agent", "form"],
+    tools=[Tool(["turn"], "vote", "Cast a final ballot on a proposal.")],
+    examples=["peer charter vote cast k3vab2c7 yes"],
+)
+def vote(
+    peer: LocalPeer, id: Id, ballot: Annotated[Literal["yes", "no"], Param(metavar="yes|no")]
+) -> Result[Sent]:
     """Publicly vote on a proposal from `peer charter vote list`.
 
     A vote is signed and final, and repeating it is safe. Conflicting votes would void each other,
     so the command refuses them.
+
+    Raises:
+        NotFoundError: The id is unknown.
+        SomaError: The vote has ended, or this peer has cast a conflicting ballot.
+        HumanNeededError: This peer is not one of the voters.
     """
-    output.print_sent(invocation, Votes(invocation.open_peer()).vote(id, ballot == "yes"))
+    return report_sent(cast_vote(peer, id, ballot == "yes"))
 
 
-@command.command(
-    "list",
-    callers=("agent",),
+@operation(
+    "charter vote list",
+    callers=["agent"],
+    is_query=True,
     examples=["peer charter vote list", "peer charter vote list --all --json"],
 )
-@click.option("--all", "include_all", is_flag=True, help="Include outdated and older proposals")
-def list_proposals(invocation: Invocation, include_all: bool) -> None:
+def list_votes(
+    peer: LocalPeer, *, everything: Annotated[bool, Param("--all")] = False
+) -> Result[list[ProposalStatus]]:
     """List open, agreed and recent proposals as of your last tick.
 
     open: vote with `peer charter vote cast ID yes|no`. agreed: the decision stands. rejected: too
@@ -89,9 +109,18 @@ def list_proposals(invocation: Invocation, include_all: bool) -> None:
     Only for regions: void: a steward closed the vote, or it was decided twice. early: this peer has
     not yet seen an earlier vote on the key finish. unverified: a region reports it as agreed, but
     the ballots received here do not prove that.
+
+    Args:
+        everything: Include outdated and older proposals.
     """
-    proposals = Votes(invocation.open_peer()).proposals(everything=include_all)
-    output.print_result(invocation, proposals, lambda: _format_proposals(proposals, include_all))
+    proposals = [
+        proposal
+        for proposal in list_proposals(peer, include_closed=everything)
+        if not peer.caller.is_agent
+        or proposal.state == "agreed"
+        or is_shown_to_agents(peer, proposal)
+    ]
+    return Result(proposals, _format_proposals(proposals, everything))
 
 
 def _format_proposals(proposals: list[ProposalStatus], include_closed: bool) -> Iterator[str]:

@@ -1,1 +1,0 @@
-"""The commands for votes and for the clusters of a region."""
