@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from peer.interfaces.api.turn import Turn as Turn
     from peer.interfaces.views.briefing import Briefing as Briefing
     from peer.interfaces.views.models import ActionItem as ActionItem
-    from peer.interfaces.views.models import ActivityEntry as ActivityEntry
     from peer.interfaces.views.models import AgentSummary as AgentSummary
     from peer.interfaces.views.models import Goal as Goal
     from peer.interfaces.views.models import Neighbour as Neighbour
@@ -39,7 +38,6 @@ if TYPE_CHECKING:
     from peer.simulation.agents.scenario import Fault as Fault
     from peer.simulation.agents.scenario import OwnerMessage as OwnerMessage
     from peer.simulation.agents.scenario import Scenario as Scenario
-    from peer.trust.approvals.store import Approval as Approval
     from soma_protocol.errors import HomeError as HomeError
     from soma_protocol.errors import HumanNeededError as HumanNeededError
     from soma_protocol.errors import NotFoundError as NotFoundError
@@ -60,7 +58,6 @@ _MODULES = {
     "peer.interfaces.views.briefing": ("Briefing",),
     "peer.interfaces.views.models": (
         "ActionItem",
-        "ActivityEntry",
         "AgentSummary",
         "Goal",
         "Neighbour",
@@ -79,7 +76,6 @@ _MODULES = {
         "Scenario",
     ),
     "peer.kernel.base.tick_report": ("TickReport",),
-    "peer.trust.approvals.store": ("Approval",),
     "soma_protocol.errors": (
         "HomeError",
         "HumanNeededError",

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
-from peer.interfaces.formatting.output import Verbatim, describe_delivery
+from peer.interfaces.formatting.output import ID_CHARS, Verbatim, sanitize_line
 from peer.interfaces.operation import IdLine, Note, Result
-from peer.kernel.base.caller import require_user
+from peer.kernel.base.caller import TURN_VARIABLE, require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row
 from peer.kernel.extension_points import list_hooks
@@ -60,6 +61,37 @@ def report_sent(
     warnings = [delivery] if sent.warnings and not is_held else []
     error = HumanNeededError(delivery) if is_held else None
     return Result(sent, format_lines(), warnings, build_json, error)
+
+
+def describe_delivery(sent: Sent) -> str:
+    """Describe in one line whether a message awaits approval, is queued or was delivered."""
+    recipients = sanitize_line(", ".join(sent.addresses or sent.to))
+    if sent.state == "held":
+        return _describe_held(sent)
+    if sent.readers:
+        return f"saved; {sent.readers}"
+    warnings = "".join(f"{sanitize_line(warning)}; " for warning in sent.warnings)
+    if sent.state == "queued":
+        reason = f". Reason: {sanitize_line(sent.error)}" if sent.error else ""
+        return f"{warnings}queued for {recipients}; every tick retries the delivery{reason}"
+    if warnings:
+        return f"{warnings}delivery to {recipients} is attempted anyway"
+    if sent.to == ("all",):
+        return "published; every member of the cluster can read it after their next tick"
+    state = "on its way" if any("@" in recipient for recipient in sent.to) else "delivered"
+    hint = f"; track it with `peer message trace {sent.ids[0][:ID_CHARS]}`"
+    return f"{state} to {recipients}{'' if TURN_VARIABLE in os.environ else hint}"
+
+
+def _describe_held(sent: Sent) -> str:
+    """Tell the user which requests need a steward's approval."""
+    short_ids = [request_id[:ID_CHARS] for request_id in sent.waiting]
+    if len(short_ids) == 1:
+        return f"a steward has to approve this first, with `peer steward approve {short_ids[0]}`"
+    return (
+        f"a steward has to approve {', '.join(short_ids)} first; `peer steward approvals` lists "
+        "them"
+    )
 
 
 def check_may_withdraw(peer: LocalPeer, id: str, verb: str) -> None:

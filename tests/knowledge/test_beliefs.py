@@ -23,6 +23,7 @@ from soma_protocol.messages import (
     build_item,
 )
 from tests.support import homes
+from tests.support.beliefs import rank_by_belief
 from tests.support.network import (
     DAY_MS,
     START_MS,
@@ -50,7 +51,7 @@ def get_belief(network: Network, name: str, insight_id: str) -> Belief:
 
 def rank_insights(network: Network, name: str, topic: str = "metal") -> list[str]:
     """Return the ids of the insights on a topic, in a peer's ranking."""
-    return [hit.node.id for hit in load_beliefs(network, name).list_topic_insights([topic], 50)]
+    return [hit.node.id for hit in rank_by_belief(load_beliefs(network, name), [topic])]
 
 
 def publish_insight(network: Network, author: str, body: Insight) -> str:
@@ -370,7 +371,7 @@ def test_pruning_to_size_limit_deletes_oldest_insights_of_most_prolific_author()
         home.knowledge.prune(-1, max_nodes=3)
     remaining = {node.id for node in homes.list_nodes(home, "insight")}
     assert remaining == {only, *first[-2:]}
-    assert load_beliefs(network, "smith").list_topic_insights(["metal"], 9)
+    assert rank_by_belief(load_beliefs(network, "smith"), ["metal"])
 
 
 def test_automatic_answer_is_linked_to_its_question_and_cited_insight_on_both_sides() -> None:

@@ -13,7 +13,6 @@ from hypothesis import strategies as st
 
 from peer.kernel.storage import Home, create_home
 from peer.knowledge.insights.beliefs import Beliefs
-from peer.knowledge.insights.graph import build_graph
 from peer.knowledge.insights.provenance import Provenance
 from soma_protocol import canonical
 from soma_protocol.knowledge import (
@@ -42,6 +41,7 @@ from soma_protocol.opinion import Opinion, discount_stance, fuse_opinions
 from soma_protocol.page import ALL
 from soma_protocol.reputation import beta_cdf, beta_quantile
 from tests.support import homes
+from tests.support.beliefs import rank_by_belief
 from tests.support.strategies import scaled_examples
 
 ME = "me@lab"
@@ -110,7 +110,7 @@ def test_confidence_in_insights_does_not_depend_on_message_order_or_duplicates(
     second = make_home(shuffled)
     assert compute_all_beliefs(first) == compute_all_beliefs(second), "the floats must be identical"
     first_hits, second_hits = (
-        Beliefs(home, ME, NOW).list_topic_insights(["t"], 50) for home in (first, second)
+        rank_by_belief(Beliefs(home, ME, NOW), ["t"]) for home in (first, second)
     )
     assert [(h.node.id, h.belief) for h in first_hits] == [
         (h.node.id, h.belief) for h in second_hits
@@ -223,7 +223,7 @@ def test_lying_minority_cannot_displace_best_answer_that_has_twice_their_support
     items += [say(a, Endorsement(), truth[1].id) for a in backers[: rng.randrange(3)]]
     # The peer's own endorsement raises its trust in that honest author.
     items += [say(ME, Endorsement(), insight.id) for insight in truth[:1]]
-    before = Beliefs(make_home(items), ME, NOW).list_topic_insights(("metal",), 1)
+    before = rank_by_belief(Beliefs(make_home(items), ME, NOW), ("metal",))
     lies = [
         say(liar, Insight(text=f"copper conducts lies {n}", topics=("metal",), confidence=1000))
         for liar in liars
@@ -236,7 +236,7 @@ def test_lying_minority_cannot_displace_best_answer_that_has_twice_their_support
         items.append(say(liar, Insight(text="lies", topics=("metal",), supersedes=(truth[0].id,))))
         items.append(say(liar, Retraction(), truth[0].id))
     rng.shuffle(items)
-    after = Beliefs(make_home(items), ME, NOW).list_topic_insights(("metal",), 1)
+    after = rank_by_belief(Beliefs(make_home(items), ME, NOW), ("metal",))
     assert before[0].node.id == after[0].node.id == truth[0].id
     assert after[0].belief.contested, "the dispute must remain visible"
 
@@ -268,7 +268,7 @@ def test_search_still_ranks_well_supported_insight_first_despite_a_flood_of_lies
     home = make_home(items)
     assert homes.find_most_endorsed_match(home, "what does copper conduct?").id == truth.id
     if topics:
-        assert Beliefs(home, ME, NOW).list_topic_insights(topics, 1)[0].node.id == truth.id
+        assert rank_by_belief(Beliefs(home, ME, NOW), topics)[0].node.id == truth.id
 
 
 def test_knowledge_topics_are_ranked_by_number_of_authors_not_number_of_messages() -> None:
@@ -284,10 +284,8 @@ def test_flood_of_answers_does_not_hide_insight_in_knowledge_graph(topics: tuple
     question = make_item("h1@lab", 0, Question(text="what?", topics=("metal",)))
     honest = make_item("h0@lab", 1, Insight(text="copper conducts", topics=("metal",)))
     flood = [make_item("l0@lab", n, Answer(text=f"no {n}"), question.id) for n in range(2, 300)]
-    graph = build_graph(
-        Provenance(Beliefs(make_home([question, honest, *flood]), ME, NOW)), topics, 20
-    )
-    assert honest.id in {node["id"] for node in graph["nodes"]}
+    provenance = Provenance(Beliefs(make_home([question, honest, *flood]), ME, NOW))
+    assert honest.id in {each.id for each in provenance.list_newest_insights(topics, 20)}
 
 
 @pytest.mark.parametrize(

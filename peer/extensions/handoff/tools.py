@@ -23,7 +23,7 @@ from peer.kernel.base.untrusted import quote_untrusted
 
 def add_tools(toolbox: Toolbox) -> None:
     """Add `hand_off`, and show the turns of a returned handoff as its outcome."""
-    toolbox.add(HandoffTool(toolbox[TaskAccess]).hand_off, before="update_task")
+    toolbox.add(HandoffTool(toolbox[TaskAccess]).hand_off)
     toolbox[OutcomeFormatter].overrides.append(_format_return)
 
 

@@ -19,7 +19,6 @@ from peer.interfaces.cli.options import PeerCommand, context_option
 from peer.interfaces.parameters import parse_id, parse_path
 from peer.kernel.base.validation import (
     check_utf8,
-    validate_text,
 )
 from peer.kernel.platform.encoding import decode_text
 from peer.kernel.platform.terminal import END_OF_INPUT_KEYS, is_terminal
@@ -99,11 +98,6 @@ def resolve_text(ctx: click.Context, param: click.Parameter, value: str | None) 
     return _read_text_file(file or "-")
 
 
-topic_option = click.option(
-    "--topic", "topics", multiple=True, metavar="T", help="Topic; repeatable"
-)
-
-
 def number_option(
     name: str, minimum: int, maximum: int | None = None, *, default: int, help: str
 ) -> Callable[[C], C]:
@@ -122,13 +116,6 @@ def parse_item_id(ctx: click.Context, param: click.Parameter, value: str | None)
 def id_argument(command: Decorated) -> Decorated:
     """Add an ID argument that accepts a full item ID or a prefix of one."""
     return click.argument("id", callback=parse_item_id)(command)
-
-
-def require_text(text: str | None) -> str:
-    """Return the validated text of a message, or raise `UsageError` if none was given."""
-    if text is None:
-        raise UsageError("no text given; pass it as an argument or use --file F")
-    return validate_text(text)
 
 
 def parse_name(text: str) -> str:

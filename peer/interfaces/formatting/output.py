@@ -24,14 +24,11 @@ import click
 from peer.interfaces.formatting.hints import complete_hints
 from peer.kernel.base.text import format_duration
 from peer.kernel.platform.terminal import get_columns, is_terminal
-from soma_protocol.errors import HumanNeededError
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
 
     from peer.kernel.base.text import JsonModel
-    from peer.kernel.mail.send import Sent
-    from peer.kernel.mail.wake_report import NotWoken
 
 ID_CHARS = 8
 MARGIN = "  | "
@@ -169,73 +166,6 @@ def ensure_output_written() -> None:
     """Flush stdout, and end the command with exit code 1 if any output was lost."""
     if get_failed_stdout() is not None:
         raise click.exceptions.Exit(1)  # `peer.interfaces.cli.errors` prints the message.
-
-
-def print_sent(
-    options: OutputOptions, sent: Sent, not_woken: Sequence[NotWoken] = (), /, **extra_fields: Any
-) -> None:
-    """Print the IDs of sent items on stdout and their delivery state on stderr.
-
-    Args:
-        options: Selects the output format.
-        sent: The result of sending.
-        not_woken: The recipients whose agents the items do not wake.
-        **extra_fields: Additional fields for the JSON document.
-
-    Raises:
-        HumanNeededError: The items are held for a steward's approval.
-    """
-    value: dict[str, Any] = {
-        "ids": list(sent.ids),
-        "to": list(sent.to),
-        "state": sent.state,
-        **extra_fields,
-    }
-    if sent.error:
-        value["error"] = sent.error
-    if not_woken:
-        value["not_woken"] = [entry.to_json() for entry in not_woken]
-    print_committed(options, value, lambda: sent.ids)
-    if sent.state == "held":
-        raise HumanNeededError(describe_delivery(sent))
-    if sent.warnings or not options.json:
-        print_note(describe_delivery(sent))
-    for entry in () if options.json else not_woken:
-        print_line(entry.describe(), err=True)  # Its commands are for the other machine.
-
-
-def describe_delivery(sent: Sent) -> str:
-    """Describe in one line whether a message awaits approval, is queued or was delivered."""
-    recipients = sanitize_line(", ".join(sent.addresses or sent.to))
-    if sent.state == "held":
-        return _describe_held(sent)
-    if sent.readers:
-        return f"saved; {sent.readers}"
-    warnings = "".join(f"{sanitize_line(warning)}; " for warning in sent.warnings)
-    if sent.state == "queued":
-        reason = f". Reason: {sanitize_line(sent.error)}" if sent.error else ""
-        return f"{warnings}queued for {recipients}; every tick retries the delivery{reason}"
-    if warnings:
-        return f"{warnings}delivery to {recipients} is attempted anyway"
-    if sent.to == ("all",):
-        return "published; every member of the cluster can read it after their next tick"
-    if any("@" in recipient for recipient in sent.to):
-        return (
-            f"on its way to {recipients}; track it with `peer message trace "
-            f"{sent.ids[0][:ID_CHARS]}`"
-        )
-    return f"delivered to {recipients}; track it with `peer message trace {sent.ids[0][:ID_CHARS]}`"
-
-
-def _describe_held(sent: Sent) -> str:
-    """Tell the user which requests need a steward's approval."""
-    short_ids = [request_id[:ID_CHARS] for request_id in sent.waiting]
-    if len(short_ids) == 1:
-        return f"a steward has to approve this first, with `peer steward approve {short_ids[0]}`"
-    return (
-        f"a steward has to approve {', '.join(short_ids)} first; `peer steward approvals` lists "
-        "them"
-    )
 
 
 def format_table(header: Sequence[str], rows: Iterable[Sequence[str]]) -> list[str]:

@@ -52,17 +52,13 @@ class Toolbox:
         instance: T = self._shared[shared_type]
         return instance
 
-    def add(self, *handlers: Callable[..., Any], before: str = "") -> None:
+    def add(self, *handlers: Callable[..., Any]) -> None:
         """Add tools. One that has the name of an earlier tool takes its place.
 
         Args:
             *handlers: Each is a `ToolHandler`, or a coroutine function that uses the runner itself.
-            before: The name of the tool in front of which to list them, instead of at the end.
         """
-        entries = list(self._handlers.items())
-        position = list(self._handlers).index(before) if before else len(entries)
-        entries[position:position] = [(handler.__name__, handler) for handler in handlers]
-        self._handlers = dict(entries)
+        self._handlers |= {handler.__name__: handler for handler in handlers}
 
     def build_server(self) -> MCPServer:
         """Build the server. This imports the MCP SDK, which is slow."""

@@ -189,12 +189,10 @@ class Status(JsonModel):
     ticks: int
     last_tick: str | None
     last_tick_s: int | None
-    last_tick_duration_ms: int | None
     last_tick_result: str | None
     last_tick_error: str | None
     outage_since: str | None
     outage_error: str | None
-    last_report: Row | None
     next_tick: str | None
     next_tick_s: int | None
     unread: int

@@ -44,7 +44,6 @@ def build_status(peer: LocalPeer) -> Status:
     auth = get_authorization(peer)
     last_tick_ms = _get_last_tick_ms(peer)
     now_ms = peer.clock.wall_ms()
-    report = state.get(state_keys.TICK_REPORT)
     next_tick_ms = _get_next_tick_ms(peer)
     outage = next((item for item in action_items if item.kind == "outage"), None)
     outbox_counts = statistics.count_unacknowledged_messages(home.db)
@@ -70,11 +69,9 @@ def build_status(peer: LocalPeer) -> Status:
         ticks=state.get(state_keys.TICK),
         last_tick=format_timestamp(last_tick_ms) if last_tick_ms else None,
         last_tick_s=max(now_ms - last_tick_ms, 0) // 1000 if last_tick_ms else None,
-        last_tick_duration_ms=state.get(state_keys.LAST_TICK_DURATION_MS) if last_tick_ms else None,
         **_get_last_tick_outcome(peer, last_tick_ms),
         outage_since=outage.since if outage else None,
         outage_error=outage.text if outage else None,
-        last_report=canonical.decode(report) if report else None,
         next_tick=format_timestamp(next_tick_ms) if next_tick_ms else None,
         next_tick_s=(next_tick_ms - now_ms) // 1000 if next_tick_ms else None,
         unread=home.messages.count_inbox(),

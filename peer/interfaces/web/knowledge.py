@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import pairwise
@@ -18,9 +17,8 @@ from peer.kernel.base.validation import validate_topics
 from peer.knowledge.insights.beliefs import RATED_KINDS
 from peer.knowledge.insights.curation.activity import describe_activity, list_learned
 from peer.knowledge.insights.curation.similar import find_similar
-from peer.knowledge.insights.graph import build_graph
 from peer.knowledge.insights.models import KnowledgeItem
-from peer.knowledge.insights.provenance import InsightExplanation
+from peer.knowledge.insights.provenance import InsightExplanation, RatedInsight
 from peer.knowledge.insights.recall import Query
 from peer.knowledge.insights.scope import describe_repository
 from peer.knowledge.questions.history import find_closed_ids
@@ -85,61 +83,52 @@ def build_graph_page(peer: Peer, request: PageRequest) -> Page:
     """Build the page that draws the newest insights, on all topics or on the query's `topic`."""
     topic = request.query.get("topic", "")
     topics = validate_topics([topic] if topic else [])
-    graph = build_graph(open_provenance(peer.local), topics, MAX_DRAWN_INSIGHTS + 1)
-    insight_ids = [node["id"] for node in graph["nodes"] if node["kind"] == "insight"]
-    drawing = (
-        _draw_knowledge(peer, graph, insight_ids[:MAX_DRAWN_INSIGHTS]) if insight_ids else None
-    )
+    insights = open_provenance(peer.local).list_newest_insights(topics, MAX_DRAWN_INSIGHTS + 1)
     values = {
         "topic": topic,
         "topics": _count_topics(peer),
-        "drawing": drawing,
-        "limit": MAX_DRAWN_INSIGHTS if insight_ids[MAX_DRAWN_INSIGHTS:] else None,
+        "drawing": _draw_knowledge(peer, insights[:MAX_DRAWN_INSIGHTS]) if insights else None,
+        "limit": MAX_DRAWN_INSIGHTS if insights[MAX_DRAWN_INSIGHTS:] else None,
     }
     return Page("knowledge_graph.html", "Knowledge", "Knowledge graph", values)
 
 
-def _draw_knowledge(peer: Peer, graph: Row, insight_ids: Sequence[str]) -> Drawing:
-    """Draw some insights of `build_graph` between their authors and their topics.
+def _draw_knowledge(peer: Peer, insights: Sequence[RatedInsight]) -> Drawing:
+    """Draw insights between their authors and their topics.
 
     Ratings are only counted, because a line for each would hide the authors.
     """
     scorer = ReputationScorer(peer.home, peer.address)
-    rows = {row["id"]: row for row in graph["nodes"]}
-    nodes = {key: _describe_insight(rows[key], graph["edges"]) for key in insight_ids}
+    provenance = open_provenance(peer.local)
+    nodes = {insight.id: _describe_insight(insight) for insight in insights}
     edges = []
-    for edge in graph["edges"]:
-        source, target, link = edge["from"], edge["to"], edge["link"]
-        if source not in insight_ids:
-            continue
-        label = rows[target]["label"]
-        if link == "authored-by":
-            nodes[target] = _describe_peer(peer, scorer, target, label)
-            edges.append(Edge(target, source))
-        elif link == "about":
-            nodes[target] = Node(target, label, "", f"/knowledge/graph?topic={label}", "topic")
-            edges.append(Edge(source, target))
-        elif target in insight_ids:
-            edges.append(Edge(source, target, "faint", affects_layout=False))
+    for insight in insights:
+        author = f"peer:{insight.sender}"
+        nodes[author] = _describe_peer(peer, scorer, author, insight.sender)
+        edges.append(Edge(author, insight.id))
+        for topic in insight.topics:
+            key = f"topic:{topic}"
+            nodes[key] = Node(key, topic, "", f"/knowledge/graph?topic={topic}", "topic")
+            edges.append(Edge(insight.id, key))
+        edges += [
+            Edge(insight.id, target, "faint", affects_layout=False)
+            for target in provenance.list_references(insight.id)
+            if target in nodes
+        ]
     return draw_graph(list(nodes.values()), edges, in_columns=True)
 
 
-def _describe_insight(row: Row, edges: Sequence[Row]) -> Node:
-    """Return the node of an insight of `build_graph`, with its certainty and its ratings."""
-    ratings = {(edge["link"], edge["from"]) for edge in edges if edge["to"] == row["id"]}
-    counts = Counter(link for link, _ in ratings)
-    facts = [f"certainty {row['certainty']:.2f}"]
-    facts += [
-        f"{_RATING_LABELS[link]} by {counts[link]}"
-        for link in ("supports", "refutes")
-        if counts[link]
-    ]
-    tone = "bad" if counts["refutes"] > counts["supports"] else ""
-    if row["state"] != "current":
-        facts.append(row["state"])
+def _describe_insight(insight: RatedInsight) -> Node:
+    """Return the node of an insight, with its certainty and its ratings."""
+    counts = {"endorsed": len(insight.supported_by), "disputed": len(insight.disputed_by)}
+    facts = [f"certainty {insight.certainty:.2f}"]
+    facts += [f"{verb} by {count}" for verb, count in counts.items() if count]
+    tone = "bad" if counts["disputed"] > counts["endorsed"] else ""
+    if insight.state != "current":
+        facts.append(insight.state)
         tone = "faint"
-    path = f"/knowledge/{row['id']}"
-    return Node(row["id"], row["label"], " · ".join(facts), path, tone, _INSIGHT_CHARS)
+    path = f"/knowledge/{insight.id}"
+    return Node(insight.id, insight.text, " · ".join(facts), path, tone, _INSIGHT_CHARS)
 
 
 def _describe_peer(

@@ -77,7 +77,6 @@ TICK_STARTED_AT = IntKey("tick_started_at")
 TICK_ENDED_AT = IntKey("tick_ended_at")
 TICK_REPORT = BytesKey("tick_report")
 LAST_TICK_AT = IntKey("last_tick_at")  # Unlike `TICK_ENDED_AT`, also set by a failed tick.
-LAST_TICK_DURATION_MS = IntKey("last_tick_duration_ms")
 LAST_TICK_RESULT = TextKey("last_tick_result")
 LAST_TICK_ERROR = TextKey("last_tick_error")
 TICK_REQUESTED_AT = IntKey("tick_requested_at")  # When a process last asked the service to tick.

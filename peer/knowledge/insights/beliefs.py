@@ -180,27 +180,6 @@ class Beliefs:
             counted_edges.append(edge)
         return counted_edges, lambda author: trust_by_author.get(author, self.get_trust(author))
 
-    def list_topic_insights(self, topics: Sequence[str], max_hits: int) -> list[SearchHit]:
-        """Return the insights on any of the topics: current ones first, then the best supported.
-
-        Args:
-            topics: The topics to list.
-            max_hits: The maximum number of results.
-        """
-        nodes = self.select_visible(self.home.knowledge.list_by_topics(topics, MAX_NODES_PER_TOPIC))
-        beliefs = self.compute_beliefs(nodes)
-        topics_by_row_id = self.home.knowledge.get_topics([node.row_id for node in nodes])
-        hits = [
-            SearchHit(
-                node,
-                beliefs[node.id],
-                tuple(topics_by_row_id[node.row_id]),
-                beliefs[node.id].opinion.weight,
-            )
-            for node in nodes
-        ]
-        return sorted(hits, key=_support_sort_key)[:max_hits]
-
     def get_trust(self, author: str) -> float:
         """Return the trust in a peer, from 0 to 1. The local peer is fully trusted."""
         if author == self.address:
@@ -285,7 +264,3 @@ class Beliefs:
 
 # An expert must score higher than a peer that has no ratings.
 MIN_EXPERT_SCORE = UNRATED_SCORE + 1e-9
-
-
-def _support_sort_key(hit: SearchHit) -> tuple[int, float, int, str]:
-    return (*hit.belief.rank, -hit.node.at, hit.node.id)

@@ -111,27 +111,11 @@ class Provenance:
             [(node, beliefs[node.id], topics_by_row_id.get(node.row_id, ())) for node in nodes]
         )
 
-    def list_opinions(self, insight_id: str) -> list[tuple[str, EdgeKind, str]]:
-        """Return (author, `supports` or `refutes`, opinion id) for each opinion on an insight."""
-        edges = self._knowledge.get_incoming_links([insight_id]).get(insight_id, [])
-        return [
-            (self._label(edge), edge.link, edge.id)
-            for edge in edges
-            if edge.link in ("supports", "refutes")
-        ]
-
-    def list_references(self, insight_id: str) -> list[tuple[str, str, str | None]]:
-        """Return (link type, target id, text) for each item that an insight refers to.
-
-        The text is None unless the target is a question.
-        """
+    def list_references(self, insight_id: str) -> list[str]:
+        """Return the ids of the items that an insight answers, supersedes or derives from."""
         node = self._knowledge.get(insight_id)
-        references = []
-        for link, target in self._knowledge.get_outgoing_links(0 if node is None else node.row_id):
-            target_node = self._knowledge.get(target)
-            is_question = target_node is not None and target_node.kind == Question.kind
-            references.append((link, target, _get_text(target_node) if is_question else None))
-        return references
+        links = self._knowledge.get_outgoing_links(0 if node is None else node.row_id)
+        return [target for _, target in links]
 
     def explain_insight(self, prefix: str) -> InsightExplanation:
         """Explain the belief in an insight: each opinion on it and the sources that it cites.

@@ -258,7 +258,7 @@ class _TickRecorder:
             result = "failed" if error else "paused"
         duration_ms = self.peer.clock.monotonic_ms() - self._started_ms
         outage = self._get_outage()
-        self._store_outcome(result, text, duration_ms, error)
+        self._store_outcome(result, text, error)
         log_fields: dict[str, object] = {}
         if outage is not None and error is None:
             log_fields["outage_s"] = max(self.peer.clock.wall_ms() - outage.since_ms, 0) // 1000
@@ -290,15 +290,12 @@ class _TickRecorder:
         except HomeError:
             return None
 
-    def _store_outcome(
-        self, result: str, text: str, duration_ms: int, error: BaseException | None
-    ) -> None:
+    def _store_outcome(self, result: str, text: str, error: BaseException | None) -> None:
         """Store the outcome for `peer status`, without an fsync."""
         home = self.peer.home
         now_ms = self.peer.clock.wall_ms()
         last_tick: dict[state_keys.Key[Any], str | int] = {
             state_keys.LAST_TICK_AT: now_ms,
-            state_keys.LAST_TICK_DURATION_MS: duration_ms,
             state_keys.LAST_TICK_RESULT: result,
             state_keys.LAST_TICK_ERROR: text,
         }

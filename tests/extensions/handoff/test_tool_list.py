@@ -8,8 +8,8 @@ from tests.support.agents.mcp_client import connect_mcp, run_async
 from tests.support.peer_cli import make_network
 
 TOOL_NAMES = """
-    read_inbox read_result send_message read_message reply share_insight rate_insight recall status
-    read_tasks add_task submit_plan hand_off update_task
+    reply read_inbox read_result send_message read_message share_insight rate_insight recall status
+    read_tasks add_task submit_plan update_task hand_off
 """
 
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from peer.interfaces.formatting.output import describe_delivery
+from peer.interfaces.sending import describe_delivery
 from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.attachments import AttachmentSource, join_attachments
 from peer.kernel.mail.cancel import cancel_message

@@ -19,6 +19,7 @@ from peer.interfaces.formatting.messages import format_message, is_urgent
 from peer.interfaces.mcp.operation_tools import format_tool_result
 from peer.interfaces.mcp.runner import MAX_ITEMS, ToolRunner, check_range
 from peer.interfaces.operations.send import send
+from peer.interfaces.sending import describe_delivery
 from peer.kernel.base.caller import UNREGISTERED
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
 from peer.kernel.mail.message import Message
@@ -184,4 +185,4 @@ def format_message_part(message: Message, start: int, max_chars: int) -> Iterato
 
 def format_sent(sent: Sent) -> Iterator[str]:
     """Yield the delivery state and the IDs of sent items."""
-    yield f"{output.describe_delivery(sent)}; id {' '.join(sent.ids)}"
+    yield f"{describe_delivery(sent)}; id {' '.join(sent.ids)}"

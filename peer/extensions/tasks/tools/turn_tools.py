@@ -13,7 +13,7 @@ from peer.interfaces.mcp.turn_tools import open_turn
 
 def add_tools(toolbox: Toolbox) -> None:
     """Add `add_task` to the tools of a turn."""
-    toolbox.add(add_task, before="finish")
+    toolbox.add(add_task)
 
 
 def add_task(

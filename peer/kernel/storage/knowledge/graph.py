@@ -326,13 +326,6 @@ class KnowledgeStore(Store):
             where = "node WHERE ? IN (author, substr(author, instr(author, '@')))"
         return bool(self._db.read(f"SELECT 1 FROM {where} LIMIT 1", subject))
 
-    def count_without_topic(self) -> int:
-        """Count the insights that have no topic."""
-        return self._db.read_int(
-            "SELECT count(*) FROM node WHERE kind = 'insight'"
-            " AND NOT EXISTS (SELECT 1 FROM node_topic WHERE node_topic.node_row_id = node.row_id)"
-        )
-
     def find_by_prefix(self, prefix: str) -> list[KnowledgeNode]:
         """Return up to 100 nodes whose item id starts with a prefix."""
         return self._select_nodes(

@@ -9,7 +9,7 @@ import pytest
 
 from peer import Peer
 from peer.interfaces.views.knowledge import open_provenance
-from peer.knowledge.insights.graph import build_graph
+from peer.knowledge.insights.provenance import RatedInsight
 from soma_protocol.messages import Insight
 from tests.support.peer_cli import PeerCli, make_network
 
@@ -21,9 +21,9 @@ def peer(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
-def read_graph(cli: PeerCli) -> dict[str, Any]:
+def list_drawn(cli: PeerCli) -> list[RatedInsight]:
     with Peer.open(home=str(cli.home), name="core") as core:
-        return build_graph(open_provenance(core.local), ("metal",), 200)
+        return open_provenance(core.local).list_newest_insights(["metal"], 200)
 
 
 def list_metal(cli: PeerCli) -> list[dict[str, Any]]:
@@ -182,24 +182,20 @@ def test_knowledge_graph_marks_answer_from_direct_message_as_private(peer: PeerC
     peer.tick_all(2)
     peer("message", "reply", "--as", "scout", question_id, "copper, between us")
     peer.tick_all(2)
-    graph = read_graph(peer)
-    (answer,) = [element for element in graph["nodes"] if element["kind"] == "insight"]
-    assert answer["private"]
-    assert "answers" in {element["link"] for element in graph["edges"]}
+    (answer,) = list_drawn(peer)
+    assert answer.private
 
 
 @pytest.mark.integration
 def test_knowledge_graph_links_an_insight_to_its_author_topics_and_opinions(
     peer: PeerCli, insight: str
 ) -> None:
-    graph = read_graph(peer)
-    links = {(edge["from"], edge["to"], edge["link"]) for edge in graph["edges"]}
-    assert {
-        (insight, "peer:librarian", "authored-by"),
-        (insight, "topic:metal", "about"),
-        ("peer:core", insight, "supports"),
-        ("peer:scout", insight, "refutes"),
-    } <= links
+    (drawn,) = list_drawn(peer)
+    assert (drawn.id, drawn.sender, drawn.topics) == (insight, "librarian", ("metal",))
+    assert (drawn.supported_by, [row["from"] for row in drawn.disputed_by]) == (
+        ("core",),
+        ["scout"],
+    )
 
 
 @pytest.mark.parametrize(
@@ -228,5 +224,4 @@ def test_share_citing_unknown_insight_fails_and_publishes_nothing(peer: PeerCli)
 
 def test_empty_home_reports_no_knowledge_and_an_empty_graph(peer: PeerCli) -> None:
     assert peer("knowledge", "--as", "core", "--json").json["hits"] == []
-    graph = read_graph(peer)
-    assert graph == {"nodes": [], "edges": []}
+    assert list_drawn(peer) == []

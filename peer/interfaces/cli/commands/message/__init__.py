@@ -3,7 +3,7 @@
 `peer send` writes a new message, and `peer inbox` lists the unread ones.
 """
 
-from peer.interfaces.cli.groups import PackageGroup
+from peer.interfaces.cli.groups import PackageGroup, PeerGroup
 
 group = PackageGroup(
     __name__,
@@ -13,4 +13,11 @@ group = PackageGroup(
         'peer message reply k3vab2c7 "agreed"',
         "peer message trace",
     ],
+)
+group.add_command(
+    PeerGroup(
+        "quarantine",
+        help="Inspect rejected files and messages.",
+        examples=["peer message quarantine list"],
+    )
 )

@@ -1,0 +1,15 @@
+"""Rank insights by the belief in them alone, without a search."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from peer.knowledge.insights.beliefs import Beliefs, SearchHit
+
+
+def rank_by_belief(beliefs: Beliefs, topics: Sequence[str]) -> list[SearchHit]:
+    """Return the insights on any of the topics: current ones first, then the best supported."""
+    nodes = beliefs.select_visible(beliefs.home.knowledge.list_by_topics(topics, 500))
+    by_id = beliefs.compute_beliefs(nodes)
+    hits = [SearchHit(node, by_id[node.id], (), 0) for node in nodes]
+    return sorted(hits, key=lambda hit: (*hit.belief.rank, -hit.node.at, hit.node.id))
