@@ -71,7 +71,7 @@ def list_trusted(network: Network, name: str) -> set[str]:
 
 @pytest.mark.integration
 def test_peer_trusts_only_its_squads(network: Network) -> None:
-    """SESS-6."""
+    """SESS-6, SESS-80."""
     network.add_mailboxes("kay")
     network.run_rounds()
     assert list_trusted(network, "core") == {"core", "scout"}

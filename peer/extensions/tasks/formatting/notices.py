@@ -6,6 +6,7 @@ from click import unstyle
 
 from peer.extensions.sessions.runtime.notices import MAX_QUOTED_CHARS, escape_own_text
 from peer.extensions.tasks.formatting.tasks import format_task_outcome
+from peer.extensions.tasks.policy.provenance import may_show_task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.task_details import get_task_details
 from peer.extensions.tasks.views.tasks import summarize_task
@@ -15,9 +16,9 @@ from peer.kernel.base.untrusted import quote_untrusted
 
 
 def quote_task_outcome(peer: LocalPeer, task_id: str) -> list[str]:
-    """Return the lines of an outcome, or none for a handoff, whose turns only a tool shows."""
+    """Return the lines of an outcome, or none for a hidden task or for a handoff."""
     task = peer.home[TaskStore].get(task_id)
-    if task.origin.is_handoff or peer.folder is None:
+    if task.origin.is_handoff or peer.folder is None or not may_show_task(peer, task):
         return []
     summary = summarize_task(peer, task, get_task_details(peer, task))
     # An outcome that is cut at this length is still too long for the notice.

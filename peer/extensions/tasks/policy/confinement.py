@@ -1,7 +1,7 @@
 """Decide how a task is confined, according to its origin.
 
-A task never has more permissions than its origin. Only a task that the user wrote, and that no
-other peer has worked on, is *trusted*:
+A task is *trusted* if `peer.trust.policy` lets all of its parties run unconfined. Only a task that
+the user wrote, and that no other peer has worked on, is:
 
 | origin             | sandbox works | no sandbox available | `work.sandbox off` | `--no-sandbox` |
 |--------------------|---------------|----------------------|--------------------|----------------|

@@ -6,18 +6,17 @@ and `shell` follows the setting `work.shell`. A shell command that an agent subm
 for exactly that command. A subtask never has more permissions than its parent, and an agent may
 modify only its own subtasks. Everything is evaluated again when a task starts.
 
-A task from another peer needs approval too, unless it uses a built-in method, or uses an agent and
-this peer shares a squad with its submitter, its coordinator and the authors of the unmerged commits
-in its base. One approval covers its text, setup and checks, and all its attempts here. That agent
-can access only its directory and public knowledge, unless the squad is listed in
-`work.trusted_squads`. The same applies to a local task once another peer has worked on it.
+For a task from another peer, `peer.trust.policy` also judges its submitter, its coordinator and the
+authors of the unmerged commits in its base. One approval covers its text, setup and checks, and all
+its attempts here. Unless the policy lets it act as this peer, its agent can access only its
+directory and public knowledge. The same applies to a local task once another peer has worked on it.
 
 `confinement` decides how a task's commands are sandboxed.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.wire import AccessLevel
@@ -236,7 +235,7 @@ def admit_foreign_task(peer: LocalPeer, task: Task) -> str:
     if not is_available:
         raise UsageError(f"method {task.method[:40]!r} is not available on {peer.name}")
     _reject_unseen_files(task.method, options, needs_approval=True)
-    if not runs_here and list_shared_squads(peer, task.submitter) and not list_commands(peer, task):
+    if not runs_here and _may_run_freely(peer, [task.submitter]) and not list_commands(peer, task):
         return ""  # This peer only coordinates. The worker decides for itself.
     decision = _evaluate_task(peer, task, is_remote=not runs_here)
     _reject_if_forbidden(peer, decision)
@@ -275,8 +274,6 @@ def _evaluate_task(peer: LocalPeer, task: Task, *, is_remote: bool = False) -> P
     if parties:
         parties |= {*task.code.authors} - {peer.address}
         options = replace(options, check=list_commands(peer, task))
-    # Within a squad, sandboxed setup and checks are as free as agents.
-    is_within_squad = parties and all(list_shared_squads(peer, address) for address in parties)
     return _evaluate_run_policy(
         peer,
         task.method,
@@ -285,8 +282,13 @@ def _evaluate_task(peer: LocalPeer, task: Task, *, is_remote: bool = False) -> P
         is_from_agent=task.depth > 0,
         is_remote=is_remote,
         parties=sorted(parties),
-        check_method=AGENT if is_within_squad else SHELL,
+        # Within a squad, sandboxed setup and checks are as free as agents.
+        check_method=AGENT if _may_run_freely(peer, parties) else SHELL,
     )
+
+
+def _may_run_freely(peer: LocalPeer, addresses: Iterable[str]) -> bool:
+    return is_allowed(Action.RUN_TASK, (classify_for_tasks(peer, address) for address in addresses))
 
 
 def find_missing_approval(
