@@ -435,6 +435,7 @@ def verify_heartbeat(data: bytes, network: str, author: str) -> Heartbeat:
 
 RECEIPT: Final = "soma/receipt/1"
 _PAGE_RULE_PATTERN = r"(CANON|CRYPT|ENV|ITEM|PAGE|POOL|SIG|STREAM)-[0-9]{1,3}"
+_UNKNOWN_RULE = "unknown"
 SeqRange = tuple[Seq, Seq]
 
 
@@ -551,7 +552,7 @@ def verify_receipt(data: bytes, network: str, recipient: str, author: str) -> Re
 def _keep_rule_ids(stream: StreamReceipt) -> StreamReceipt:
     """Replace each `rule` that is no id of a rule for pages, because it is free text (RCPT-17)."""
     refused = tuple(
-        page if re.fullmatch(_PAGE_RULE_PATTERN, page.rule) else replace(page, rule="unknown")
+        page if re.fullmatch(_PAGE_RULE_PATTERN, page.rule) else replace(page, rule=_UNKNOWN_RULE)
         for page in stream.refused
     )
     return replace(stream, refused=refused) if refused else stream
