@@ -106,7 +106,11 @@ def list_dashboard_paths() -> tuple[list[str], list[str]]:
     }
     return (
         [path.format(**values) for path in (*list_get_routes(), "/live", "/style.css")],
-        [path.format(**values) for each in pages.list_page_sets() for path in each.forms],
+        [
+            path.replace("{path:path}", "task/cancel").format(**values)
+            for each in pages.list_page_sets()
+            for path in each.forms
+        ],
     )
 
 

@@ -1,4 +1,4 @@
-"""Let another agent review a task's result before it counts (the option `--reviewer`).
+"""Let another agent review a task's result before it counts (the option `reviewer`).
 
 A result that has passed its checks waits in the state `reviewing`. Its coordinator then adds a
 *review*: an ordinary agent task for the reviewer, with the same submitter and the reviewed task as
