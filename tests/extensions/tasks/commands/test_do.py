@@ -180,7 +180,7 @@ def test_waiting_for_a_plan_ends_at_a_review_or_a_cancellation(peer: PeerCli) ->
 def test_repository_in_a_task_directory_is_not_implied(peer: PeerCli) -> None:
     """Its agent could have pointed the git directory at any other repository of the user."""
     halt_workers(peer)
-    workdir = peer.get_peer_dir("core") / "tasks/earlier/work"
+    workdir = PeerCli(peer.base.parent).get_peer_dir("core") / "tasks/earlier/work"
     workdir.mkdir(parents=True)
     (workdir / ".git").write_text(f"gitdir: {peer.base / '.git'}\n")
     assert not submit_and_get_repo(PeerCli(workdir, peer.env))
