@@ -19,6 +19,8 @@ from unittest.mock import patch
 
 from benchmarks import night
 from benchmarks.measure import print_verdict
+from peer.kernel.storage import state_keys
+from peer.service import marks
 from tests.support.pushes import count_busiest_minute
 from tests.support.servers.git_servers import HttpsGitServer
 
@@ -98,6 +100,10 @@ def _measure_plan(*, is_chained: bool) -> int:
 def _measure_idle_machines(*, is_resident: bool) -> int:
     with _open_team([f"machine{number}" for number in range(9)]) as (server, team):
         time.sleep(IDLE_PAUSE_S)
+        for name in () if is_resident else team.names:  # Make each peer due for its job.
+            with team.open(name) as peer, peer.home.transaction():
+                marks.set_mark(peer.folder, marks.SCHEDULED)
+                peer.home.state.put(state_keys.TICK_STARTED_AT, 0)
         server.reset_traffic()
         times_ms: list[int] = []
         with _run_everywhere(team, *(["run"] if is_resident else ["tick", "--scheduled"])):

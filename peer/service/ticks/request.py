@@ -63,6 +63,8 @@ def _tick_here(peer: LocalPeer, changes: bytes, *, has_news: bool) -> str:
     peer = replace(peer, caller=Caller())  # Items that a tick sends are no session's.
     is_recent = 0 <= peer.clock.wall_ms() - state.get(state_keys.LAST_TICK_AT) < MAX_IDLE_MS
     is_current = is_recent and state.get(state_keys.LAST_TICK_RESULT) == "ok"
+    # A service may have exited before it served a request.
+    is_current &= state.get(state_keys.TICK_REQUESTED_AT) <= state.get(state_keys.TICK_STARTED_AT)
     if is_current and not (has_news or peer.home.received.count_ready_items()):
         tick_unattended_agents(peer)
         return ""

@@ -231,5 +231,4 @@ def test_doctor_warns_if_the_schedule_needs_a_stopped_cron_daemon(peer: PeerCli)
     checks = {
         row["check"]: row["severity"] for row in peer.run(["doctor", "--json"]).json["checks"]
     }
-    assert checks["core: schedule"] == ("ok" if is_cron_running() else "warn")
-    assert "scout: schedule" not in checks
+    assert checks["schedule"] == ("ok" if is_cron_running() else "warn")
