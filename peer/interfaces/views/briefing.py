@@ -484,7 +484,8 @@ class _EntryCollector:
         for request in list_pending(self._peer):
             if not request.request:  # A mailbox's requests are listed with the action items.
                 text = f"{request.id[:8]} {request.summary}"
-                yield BriefingEntry(text, request.id, request.sender, _to_single_line(request.text))
+                quote = _to_single_line(request.text.partition("\n")[0])
+                yield BriefingEntry(text, request.id, request.sender, quote)
 
     def _list_unacknowledged(self) -> Iterator[BriefingEntry]:
         for message in self._mailbox.list_unacknowledged():

@@ -60,6 +60,7 @@ def find_approval(peer: LocalPeer, id: str) -> Approval:
     """Return an approval by its ID, or a subject that a steward can veto.
 
     A steward is shown the content before signing, so a prefix or the ID of the message suffices.
+    The user has to give the whole ID, which stands for the content.
 
     Raises:
         UsageError: The ID is too short or ambiguous.
@@ -71,12 +72,10 @@ def find_approval(peer: LocalPeer, id: str) -> Approval:
     matches = [
         each
         for each in (*list_approvals(peer), *vetoable)
-        if each.id == id
-        or (
-            each.decider == "steward"
-            and id in (each.id[: len(id)], (each.request or "")[: len(id)])
-        )
+        if each.id.startswith(id) or (each.request or "").startswith(id)
     ]
+    if any(each.decider == "user" and each.id != id for each in matches):
+        raise UsageError(f"{id} is only the start of an ID; copy all of it from `peer approve`")
     if len(matches) > 1:
         choices = ", ".join(
             f"{(each.request or each.id)[:8]} from {each.sender}" for each in matches

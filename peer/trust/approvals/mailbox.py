@@ -97,14 +97,14 @@ def _add_content(peer: LocalPeer, request: Approval, author: str, item: Item | N
     if audience == ALL:
         action = f"publish this {kind} to all peers"
     elif audience == author:
-        action = f"run a task ({kind}) on its own machine"
+        action = f"run a task on its machine ({kind})"
     notes = [
         f"with an attachment of {decrypted_parts_size(file.size)} bytes, sha256 {file.sha256}"
         for file in (item.head.attachments if item else ())
     ]
     sender = peer.short_name(author)
     until = format_minute(format_timestamp(request.details["deadline_ms"]))
-    notes.append(f"until {until} UTC; the reason, according to {sender}: {request.details['rule']}")
+    notes += [f"{sender} says: {request.details['rule']}", f"deadline: {until} UTC"]
     return replace(
         request,
         sender=sender,
@@ -127,5 +127,7 @@ def _quote_item(item: Item) -> str:
         for file in fields.get("attachments") or []
     ]
     others.append(("files", files))
-    lines = [f"{name}: {canonical.encode(value).decode()}" for name, value in others if value]
+    lines = [
+        f"{name}: {canonical.encode_unchecked(value).decode()}" for name, value in others if value
+    ]
     return "\n".join([str(body.get(text_field) or ""), *lines])

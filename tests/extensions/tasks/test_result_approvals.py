@@ -7,8 +7,7 @@ import pytest
 from peer.extensions.engines.acp.permissions import collect_answers
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.submission import drafts, submit
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.approvals.decisions import decide, list_approvals
 from soma_protocol.errors import HumanNeededError, UsageError
@@ -33,7 +32,7 @@ def test_plan_is_approved_only_after_it_was_read(core: LocalPeer) -> None:
         decide(core, list_approvals(core)[0], approve=True)
     show(core, task)
     decide(core, list_approvals(core)[0], approve=True)
-    assert core.home[TaskStore].list_by_plan(task.id)
+    assert drafts.accept_draft(core, task.id).is_new is False
     assert list_approvals(core) == []
 
 
@@ -62,7 +61,7 @@ def test_decision_answers_the_request_for_a_permission(core: LocalPeer, approve:
     [request] = list_approvals(core)
     assert request.text == question
     decide(core, request, approve=approve, reason="yes, later")
-    notes = core.home[TaskStore].list_notes(task)
+    notes = homes.list_task_notes(core, task)
     answers = collect_answers((note.question, note.text) for note in notes)
     assert list(answers.values()) == [approve]
     assert list_approvals(core) == []

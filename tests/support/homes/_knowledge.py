@@ -125,9 +125,9 @@ def record_withheld(owner: HomeOwner, head: DocumentHead, data: bytes, now_ms: i
         _get_home(owner).documents.record_withheld(head, data, now_ms)
 
 
-def list_open_approvals(owner: HomeOwner) -> list[Approval]:
+def list_open_approvals(owner: HomeOwner, decider: str = "steward") -> list[Approval]:
     """Return the requests that await a steward's decision, oldest first."""
-    return _get_home(owner)[ApprovalStore].list_open()
+    return _get_home(owner)[ApprovalStore].list_open(decider)
 
 
 def get_nodes(owner: HomeOwner, ids: Sequence[str]) -> dict[str, KnowledgeNode]:

@@ -14,8 +14,8 @@ from peer.interfaces.views.action_items import list_action_items
 from peer.kernel import extension_points
 from peer.kernel.base.caller import Caller
 from peer.trust.approvals.decisions import decide, find_approval, list_approvals, list_pending
-from peer.trust.approvals.store import ApprovalStore
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
+from tests.support import homes
 from tests.support import network as networks
 from tests.support.peer_cli import make_network
 
@@ -23,6 +23,7 @@ EXTENSION = """
 from pathlib import Path
 
 from peer.kernel.manifest import Manifest
+from peer.kernel.tick.jobs import Job
 from peer.trust.approvals.kinds import ApprovalKind, build_request, require_approval
 
 SCRIPT = Path(__file__).with_name("deploy.sh")
@@ -43,12 +44,7 @@ def may_deploy(peer):
     return any(require_approval(peer, each) for each in Deployments(peer).list_requests())
 
 
-def __getattr__(name):
-    from peer.kernel.tick.jobs import Job
-
-    if name != "JOBS":
-        raise AttributeError(name)
-    return [Job("deploy", lambda tick: may_deploy(tick.peer))]
+JOBS = [Job("deploy", lambda tick: may_deploy(tick.peer))]
 """
 
 
@@ -93,7 +89,7 @@ def test_decision_covers_only_the_content_that_was_shown(
     assert not deploys.may_deploy(core)
     [changed] = list_pending(core)
     assert (changed.text, changed.id != shown.id) == ("erase shop", True)
-    with pytest.raises(NotFoundError):
+    with pytest.raises(UsageError):
         find_approval(core, changed.id[:8])
     with pytest.raises(UsageError):
         decide(core, find_approval(core, shown.id), approve=True)
@@ -127,7 +123,7 @@ def test_request_disappears_with_its_subject(
     assert not list_action_items(core, offline=True)
     assert not list_approvals(core)
     network.tick("core")
-    assert core.home[ApprovalStore].select(kind="deploy") == []
+    assert homes.list_open_approvals(core, "user") == []
 
 
 def test_agent_neither_reads_nor_decides_a_request(

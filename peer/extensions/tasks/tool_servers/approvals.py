@@ -57,7 +57,7 @@ class ToolRequest(NamedTuple):
     @property
     def tools(self) -> Sequence[str]:
         """The approved tools' names or patterns; empty until it is approved."""
-        return tuple(self.approval.details.get("tools", ()))
+        return list(self.approval.details.get("tools", ()))
 
 
 def describe_repository(queue: MergeQueue) -> str:

@@ -13,7 +13,7 @@ from peer.extensions.tasks.workspace.runner import CheckBlockedError
 from peer.service.environment import record_user_environment
 from peer.trust.approvals.decisions import find_approval, list_approvals
 from peer.trust.approvals.kinds import store_decision
-from soma_protocol.errors import HumanNeededError, NotFoundError
+from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
 from tests.extensions.engines.sandbox.support import (
     Json,
@@ -117,7 +117,7 @@ def test_approval_covers_one_origin_and_no_larger_request(
         agent.setenv("PEER_AGENT", peer.address)
         with pytest.raises(HumanNeededError):
             store_decision(peer, approval)
-    with pytest.raises(NotFoundError):
+    with pytest.raises(UsageError):
         find_approval(peer, request.id[:8])
     store_decision(peer, approval)
     assert not is_blocked()
