@@ -23,6 +23,7 @@ from peer.kernel.base import keychain, keys, lock
 from peer.kernel.base.clock import SystemClock, SystemEntropy
 from peer.kernel.base.local_peer import open_peer
 from peer.kernel.base.shared_folder import open_share, start_watchdog
+from peer.kernel.base.validation import parse_scope
 from peer.kernel.platform.encoding import decode_text
 from peer.kernel.platform.terminal import is_terminal
 from peer.kernel.storage.paths import expand_user_path
@@ -34,9 +35,8 @@ from peer.trust.stewards.move_network import have_all_followed
 from peer.trust.stewards.signing import SigningSession
 from peer.trust.stewards.steward_keys import StewardKeys, adopt_next_key, discard_unused_entry
 from peer.trust.stewards.store import FolderArchive
-from soma_protocol.errors import HomeError, HumanNeededError, RuleError, UsageError
+from soma_protocol.errors import HomeError, HumanNeededError, UsageError
 from soma_protocol.governance.documents import Charter
-from soma_protocol.names import check_scope
 
 MAX_PASSPHRASE_BYTES = 4_096
 _GIVEN_PASSPHRASE_KEY = "peer.cli.given_passphrase"
@@ -73,15 +73,6 @@ def new_passphrase_options(command: Any) -> Any:
         "--no-passphrase", is_flag=True, help="Store the key unencrypted; only for tests"
     )
     return no_passphrase_option(file_option(command))
-
-
-def parse_scope(text: str) -> str:
-    """Validate a region, cluster or peer address; `*.eu` is shorthand for the region `eu`."""
-    scope = text.removeprefix("*.")
-    try:
-        return check_scope(scope)
-    except RuleError as error:
-        raise UsageError(f"invalid scope {text[:80]!r}: {error.reason}") from error
 
 
 def load_charters(

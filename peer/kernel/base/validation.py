@@ -11,7 +11,8 @@ from collections.abc import Iterable
 from peer.kernel.base.secrets import mask_secrets
 from peer.kernel.base.text import UNITS_MS
 from soma_protocol import limits
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import RuleError, UsageError
+from soma_protocol.names import check_scope
 
 MAX_TIMEOUT_S = 30 * 86_400
 MAX_DURATION_DAYS = 365
@@ -141,3 +142,12 @@ def format_label(label: str) -> str:
 def select_dimension(labels: Iterable[str], dimension: str) -> list[str]:
     """Return the stored labels that belong to a dimension."""
     return [label for label in labels if label.startswith(f"{dimension}/")]
+
+
+def parse_scope(text: str) -> str:
+    """Validate a region, cluster or peer address; `*.eu` is shorthand for the region `eu`."""
+    scope = text.removeprefix("*.")
+    try:
+        return check_scope(scope)
+    except RuleError as error:
+        raise UsageError(f"invalid scope {text[:80]!r}: {error.reason}") from error

@@ -50,8 +50,8 @@ from peer.service.findings import (
     finding_ok,
     finding_warn,
 )
+from peer.trust.governance.home_peers import inspect_reach
 from peer.trust.governance.verify_documents import verify_network_marker
-from peer.trust.stewards.known_admissions import inspect_reach
 from soma_protocol.errors import (
     HomeError,
     ShareDeniedError,

@@ -36,7 +36,7 @@ from peer.service.installation.network import (
 from peer.service.scheduling import service, systemd
 from peer.service.scheduling.host import Host
 from peer.service.scheduling.install import list_jobs, remove_schedule
-from peer.trust.stewards.known_admissions import inspect_reach
+from peer.trust.governance.home_peers import inspect_reach
 from peer.trust.stewards.steward_keys import delete_keychain_entries, list_keychain_entries
 from soma_protocol.errors import HomeError, HumanNeededError, SomaError
 

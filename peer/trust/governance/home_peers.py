@@ -11,9 +11,11 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 
 from peer.kernel.base.agent_config import find_host_folder, list_agent_folders
+from peer.kernel.base.effective_documents import load_effective_documents, load_effective_roster
 from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.storage import Home
+from peer.kernel.storage import Home, open_home_in
 from peer.kernel.storage.paths import (
+    Identity,
     get_home_root,
     get_identity_dir,
     list_identities,
@@ -21,6 +23,7 @@ from peer.kernel.storage.paths import (
 )
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import HomeError, SomaError
+from soma_protocol.governance.trust import Trust
 
 
 @contextmanager
@@ -139,3 +142,25 @@ def find_home_peers(home: Home) -> dict[str, str]:
         for entry in entries
         if entry != own_entry and entry.partition(".")[2] == own_entry.partition(".")[2]
     }
+
+
+def inspect_reach(home: str, steward: Identity) -> tuple[Trust | None, bool]:
+    """Return a home's newest view of a steward's network, and whether it extends to other homes.
+
+    Without a readable peer, there is no view and the network is assumed to do so.
+    """
+    network = steward.network
+    peers = [
+        each for each in list_identities(home, "peers", errors=[]) if each[1].network == network
+    ]
+    trusts, members = [], set[str]()
+    for folder, identity in peers:
+        with suppress(HomeError), closing(open_home_in(folder)) as database:
+            trusts.append(load_effective_documents(database, network).trust)
+            if roster := load_effective_roster(database, network, identity.cluster):
+                members.update(
+                    f"{each.name}@{roster.cluster}" for each in roster.members if each.active
+                )
+    trust = max(trusts, key=lambda trust: trust.root.version, default=None)
+    is_only_steward = trust and not any(grant.keys - {steward.key} for grant in trust.grants)
+    return trust, not (is_only_steward and members <= {identity.address for _, identity in peers})

@@ -9,13 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 
-from peer.kernel.base.effective_documents import load_effective_documents, load_effective_roster
 from peer.kernel.storage import Home, open_home_in
 from peer.kernel.storage.paths import Identity, list_identities
 from soma_protocol.errors import HomeError, RuleError
 from soma_protocol.governance.documents import REVOCATION, Roster, Ticket
 from soma_protocol.governance.tickets import Admission
-from soma_protocol.governance.trust import Trust
 from soma_protocol.governance.verify_tickets import verify_admission
 from soma_registry import ticket_files
 from soma_registry.interface import Share
@@ -41,25 +39,6 @@ def open_network_homes(folder: str, network: str) -> Iterator[list[tuple[Home, I
                     stack.callback(home.close)
                     homes.append((home, identity))
         yield homes
-
-
-def inspect_reach(home: str, steward: Identity) -> tuple[Trust | None, bool]:
-    """Return a home's newest view of a steward's network, and whether it extends to other homes.
-
-    Without a readable peer, there is no view and the network is assumed to do so.
-    """
-    trusts, members, local = [], set[str](), set()
-    with open_network_homes(home, steward.network) as homes:
-        for database, identity in homes:
-            local.add(identity.address)
-            with suppress(HomeError):
-                trusts.append(load_effective_documents(database, steward.network).trust)
-                if roster := load_effective_roster(database, steward.network, identity.cluster):
-                    active = (member for member in roster.members if member.active)
-                    members.update(f"{member.name}@{roster.cluster}" for member in active)
-    trust = max(trusts, key=lambda trust: trust.root.version, default=None)
-    is_alone = trust and not any(grant.keys - {steward.key} for grant in trust.grants)
-    return trust, not (is_alone and members <= local)
 
 
 def read_local_revocations(home: str, steward: Identity) -> Iterator[bytes]:

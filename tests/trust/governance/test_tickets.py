@@ -508,7 +508,9 @@ def test_roster_with_a_pool_of_version_0_4_stays_readable_and_can_be_followed(
         )
         data = sign_document(body, network.network, network.steward)
     assert b'"pools"' in data
-    network.signing.place(verify_document(data, network.signing.load_catalog().trust))
+    document = verify_document(data, network.signing.load_catalog().trust)
+    network.signing.archive.store(document)
+    network.signing.place(document)
     update_squad(network.signing, "dev", ["core"], add=True)
     network.tick("core")
     roster = get_authorization(network.peers["core"]).roster

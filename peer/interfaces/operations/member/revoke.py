@@ -5,9 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Annotated
 
-from peer.interfaces.cli.signing import (
-    parse_scope,
-)
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Param, Result, operation
 from peer.interfaces.parameters import parse_line
@@ -17,6 +14,7 @@ from peer.interfaces.views.revocation import (
     list_orphaned_squads,
 )
 from peer.kernel.base.text import Row, format_count
+from peer.kernel.base.validation import parse_scope
 from peer.kernel.storage.paths import is_git_url
 from peer.trust.stewards.catalog import DocumentCatalog
 from peer.trust.stewards.confirmations import describe_confirmations

@@ -17,7 +17,6 @@ from peer.interfaces.cli.signing import (
     open_key_ring,
     open_signing,
     open_signing_with_ring,
-    parse_scope,
     passphrase_option,
     read_passphrase,
     root_key_option,
@@ -26,7 +25,7 @@ from peer.interfaces.formatting import output
 from peer.interfaces.parameters import parse_path
 from peer.kernel.base import keys
 from peer.kernel.base.clock import SystemClock, SystemEntropy
-from peer.kernel.base.validation import parse_duration_ms
+from peer.kernel.base.validation import parse_duration_ms, parse_scope
 from peer.kernel.platform.shell import quote_argument
 from peer.kernel.storage.paths import list_identities
 from peer.trust.stewards import delegation

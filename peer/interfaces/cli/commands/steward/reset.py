@@ -14,12 +14,12 @@ from peer.interfaces.cli.signing import (
     make_key_portable,
     open_key_ring,
     open_signing_with_ring,
-    parse_scope,
     passphrase_option,
     print_signing_preview,
     root_key_option,
 )
 from peer.interfaces.formatting import output
+from peer.kernel.base.validation import parse_scope
 from peer.kernel.platform.shell import quote_argument
 from peer.kernel.platform.terminal import is_terminal
 from peer.kernel.storage.paths import list_identities
