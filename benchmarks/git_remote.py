@@ -8,6 +8,7 @@ In it, one peer has its scheduled tick, one session writes to the other, and bot
 from __future__ import annotations
 
 import json
+import os
 import random
 import re
 import select
@@ -219,7 +220,8 @@ class _Session:
         if not select.select([self._monitor.stdout], [], [], TIMEOUT_S)[0]:
             raise RuntimeError(f"the session was not woken within {TIMEOUT_S} s")
         woken_s = time.monotonic()
-        self.run_hook("UserPromptSubmit", prompt=self._monitor.stdout.readline())
+        notice = os.read(self._monitor.stdout.fileno(), 65_536).decode()
+        self.run_hook("UserPromptSubmit", prompt=notice)
         return woken_s
 
     def read_message(self) -> str:

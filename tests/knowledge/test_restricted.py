@@ -14,6 +14,8 @@ from soma_protocol import canonical
 from soma_protocol.governance.documents import OWNER_ROLE, Rule
 from soma_protocol.messages import Copies, Endorsement, Insight, Question, Restriction, Sharing
 from soma_protocol.records import replace
+from tests.support import homes
+from tests.support.links import read_inbox
 from tests.support.network import Network
 
 SHOP = "example.org/shop"
@@ -58,14 +60,18 @@ def share(
 
 def list_holders(network: Network, text: str = "zebra") -> set[str]:
     """Return the peers that have a text in any stored item."""
-    sql = "SELECT 1 FROM item WHERE instr(data, ?) AND NOT (is_local AND kind = 'copies')"
-    return {name for name, peer in network.peers.items() if peer.home.db.read(sql, text.encode())}
+    return {
+        name
+        for name, peer in network.peers.items()
+        for item in (*homes.list_received(peer), *homes.list_written(peer))
+        if text.encode() in item.data and not (item.is_local and item.kind == "copies")
+    }
 
 
 def list_shown(network: Network, name: str, *readers: str) -> dict[str, bool]:
     """Return whether each insight in a prompt would be a standing rule, by id."""
     peer = network.peers[name]
-    peer.home.knowledge_index.update(peer.progress)
+    homes.count_search_hits(peer, "zebra")  # A search updates the index.
     addresses = [peer.full_address(reader) for reader in readers]
     scope = Scope(SHOP, submitter=next(iter(addresses), ""))
     insights = list_best_supported_insights(peer, scope, 10, readers=addresses)
@@ -78,7 +84,7 @@ def test_a_lesson_reaches_only_the_owners_machines(network: Network) -> None:
     assert list_holders(network) == {"kay", "desk"}
     assert list_shown(network, "desk") == {lesson_id: False}
     assert not network.list_files("peers/kay/outbox/feed")
-    assert network.peers["desk"].home.messages.count_inbox() == 0
+    assert not read_inbox(network.peers["desk"])
     assert network.run_until_idle()
 
 
@@ -111,7 +117,9 @@ def test_opinions_and_successors_stay_with_the_lessons_readers(network: Network)
     retract_item(network.peers["kay"], lesson_id, "no zebra")
     network.run_rounds(3)
     assert list_holders(network, lesson_id) == {"kay", "desk"}
-    assert len(network.peers["kay"].home.knowledge.list_opinions_on([lesson_id])) == 2
+    assert {"supports", "refutes"} <= {
+        edge.link for edge in homes.list_incoming_links(network.peers["kay"], lesson_id)
+    }
 
 
 def test_an_erased_lesson_is_deleted_by_its_readers(network: Network) -> None:
@@ -166,7 +174,7 @@ def test_a_workers_lesson_goes_to_the_submitter_under_the_workers_name(network: 
     task = CallingTask(SHOP, 0, "task", owner=network.peers["kay"].address)
     lesson_id = learn(network, "lee", caller=Caller(program="claude", task=task))
     assert list_holders(network) == {"kay", "desk", "lee"}
-    node = network.peers["desk"].home.knowledge.get(lesson_id)
+    node = homes.get_node(network.peers["desk"], lesson_id)
     assert node is not None
     assert node.author == network.peers["lee"].address
 

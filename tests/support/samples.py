@@ -39,6 +39,7 @@ from soma_protocol.messages import (
     Announcement,
     Answer,
     Body,
+    Copies,
     Digest,
     Dispute,
     Endorsement,
@@ -53,6 +54,7 @@ from soma_protocol.messages import (
     Request,
     Research,
     Retraction,
+    Sharing,
     build_item,
 )
 from soma_protocol.page import PageHeader, SignedPage, build_page
@@ -119,6 +121,8 @@ BODIES: tuple[Body, ...] = (
     ),
     Digest(lines=("3 × publish insight",)),
     Relay(page={"items": [], "signatures": [], "signed": {}}, path=("core@lab.eu",)),
+    Copies(items=({},)),
+    Sharing(version=1),
 )
 
 CHARTER = Charter(

@@ -77,6 +77,8 @@ def test_worker_gets_visible_insights_and_its_lesson_follows_the_merge(
     assert "consent:Neverbuylists." in "".join(prompt.split())
     squad.step(squad.submitter, squad.coordinator, squad.coordinator, squad.submitter)
     assert _list_lesson_authors(squad.submitter) == [squad.coordinator.address]
+    [hit] = [hit for hit in recall(squad.submitter, "damp valves") if not hit.private]
+    assert hit.sender == f"{worker.name} via {squad.coordinator.name}"
 
 
 def _list_lesson_authors(peer: LocalPeer) -> list[str]:

@@ -113,7 +113,7 @@ def test_fresh_session_answers_twenty_questions_without_a_key_press(team: Team) 
         screen = agent.terminal.read_screen()
     assert "Monitor event" in screen
     assert not any(word in screen.lower() for word in ("error", "problem", "blocked"))
-    assert not any("number" in prompt.rpartition("peer: ")[2] for prompt in agent.script.prompts)
+    assert any("| number" in prompt for prompt in agent.script.prompts)
     assert len(list_inbox_texts(team.laptop)) == 20
 
 
