@@ -279,7 +279,7 @@ class _TickRecorder:
             self.try_write(lambda: _begin_outage(self.peer, text, is_logged=False))
             return
         _log_failure(self.log, error_type, text, ShareError.exit_code, **log_fields)
-        self._store_outcome("failed", text, 0, ShareError(text))
+        self._store_outcome("failed", text, ShareError(text))
 
     def _is_expected(self, error: BaseException | None) -> bool:
         return self.peer.identity.is_removable and isinstance(error, ShareUnavailableError)
