@@ -65,12 +65,12 @@ def test_sender_is_told_only_if_the_agent_is_paused(make_team) -> None:
     """SESS-70."""
     team = make_team(research=answer)
     owner = team.api()
-    assert owner.explain_wakes(owner.send("research", "Hello")) == []
+    assert explain_sent(owner.local, owner.send("research", "Hello")) == []
     turn = replace(team["research"], caller=Caller(UNREGISTERED, program=TURN_PROGRAM))
     assert explain_sent(turn, team.api("research").send(OWNER, "Hello")) == []
     limits.pause_agent(team["research"])
     team.run()
-    assert owner.explain_wakes(owner.send("research", "Hello")) == [
+    assert explain_sent(owner.local, owner.send("research", "Hello")) == [
         NotWoken("research", "paused", limits.PAUSED_BY_USER)
     ]
 
