@@ -11,7 +11,8 @@ from peer.interfaces.web import stewards
 from peer.interfaces.web.models import Form, FormHandler, FormResult, require_form_text
 from peer.kernel.mail.send import Sent
 from peer.knowledge.insights.curation import editing
-from peer.trust.approvals.decisions import decide, list_approvals
+from peer.trust.approvals.decisions import decide, find_approval
+from peer.trust.approvals.kinds import ID_CHARS
 from soma_protocol.errors import NotFoundError
 
 
@@ -50,12 +51,12 @@ def decide_approval(peer: Peer, form: Form, id: str, decision: str) -> FormResul
     """
     if decision not in ("approve", "deny"):
         raise NotFoundError(f"unknown decision {decision!r}; use approve or deny")
-    for request in list_approvals(peer.local):
-        if (request.id, request.decider) == (id, "user"):
-            approve = decision == "approve"
-            decided = decide(peer.local, request, approve=approve, reason=form.get("text", ""))
-            command = f"peer approve {id}" if approve else f"peer approve {id} --deny"
-            return FormResult("/", f"The request is {decided.state}.", command)
+    if len(id) == ID_CHARS:  # A request to a steward has the longer ID of its item.
+        approve = decision == "approve"
+        request = find_approval(peer.local, id)
+        decided = decide(peer.local, request, approve=approve, reason=form.get("text", ""))
+        command = f"peer approve {id}" if approve else f"peer approve {id} --deny"
+        return FormResult("/", f"The request is {decided.state}.", command)
     output = _run_signed(peer, form, f"steward {decision}", id)
     return FormResult("/", f"{output}.", f"peer steward {decision} {id[:8]}")
 

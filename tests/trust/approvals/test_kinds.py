@@ -18,6 +18,7 @@ from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from tests.support import homes
 from tests.support import network as networks
 from tests.support.peer_cli import make_network
+from tests.support.web_client import WebClient
 
 EXTENSION = """
 from pathlib import Path
@@ -160,3 +161,22 @@ def test_commands_list_and_decide_the_added_kind(tmp_path: Path) -> None:
     [changed] = cli("approve", "--json").json
     assert cli("approve", changed["id"], "--deny", "--json").json["state"] == "denied"
     assert [row["state"] for row in cli("approve", "--all", "--json").json] == ["denied"]
+
+
+@pytest.mark.integration
+def test_dashboard_approves_only_the_content_that_it_showed(
+    tmp_path: Path, deploys: ModuleType
+) -> None:
+    web = WebClient(make_network(tmp_path), "core").log_in()
+    with web.site.open_peer() as peer:
+        assert not deploys.may_deploy(peer.local)
+        [request] = list_pending(peer.local)
+    page = web.get("/")
+    assert "upload shop" in page
+    path = f"/approvals/{request.id}/approve"
+    deploys.SCRIPT.write_text("erase shop")
+    web.post(path, 404, form=web.find_form_id(page, path))
+    deploys.SCRIPT.write_text("upload shop")
+    assert path not in web.post(path, form=web.find_form_id(web.get("/"), path))
+    with web.site.open_peer() as peer:
+        assert deploys.may_deploy(peer.local)
