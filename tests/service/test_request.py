@@ -14,6 +14,7 @@ from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import select_identity
 from peer.service.ticks import runner
+from peer.service.ticks.hosts import tick_peer
 from peer.service.ticks.request import request_tick
 from tests.support import homes
 from tests.support.daemon_process import read_processed_texts
@@ -56,9 +57,9 @@ def test_tick_that_raised_is_an_action_item_until_one_succeeds(
     with monkeypatch.context() as patch:
         patch.setattr(runner, "run_locked_tick", lambda *_: 1 / 0)
         with pytest.raises(ZeroDivisionError):
-            runner.tick_peer(core)
+            tick_peer(core)
     assert [(item.kind, item.needs_user) for item in list_action_items(core)] == [
         ("tick_failed", True)
     ]
-    runner.tick_peer(core)
+    tick_peer(core)
     assert list_action_items(core) == []

@@ -63,7 +63,7 @@ def complete_tick(peer: LocalPeer) -> None:
     Raises:
         SomaError: The other tick takes too long, or this one could not process its input.
     """
-    from peer.service.ticks.runner import tick_peer
+    from peer.service.ticks.hosts import tick_peer
 
     peer = replace(peer, caller=Caller())  # Items that a tick sends are no session's.
     deadline_ms = peer.clock.monotonic_ms() + _RUNNING_TICK_WAIT_MS

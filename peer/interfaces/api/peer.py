@@ -164,7 +164,8 @@ class Peer(PeerHandle):
             ShareError: The shared folder cannot be used.
         """
         from peer.kernel.base.clock import SystemClock
-        from peer.service.ticks.runner import reporting_errors, tick_peer
+        from peer.service.ticks.hosts import tick_peer
+        from peer.service.ticks.runner import reporting_errors
 
         with reporting_errors(self.folder, self.name, SystemClock()):
             peer = self.local

@@ -57,7 +57,7 @@ def _tick_here(peer: LocalPeer, changes: bytes, *, has_news: bool) -> str:
     The disappearance of processed files counts as news, so a second tick sends the first's effects.
     """
     from peer.service.ticks.agents import tick_unattended_agents
-    from peer.service.ticks.runner import tick_peer
+    from peer.service.ticks.hosts import tick_peer
 
     state = peer.home.state
     peer = replace(peer, caller=Caller())  # Items that a tick sends are no session's.

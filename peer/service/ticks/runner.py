@@ -37,38 +37,12 @@ from peer.kernel.tick.jobs import Tick
 from peer.kernel.tick.phases import run_locked_tick
 from peer.service.marks import JOB_INTERVAL_MS, SCHEDULED, has_mark, is_served
 from peer.trust.governance.admissions import expects_joiners
-from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import HomeError, ShareError, ShareUnavailableError, SomaError
 from soma_protocol.records import replace
 
 MAX_LOGGED_PROBLEMS = 100
 STALLED = "Stalled"
 COUNTER_NAMES = ("received", "processed", "quarantined", "delivered", "published")
-
-
-def tick_peer(peer: LocalPeer) -> TickReport:
-    """Run a monitored tick of a peer that no daemon owns, and tick its agents and bridges.
-
-    Raises:
-        ShareError: The shared folder cannot be used, and is not on a removable drive.
-    """
-    enable_builtin_checks(peer)
-    announce_next_tick(peer)
-    try:
-        report = run_monitored_tick(peer)
-        if list_agent_folders(peer.folder):
-            from peer.service.ticks.agents import tick_agents
-
-            tick_agents(peer, report)
-        if (roster := get_authorization(peer).roster) and roster.linked:
-            from peer.service.ticks.hosted_bridges import tick_bridges
-
-            tick_bridges(peer, report)
-    except ShareUnavailableError:
-        if not peer.identity.is_removable:
-            raise
-        return TickReport(peer.name, state="outage")
-    return report
 
 
 def run_monitored_tick(

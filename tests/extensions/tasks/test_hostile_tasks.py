@@ -73,6 +73,8 @@ def test_agent_never_inherits_passphrase_and_if_restricted_gets_only_its_login_s
         "OPENAI_API_KEY",
         "KAY_PASSPHRASE",
         "PEER_NOTIFY_URLS",
+        "PEER_REMOVED_URLS",
+        "TELEGRAM_TOKEN",
     ):
         monkeypatch.setenv(name, "https://copper")
     with open_local_peer(kay, "core") as core:

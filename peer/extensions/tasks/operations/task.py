@@ -335,7 +335,7 @@ def move_tasks(
         The moved tasks that had neither failed nor been cancelled.
     """
     from peer.extensions.tasks.replication import takeover
-    from peer.service.ticks.runner import tick_peer
+    from peer.service.ticks.hosts import tick_peer
 
     ended_ids = {task.id for task in peer.home[TaskStore].list_by_state(("failed", "cancelled"))}
     with suppress(ShareError):
