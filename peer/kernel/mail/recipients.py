@@ -17,6 +17,7 @@ from peer.kernel.mail.sender import load_readable_head
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.trust.governance.authorization import Authorization
 from peer.trust.governance.squads import list_squad_members
+from peer.trust.policy import is_hidden_from_caller
 from soma_protocol import limits, names
 from soma_protocol.errors import NotFoundError, RuleError, UsageError
 from soma_protocol.page import ALL
@@ -152,7 +153,9 @@ def _resolve_text(
     else:
         resolve_recipient(peer, authorization, name)
     head = load_readable_head(parent)
-    return Recipient(parent.author, head.from_session if head else None)
+    # The author chose the session's name, which the caller would see as the recipient.
+    is_shown = not is_hidden_from_caller(peer, parent.author)
+    return Recipient(parent.author, head.from_session if head and is_shown else None)
 
 
 def _validate_session_name(text: str) -> str:

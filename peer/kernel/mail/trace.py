@@ -11,7 +11,7 @@ them from the receipt in the shared folder. Tracing writes nothing.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any
 
@@ -151,6 +151,7 @@ def trace_message(
     identity: Identity,
     message: StoredMessage,
     reported_events: list[MessageEvent] | None = None,
+    is_hidden: Callable[[str], bool] = lambda author: False,
 ) -> Trace:
     """Return the delivery history of a message from the local home's records.
 
@@ -159,13 +160,14 @@ def trace_message(
         identity: Its identity.
         message: A message that it sent or received.
         reported_events: The session events of a sent message in a receipt that is not stored yet.
+        is_hidden: Whether the reader may not see an author's text, such as its session's name.
     """
-    answered: list[_RawEvent] = [
-        (stored.stored_at, "answered", f"by {reply.sender_address}, {stored.id[:8]}")
-        for stored, reply in Mailbox(home, identity).list_replies(message)
-        if stored.state not in _UNSENT_STATES
-    ]
-    route, bridge_events = _reconstruct_route(home, identity, message)
+    answered: list[_RawEvent] = []
+    for stored, reply in Mailbox(home, identity).list_replies(message):
+        author = reply.sender if is_hidden(stored.author) else reply.sender_address
+        if stored.state not in _UNSENT_STATES:
+            answered.append((stored.stored_at, "answered", f"by {author}, {stored.id[:8]}"))
+    route, bridge_events = _reconstruct_route(home, identity, message, is_hidden(message.author))
     if message.is_local and _is_cross_cluster(identity, message):
         bridge_events = _list_bridge_events(home, identity, message)
     session_events = home.message_events.list_events(message.id)
@@ -220,7 +222,7 @@ def _list_bridge_events(home: Home, identity: Identity, message: StoredMessage) 
 
 
 def _reconstruct_route(
-    home: Home, identity: Identity, message: StoredMessage
+    home: Home, identity: Identity, message: StoredMessage, is_hidden: bool
 ) -> tuple[tuple[str, ...], list[_RawEvent]]:
     """Return the route and events of an item from another cluster; both empty for a local one."""
     if message.author.endswith(f"@{identity.cluster}"):
@@ -231,7 +233,8 @@ def _reconstruct_route(
     item = canonical.decode(message.data)
     relay_item = canonical.decode(relay)
     path = [*relay_item["body"].get("path", ()), relay_item["author"]]
-    author = Mailbox(home, identity).to_message(message).sender_label
+    shown = Mailbox(home, identity).to_message(message)
+    author = shown.sender if is_hidden else shown.sender_label
     route = (author, *(to_short_name(address, identity.cluster) for address in path))
     first_event = "published" if message.audience == ALL else "queued"
     return route, [
@@ -241,7 +244,13 @@ def _reconstruct_route(
 
 
 def build_full_trace(
-    home: Home, identity: Identity, folder: str, message: StoredMessage, *, check_folder: bool
+    home: Home,
+    identity: Identity,
+    folder: str,
+    message: StoredMessage,
+    *,
+    check_folder: bool,
+    is_hidden: Callable[[str], bool],
 ) -> Trace:
     """Trace a message in this home, in other local identities and in the shared folder.
 
@@ -250,6 +259,7 @@ def build_full_trace(
         identity: Its identity.
         folder: The identity's directory.
         message: A message that it sent or received.
+        is_hidden: See `trace_message`.
         check_folder: Whether to inspect the shared folder.
     """
     root = get_home_root(folder)
@@ -262,7 +272,7 @@ def build_full_trace(
         if message.is_local and inspection.facts:
             reported_events = fetch_reported_events(share, home, identity, message)
     sides = tuple(trace_other_identities(root, identity, message))
-    trace = trace_message(home, identity, message, reported_events)
+    trace = trace_message(home, identity, message, reported_events, is_hidden)
     return replace(trace, other_peers=sides, share=inspection)
 
 
@@ -349,7 +359,10 @@ def inspect_shared_folder(
     """
     position = statistics.get_item_position(home.db, message.row_id)
     is_direct = message.audience != ALL and not message.is_internal
-    if position is None or not is_direct or _is_cross_cluster(identity, message):
+    is_remote = _is_cross_cluster(identity, message) or "@" in to_short_name(
+        message.author, identity.cluster
+    )
+    if position is None or not is_direct or is_remote:
         return FolderInspection(None, ())
     try:
         facts = _collect_facts(share, identity, message, position)

@@ -20,6 +20,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.tasks.transfer.artifacts import unpack_received
+from peer.extensions.tasks.views.tasks import require_visible_task
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel
 from peer.kernel.storage.paths import expand_user_path
@@ -61,6 +62,7 @@ def fetch_result(peer: LocalPeer, prefix: str, into: str | None, branch: str | N
         HumanNeededError: The result, or a commit below it, has a file that needs acceptance.
     """
     task = unpack_received(peer, peer.home[TaskStore].get(prefix))
+    require_visible_task(peer, task)
     metadata = task.result_metadata
     names = [os.path.basename(name) for name in metadata.files]
     repo = task.options.repo

@@ -18,10 +18,11 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel, Row, format_timestamp
 from peer.trust.governance.authorization import get_authorization, get_effective_documents
 from peer.trust.governance.remote_members import MAX_REMOTE_CLUSTERS
+from peer.trust.policy import WITHHELD_TEXT, is_hidden_from_caller
 from soma_protocol import DAY_MS, wire
 from soma_protocol.cache import enable_cache
 from soma_protocol.governance.documents import Order, scope_contains
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 
 # A resume stays listed for this long, and for as long as a cluster still reports the halt.
 RESUME_LISTED_MS = DAY_MS
@@ -142,7 +143,7 @@ def build_cluster_report(peer: LocalPeer) -> ClusterReport:
         else:
             state = "missing"
         if name in summaries:
-            fields |= _describe_summary(summaries[name], state)
+            fields |= _describe_summary(peer, name, summaries[name], state)
         statuses.append(ClusterStatus(name, state, **fields))
     names = [status.name for status in statuses]
     # Without links, confirmations are not recorded; `peer network show` lists them by member.
@@ -176,13 +177,20 @@ def _is_independent(peer: LocalPeer, directory: ClusterDirectory, cluster: str) 
     return roster is not None and roster.network != peer.identity.network
 
 
-def _describe_summary(summary: Summary, state: SummaryState) -> Row:
+def _describe_summary(peer: LocalPeer, cluster: str, summary: Summary, state: SummaryState) -> Row:
+    """Describe a summary. An agent sees no topics, whose authors are unknown (SESS-7)."""
+    alerts = [
+        replace(alert, text=WITHHELD_TEXT)
+        if is_hidden_from_caller(peer, f"{alert.author}@{cluster}")
+        else alert
+        for alert in summary.alerts
+    ]
     return {
         "health": "unknown" if state == "stale" else _assess_health(summary),
         "totals": _describe_totals(summary.totals),
         "region": summary.region and _describe_totals(summary.region),
-        "alerts": tuple(map(wire.dump, summary.alerts)),
-        "topics": summary.topics,
+        "alerts": tuple(map(wire.dump, alerts)),
+        "topics": () if peer.caller.is_agent else summary.topics,
     }
 
 

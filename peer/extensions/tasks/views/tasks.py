@@ -57,11 +57,7 @@ def _select_awaited(task: Task, dependencies: list[Task]) -> list[Task]:
 
 def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> TaskSummary:
     """Convert a stored task to its API model, with any additional values as its `details`."""
-    if is_hidden_task(peer, task):
-        raise HumanNeededError(
-            f"task {task.id[:8]} is from an untrusted peer; only your user can see it, with `peer "
-            f"task show {task.id[:8]}` in a terminal"
-        )
+    require_visible_task(peer, task)
     runs = peer.home[TaskStore].list_runs(task)
     attempts = peer.home[TaskStore].list_attempts(task)
     dependencies = peer.home[TaskStore].list_dependencies(task)
@@ -176,6 +172,15 @@ def count_tasks(peer: LocalPeer, everything: bool, label: str) -> int:
 def is_hidden_task(peer: LocalPeer, task: Task) -> bool:
     """Return whether the caller is an agent, and the policy keeps a task's texts from it."""
     return peer.caller.is_agent and not may_show_task(peer, task)
+
+
+def require_visible_task(peer: LocalPeer, task: Task) -> None:
+    """Raise `HumanNeededError` if `is_hidden_task` applies."""
+    if is_hidden_task(peer, task):
+        raise HumanNeededError(
+            f"task {task.id[:8]} is from an untrusted peer; only your user can see it, with `peer "
+            f"task show {task.id[:8]}` in a terminal"
+        )
 
 
 def get_displayed_state(peer: LocalPeer, task: Task) -> tuple[State, str]:

@@ -12,6 +12,7 @@ from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Id
 from peer.kernel.base.text import format_count, format_minute, truncate
 from peer.kernel.mail.message import Message
+from peer.trust.policy import is_hidden_from_caller
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
@@ -65,7 +66,12 @@ def trace_message(peer: PeerHandle, id: str, *, check_share: bool = False) -> Tr
 
     message = peer.home.messages.get(id, cancelled=True)
     history = build_full_trace(
-        peer.home, peer.identity, peer.folder, message, check_folder=check_share
+        peer.home,
+        peer.identity,
+        peer.folder,
+        message,
+        check_folder=check_share,
+        is_hidden=lambda author: is_hidden_from_caller(peer.local, author),
     )
     if not check_share or message.author != peer.address or message.auto:
         return history
