@@ -1,0 +1,59 @@
+"""No text in any field of the core's wire types leaves a machine against the policy's table."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from itertools import product
+from pathlib import Path
+
+import pytest
+
+from peer.trust.policy import Party
+from soma_protocol.messages import BODY_TYPES_BY_KIND
+from tests.support.planting.trial import TRUSTED, Trial
+from tests.support.planting.world import USER, World, open_world
+
+
+@pytest.fixture
+def world(tmp_path: Path) -> Iterator[World]:
+    with open_world(tmp_path) as world:
+        yield world
+
+
+@pytest.mark.parametrize("party", [Party.GUEST, Party.LINKED], ids=lambda party: party.name)
+def test_text_of_an_untrusted_party_reaches_no_exit(world: World, party: Party) -> None:
+    trial = Trial(world, party)
+    trial.plant_items(BODY_TYPES_BY_KIND)
+    trial.plant_files()
+    assert world.processes == []
+    trial.exits.take_turn()
+    trial.exits.run_commands()
+    trial.exits.read_publications()
+    assert {"peer inbox", "peer status show", "turn tool reply"} <= trial.exits.texts.keys()
+    # The markers have arrived, and only the user can read them.
+    shown = world.cli("inbox", "--as", USER, "--json", "--limit", "500").stdout
+    assert trial.planters[0].plant("note", "text") in shown
+    if party is Party.GUEST:
+        assert {"ITEM-3", "HB-1", "RCPT-1"} <= world.quarantine_rules(USER)
+        assert any(key.startswith("refused_page") for key in world.problem_keys(USER))
+    assert trial.list_leaks() == []
+
+
+def test_text_of_a_trusted_party_arrives_but_not_at_the_host(world: World) -> None:
+    trial = Trial(world, *TRUSTED)
+    trial.plant_items(["note", "insight"])
+    trial.plant_files(includes_invalid=False)
+    trial.exits.take_turn(calls_tools=False)
+    trial.exits.run_commands("inbox", "knowledge search", "message trace")
+    trial.exits.read_publications()
+    expected = {
+        "turn": {"note text", "insight text", "heartbeat agent.role"},
+        "peer inbox": {"note text", "note attachments.name"},
+        "peer knowledge search": {"insight text", "answer text"},
+    }
+    assert "receipt progress.events.session" in trial.list_arrived(
+        TRUSTED[-1], "peer message trace"
+    )
+    for party, exit_name in product(TRUSTED, expected):
+        assert expected[exit_name] <= trial.list_arrived(party, exit_name)
+    assert trial.list_leaks() == []
