@@ -2,15 +2,13 @@
 
     @operation("knowledge mute", callers=("form",), examples=["peer knowledge mute payroll"])
     def mute(peer: LocalPeer, subject: str, *, remove: bool = False) -> Result[list[str]]:
-        """Hide knowledge from a topic, a peer or a cluster.
-
-Args:
-            remove: Unmute it.
-        """
+        """Hide knowledge from a topic, a peer or a cluster."""
 
 The function is the Python API: `mute(peer, "payroll")` checks the caller, and returns the value of
 the result. The command line, MCP, the dashboard and a chat derive their arguments from its
-signature, and their help from its docstring. Keyword-only parameters become options.
+signature, and their help from its docstring. Keyword-only parameters become options, whose help
+is in the section `Args`. The adapters are `cli.operation_commands`, `mcp.operation_tools` and
+`web.operation_forms`.
 
 An operation is found by its place. Its module is `operations/NOUN.py`, or any module of the package
 `operations/NOUN/`, in `peer.interfaces` or in an extension. NOUN is its first word.

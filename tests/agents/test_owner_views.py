@@ -94,7 +94,7 @@ def test_user_finds_all_summaries_and_an_agent_only_its_own(make_team) -> None:
     def search(name: str, caller: Caller, **filters: Any) -> list[str]:
         peer = team.api(name)
         peer.caller = caller
-        hits = peer.recall("birch euros", hybrid=False, **filters).hits
+        hits = peer.recall("birch euros", **filters).hits
         return [hit.sender for hit in hits if hit.kind == "turn"]
 
     assert search(OWNER, Caller()) == ["writing", "research"]

@@ -276,6 +276,7 @@ def test_number_of_catch_all_except_clauses_does_not_exceed_the_allowed_maximum(
 # All module-level mutable state. The caches hold results of pure functions, so they cannot change
 # behaviour. The exceptions are the started subprocesses and the reusable NATS and git connections.
 ALLOWED_GLOBAL_STATE = {
+    "peer/interfaces/operation.py": {"_operations"},
     "peer/knowledge/insights/curation/comparison.py": {"_parse"},
     "peer/extensions/tasks/lifecycle/leases.py": {"_decode_capacity"},
     "peer/extensions/collective/wire/sketch.py": {"_decode_filters", "_encode_word"},

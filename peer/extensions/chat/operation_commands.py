@@ -76,6 +76,7 @@ def run_operation(
             mark_used()
     result = operation.run(peer, arguments, "chat")
     lines = [*result.lines, *result.list_problems()]
+    result.confirm_shown()
     recent = peer.home[TaskStore].list_recent(peer.clock.wall_ms() - DAY_MS)
     return open_detector(peer, *recent).mask(unstyle("\n".join(lines)))
 

@@ -1,1 +1,1 @@
-"""The Python API: the `Peer` class and the mixins that provide its methods."""
+"""The Python API: the classes `Peer` and `Turn`."""

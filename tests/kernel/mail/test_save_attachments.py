@@ -113,7 +113,7 @@ def test_saving_attachments_of_a_message_that_has_none_raises_not_found(tmp_path
     network = make_network()
     message_id = network.send("core", "scout", "bare").ids[0]
     network.tick("scout")
-    with pytest.raises(NotFoundError, match="peer message show"):
+    with pytest.raises(NotFoundError, match="no attachment"):
         save_attachments(
             network.peers["scout"],
             homes.get_message(network.peers["scout"], message_id),

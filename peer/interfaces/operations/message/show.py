@@ -44,6 +44,8 @@ def show(
     """
     message = reading.get_message(peer, id)
     thread = reading.list_thread(peer, message.id)
+    if message.id not in (each.id for each in thread):  # Threads leave out some items.
+        thread = [message.with_fields(level=0)]
     saved = [] if save is None else save_files(peer, message.id, save)
     lines = [*_format_conversation(message, thread)]
     lines += [
