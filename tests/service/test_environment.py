@@ -97,6 +97,16 @@ def test_record_is_private_and_a_rehearsal_has_nothing_else(
     assert not {"TEAM_LOGIN", "SSH_AUTH_SOCK"} & rehearsal.keys()
 
 
+def test_init_warns_if_the_push_needs_a_variable_that_is_not_recorded(peer: PeerCli) -> None:
+    """SERVICE-8."""
+    (peer.base / "bin/ssh").write_text(SSH.replace("SSL_CERT_FILE", "TEAM_LOGIN"))
+    subprocess.run(["git", "init", "-q", "--bare", peer.base / "other.git"], check=True)
+    url = f"ssh://git.invalid{peer.base}/other.git"
+    variables = {"TEAM_LOGIN": "x", "PEER_HOME": str(peer.base / "other")}
+    result = peer("init", url, "--as", "kay", "--no-passphrase", "--every", "never", env=variables)
+    assert "scheduled ticks cannot push" in " ".join(result.stderr.split())
+
+
 def test_process_that_an_agent_starts_gets_the_record_instead_of_the_agents_values(
     peer: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:

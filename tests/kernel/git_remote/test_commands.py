@@ -50,8 +50,8 @@ def test_printed_invitation_joins_over_ssh(tmp_path: Path, ssh_server: SshGitSer
     )
     assert kay("send", "scout", "hello", "--json").json["state"] == "delivered"
     assert list_texts(scout) == ["hello"]
-    # The login is in GIT_SSH_COMMAND, which a scheduler does not set.
-    assert get_doctor_level(scout, "git login") == "warn"
+    # The login is in GIT_SSH_COMMAND, which the home has recorded for its job.
+    assert get_doctor_level(scout, "git login") == "ok"
     ssh_server.authorized_keys.unlink()
     scout("tick", code=5)
 
