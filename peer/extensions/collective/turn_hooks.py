@@ -48,7 +48,7 @@ class CollectiveTurnHooks(TurnHooks):
     def list_sections(self) -> Iterator[BriefingSection]:
         """Yield the digest for a new agent, and the team's votes."""
         yield BriefingSection(
-            "digest", "Your mentor's digest", _build_digest, _format_digest, is_introduction=True
+            "digest", "Insights for a newcomer", _build_digest, _format_digest, is_introduction=True
         )
         title = "The team's votes. A decision ranks below the goals and values"
         yield BriefingSection("votes", title, _list_votes, _format_vote)
@@ -79,7 +79,7 @@ def _build_digest(peer: LocalPeer, given: Sequence[Cause]) -> Row | None:
 
 def _format_digest(digest: Row) -> str:
     lines = [quote_untrusted(f"{row['id'][:8]}: {row['text']}") for row in digest["insights"]]
-    heading = f"You are new here, and {digest['mentor']} is your mentor. It has shared:"
+    heading = f"You are new here. Your teammate {digest['mentor']} has shared:"
     return "\n".join([heading, *lines])
 
 

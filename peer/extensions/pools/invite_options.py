@@ -46,7 +46,7 @@ def options(
     if workers is None:
         raise UsageError("--lease applies only to a pool; add --workers")
     if values["mine"] or values["admitter"] or values["link"] or values["require_endorsement"]:
-        raise UsageError("--mine, --link and --admitter do not apply to a pool; remove them")
+        raise UsageError("--mine, --link and --admitted-by do not apply to a pool; remove them")
     name, squad = parse_name(values["name"]), values["squad"]
     terms = PoolTerms(size=workers, lease_ms=parse_duration_ms(lease or "8h", "--lease"))
     _check_terms(name, terms)

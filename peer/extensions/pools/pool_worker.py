@@ -115,7 +115,7 @@ def check_lease(peer: LocalPeer) -> LeaseState:
         return "admitted"
     if has_worked:
         raise LeaseEndedError(
-            "this worker's admission to the pool has ended",
+            "this worker's lease in the pool has ended",
             f"{COORDINATOR_REMEDY}; then start a new worker",
         )
     publish_request(peer.share, request)

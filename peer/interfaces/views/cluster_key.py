@@ -42,7 +42,7 @@ def list_key_items(peer: LocalPeer) -> Iterator[ActionItem]:
     # An agent's sandbox hides the private keys, which says nothing about the peer.
     if (reason := get_hold_reason(peer)) and list_own_keys(peer):
         cause, remedy = _HOLDS[reason]
-        text = f"publications and status updates are held back, because {cause}"
+        text = f"no items or status updates are published, because {cause}"
         yield make_action_item(peer, "cluster_key", reason, text, remedy)
     for key, name in get_revived_keys(peer).items():
         text = f"a replaced key of {name} is valid again, so mail to {name} is held back"
@@ -54,6 +54,6 @@ def list_key_items(peer: LocalPeer) -> Iterator[ActionItem]:
             and name in auth.active_members
             and not get_worker_pool(name)
         ):
-            text = f"{name} has left, but can still read new publications and return"
+            text = f"{name} has left, but can still read newly published items and return"
             remedy = f"end its access with `peer member revoke {peer.full_address(name)}`"
             yield make_action_item(peer, "departed_member", name, text, remedy, severity="warn")

@@ -37,7 +37,7 @@ def retract_insight(peer: Peer, form: Form, id: str) -> FormResult:
     command = f"peer knowledge retract {id[:8]}" if len(outcomes) == 1 else ""
     if isinstance(last := outcomes[-1], Sent):
         return FormResult(f"/knowledge/{id}", describe_sent("Your retraction", last), command)
-    return FormResult("/knowledge", "The insight was cancelled before its publication.", command)
+    return FormResult("/knowledge", "The insight was cancelled before it was published.", command)
 
 
 def decide_approval(peer: Peer, form: Form, id: str, decision: str) -> FormResult:

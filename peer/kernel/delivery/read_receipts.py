@@ -223,8 +223,7 @@ def _notify_refused_page(peer: LocalPeer, recipient: str, refused: RefusedPage) 
         "refused_page",
         "warn",
         f"{recipient} rejected page {refused.seq} from this peer under rule {refused.rule}",
-        "run `peer member repair` to resend the rejected messages in a new epoch (a fresh page "
-        "sequence)",
+        "run `peer member repair` to resend the rejected messages",
         peer.clock.wall_ms(),
         f"{recipient}:{refused.seq}:{refused.rule}",
     )

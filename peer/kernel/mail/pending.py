@@ -293,8 +293,8 @@ class _RecipientDiagnosis:
             pages_ahead = self._stream.open_pages if is_full else window_size
             return DelayCause(
                 "window",
-                f"{self._name} has not received the {pages_ahead} batches sent before it",
-                "the message will be sent as soon as an earlier batch is received",
+                f"{self._name} has not received the {pages_ahead} pages sent before it",
+                "the message will be sent as soon as an earlier page is received",
             )
         if page is not None and message.delivered_at is not None:
             return None

@@ -130,7 +130,10 @@ class Service:
         if event["event"] == "tick":
             self._states[name] = ("syncing", "")
         elif event["event"] in _FAILURE_EVENTS:
-            self._states[name] = ("failing", event.get("error", "its daemon is being restarted"))
+            self._states[name] = (
+                "failing",
+                event.get("error", "its sync process is being restarted"),
+            )
         self._save_status()
         if self._on_event is not None:
             self._on_event(spec, event)

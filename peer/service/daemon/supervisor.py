@@ -231,7 +231,7 @@ class Supervisor:
         elif daemon.silent_ms >= self._timeouts.keepalive_ms:
             seconds = daemon.silent_ms // 1000
             self._report_once(daemon, "silent", seconds=seconds)
-            daemon.kill_reason = f"the daemon did not respond for {seconds} s and was killed"
+            daemon.kill_reason = f"the sync process did not respond for {seconds} s and was killed"
             self._kill(daemon, process)
 
     def _stop_daemon(self, daemon: _DaemonState, process: subprocess.Popen[bytes]) -> None:

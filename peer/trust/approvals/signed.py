@@ -162,8 +162,7 @@ def send_requests(peer: LocalPeer) -> None:
         peer,
         "no_mailbox",
         0 if auth.mailboxes or auth.is_mailbox else len(requests),
-        "waiting for approval, but no steward has a mailbox (a peer that receives approval "
-        "requests) in this cluster",
+        "waiting for approval, but no steward has a peer in this cluster to receive the request",
         "a steward must join as a peer and be admitted with `peer member admit NAME --steward`",
     )
 

@@ -438,8 +438,8 @@ def resolve_keys(
     if member is not None and name_or_key in (member.name, f"{member.name}@{roster.cluster}"):
         if any(steward.name == name_or_key for steward in catalog.trust.root.stewards):
             raise UsageError(
-                f"{name_or_key} names both a steward of the root and that steward's peer "
-                "(mailbox); remove the steward with `peer steward rotate --remove "
+                f"{name_or_key} names both a steward of the root and that steward's peer; "
+                "remove the steward with `peer steward rotate --remove "
                 f"{name_or_key}`, or the peer with `peer member revoke "
                 f"{name_or_key}@{roster.cluster}`"
             )

@@ -427,7 +427,7 @@ def _iter_ticket_statements(ticket: Ticket, roster: Roster) -> Iterator[Statemen
     label, terms = f"invitation for {ticket.name}", f"{ticket.admitter} admits it"
     if ticket.pool:
         label = f"pool {ticket.name} of {ticket.size} workers"
-        terms = f"{ticket.lease_ms // 60_000}-minute admission"
+        terms = f"{ticket.lease_ms // 60_000}-minute lease"
     elif ticket.requires_endorsement:
         label += ", whose insights need an endorsement"
     key = (ticket.name, ticket.key, f"{ticket.admitter_key} {ticket.admitter_epoch} {label}")

@@ -191,7 +191,7 @@ def _add_admitter(
     raise UsageError(
         "this machine has no member that could admit the invited peer",
         f"run `peer join {quote_argument(steward.share)} --name {steward.name}` and `peer member "
-        f"admit {steward.name} --steward`, or name a member with --admitter",
+        f"admit {steward.name} --steward`, or name a member with --admitted-by",
     )
 
 

@@ -168,7 +168,7 @@ def test_commands_for_machines_leave_agents_out(laptop: Machine) -> None:
     """HOSTED-2."""
     laptop.add_agent("aide")
     laptop("squad", "add", "dev", "aide", code=2)
-    laptop("member", "invite", "guest", "--admitter", "aide", code=2)
+    laptop("member", "invite", "guest", "--admitted-by", "aide", code=2)
     laptop("config", "schedule", "5m", "--as", "aide", code=2)
     for selection in ((), ("--as", "aide")):
         laptop("member", "leave", *selection, code=2)

@@ -252,7 +252,7 @@ def test_steward_without_a_peer_names_another_admitter(team: Team) -> None:
         machine("tick")
     shutil.rmtree(team.kay.home / "peers")
     team.kay("member", "invite", "other", code=2)
-    joined = team.join(team.second, team.invite("other", "--admitter", "scout"))
+    joined = team.join(team.second, team.invite("other", "--admitted-by", "scout"))
     assert joined["waiting_for"] == "scout"
     team.first("tick")
     team.second("send", "scout", "hello")

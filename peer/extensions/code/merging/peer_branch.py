@@ -91,7 +91,7 @@ def _is_integration_commit(mirror: TaskMirror, commit: str) -> bool:
 def _check_trailers(peer: LocalPeer, queue: MergeQueue, repository: UserRepository) -> None:
     """Raise SomaError if merging a queue's tip by hand would not merge exactly its tasks."""
     if queue.state.root != repository.head and not repository.git.resolve_commit(queue.state.root):
-        raise SomaError("the integration branch does not start at a commit of the user")
+        raise SomaError("the merge queue does not start at a commit of the user")
     tasks = list_unmerged_tasks(peer, queue)
     unmerged_ids = {
         task.id for other in list_user_queues(peer) for task in list_unmerged_tasks(peer, other)

@@ -199,7 +199,7 @@ def _find_open_vote(peer: LocalPeer, prefix: str) -> tuple[StoredProposal, Elect
 
 def _make_regional_voter_error(peer: LocalPeer) -> HumanNeededError:
     return HumanNeededError(
-        f"{peer.address} has no ballot in this regional vote; stewards' mailboxes and members "
+        f"{peer.address} has no ballot in this regional vote; stewards and members "
         "of the region's own cluster do not vote, so select another peer with --as"
     )
 

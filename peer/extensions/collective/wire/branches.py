@@ -194,8 +194,8 @@ def decode_sketches(data: bytes, links: Collection[str]) -> dict[str, bytes]:
                 compressed = canonical.decode_base64(entry.data)
                 sketch = zlib.decompressobj().decompress(compressed, SKETCH_BYTES + 1)
             except (ValueError, zlib.error) as error:
-                raise RuleError("QUERY-1", "a sketch cannot be decoded") from error
+                raise RuleError("QUERY-1", "a digest of words cannot be decoded") from error
             if len(sketch) != SKETCH_BYTES:
-                raise RuleError("QUERY-1", "a sketch has the wrong size")
+                raise RuleError("QUERY-1", "a digest of words has the wrong size")
             sketches[entry.cluster] = sketch
     return sketches

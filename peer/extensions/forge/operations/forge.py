@@ -108,7 +108,7 @@ def watch(
 def show_status(peer: LocalPeer, *, refresh: bool = False) -> Result[Row]:
     """Show each repository's last poll, issues and pull requests.
 
-    Exits with 1 if a poll or a publication has failed, or if polls have stopped.
+    Exits with 1 if polling or publishing has failed, or if polls have stopped.
 
     Args:
         refresh: Poll and publish now, and then show the result.

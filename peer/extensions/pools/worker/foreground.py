@@ -228,7 +228,7 @@ class PoolWorker:
                 self._notify(spec, f"stopping; handing back task {task.id[:8]}")
         if self._stopped_ms is None:
             is_outdated = self._supervisor.outdated
-            cause = "the installation has changed" if is_outdated else "the daemon did not start"
+            cause = "the installation has changed" if is_outdated else "the service did not start"
             raise SomaError(cause, "start a new worker")
 
     def _leave(self, spec: DaemonSpec) -> None:

@@ -476,7 +476,7 @@ def _list_allowance_budgets(
         refills = not limit or bool(open_pool) or (reserved > 0 and remaining + reserved > 0)
         amount = format_dollars(limit) if index == _MONEY else f"{limit} tokens"
         reason = (
-            f"the allowance from {name}'s charter budget ({amount}{_describe_part(part)}) is "
+            f"the reserved part of {name}'s charter budget ({amount}{_describe_part(part)}) is "
             + (
                 "not available yet"
                 if refills

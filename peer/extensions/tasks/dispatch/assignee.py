@@ -63,7 +63,7 @@ def start_assignment(peer: LocalPeer, task: Task, assignment: Assignment) -> str
     home[TaskStore].set_replica_state(task, "open", now_ms)
     task = home[TaskStore].get_by_row_id(task.row_id)
     if is_lost_epoch(peer, assignment.epoch):
-        reason = f"{peer.name} was restored or reset (a new epoch) after this task was assigned"
+        reason = f"{peer.name} was restored or reset after this task was assigned"
         transitions.end_assignment(peer, task, "decline", reason)
         return None
     if assignment.adopts == "running":

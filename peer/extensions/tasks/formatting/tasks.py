@@ -496,7 +496,7 @@ def _format_metadata(name: str, value: Any) -> str:
     if value.get("base_status"):
         outcome += f", but {value['base_status']} with the original tests"
     if value.get("batch_size"):
-        outcome += f" (in a batch of {value['batch_size']} results)"
+        outcome += f" ({value['batch_size']} results checked together)"
     if value.get("sandbox", "on") != "on":
         outcome += " (ran unconfined)"
     return outcome

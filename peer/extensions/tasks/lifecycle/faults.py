@@ -67,7 +67,7 @@ def describe_remedy(fault: str) -> str:
 
 def describe_reported_fault(fault: str) -> str:
     """Return the fault in a heartbeat if it is a known one, because the field is free text."""
-    return fault if fault in _REMEDIES else "has a fault"
+    return fault if fault in _REMEDIES else "cannot work"
 
 
 def list_disk_floors(peer: LocalPeer) -> dict[str, int]:

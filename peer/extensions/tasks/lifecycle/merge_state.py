@@ -733,7 +733,7 @@ def _withdraw_task(peer: LocalPeer, task: Task) -> None:
     code = replace(_withdraw_code(task.code), is_withdrawn=bool(former), formerly_landed=former)
     peer.home[TaskStore].set_code(task, code)
     if task.state == "done":
-        _apply_event(peer, task, "enqueued", reason="the integration branch is being rebuilt")
+        _apply_event(peer, task, "enqueued", reason="the merge queue is being rebuilt")
 
 
 def _withdraw_code(code: TaskCode) -> TaskCode:

@@ -83,7 +83,7 @@ def require_open_draft(peer: LocalPeer, id: str, expected_hash: str | None = Non
     command = f"`peer task show {task.id[:8]}`"
     require_user(peer.caller, "decide about a plan")
     if not is_open_draft(task):
-        raise UsageError(f"task {task.id[:8]} has no draft of a plan to review now; see {command}")
+        raise UsageError(f"task {task.id[:8]} has no plan to review now; see {command}")
     draft = load_draft(peer, task)
     if expected_hash not in (None, draft.hash):
         raise HumanNeededError(

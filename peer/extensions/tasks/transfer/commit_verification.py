@@ -110,7 +110,7 @@ def _verify_for_submitter(
             transfers.flag_commits(claim.channel, [claim.commit], "sent")
         return
     if claim.role == "root":
-        raise SomaError("the integration branch must start at a commit that you submitted")
+        raise SomaError("the merge queue must start at a commit that you submitted")
     if claim.commit in verified:
         return
     trusted = commit_transfer.filter_stored_commits(mirror, sent | verified)

@@ -36,7 +36,7 @@ _PHASES = {
     "unaccepted": _Phase("to accept", "awaiting acceptance", "accept reject"),
     "held": _Phase("held", "held by an earlier task", "merge reject cancel"),
     "unmerged": _Phase("to merge", "ready to merge", "merge reject cancel"),
-    "stranded": _Phase("stranded", "", "merge reject cancel"),
+    "stranded": _Phase("unmergeable", "", "merge reject cancel"),
     "unpublished": _Phase("to publish", "not published yet", "publish reject cancel"),
     "published": _Phase("published", "", "reject cancel"),
     "handoff": _Phase("to take back", "not taken back yet", "merge cancel"),

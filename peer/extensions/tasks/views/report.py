@@ -232,7 +232,10 @@ class WorkReport(JsonModel):
                 item.kind == "unaccepted" and task["id"] in item.tasks for item in self.action_items
             ):
                 labels.append(f"needs `peer task accept {task['id'][:8]}`")
-            labels += [name for name in ("reverted", "stranded") if task.get(name)]
+            if task.get("reverted"):
+                labels.append("reverted")
+            if task.get("stranded"):
+                labels.append("cannot be merged")
             if task["pending_action"] not in (None, "merged"):
                 labels.append(f'"{task["pending_action"]}" is not confirmed')
             quote = f"| {task['result']}" if task["result"] else ""

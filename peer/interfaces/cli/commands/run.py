@@ -30,9 +30,9 @@ _ACTIVITY_COUNTERS = ("received", "processed", "quarantined", "delivered", "publ
 EVENT_MESSAGES = {
     "outage": "the shared folder cannot be used: {error}; waiting for it",
     "frozen": "the shared folder has not responded for {seconds} s ({operation}); retrying",
-    "silent": "the daemon has not responded for {seconds} s; restarting it",
+    "silent": "the sync process has not responded for {seconds} s; restarting it",
     "stuck": "process {pid} is blocked on the drive and cannot be killed; waiting for the drive",
-    "ended": "the daemon exited ({code}); restarting it",
+    "ended": "the sync process exited ({code}); restarting it",
     "recovered": "working again",
     "notice": "{text}",
     "failure": "{error}",

@@ -21,7 +21,7 @@ def leave(peer: LocalPeer) -> Result[Row]:
     """Leave the network, and tell the other peers so that they do not report you as dead.
 
     Unfinished work goes back to the other machines, with what was done so far.
-    This home keeps all its data; run `peer join` to return. It can read publications until a
+    This home keeps all its data; run `peer join` to return. It can read published items until a
     steward runs `peer member revoke`.
     """
     folder = peer.folder
@@ -40,7 +40,7 @@ def leave(peer: LocalPeer) -> Result[Row]:
         value,
         [
             f"{output.bold(peer.name)} has left the network",
-            "its key can read publications until a steward runs `peer member revoke`",
+            "its key can read published items until a steward runs `peer member revoke`",
             *map(output.sanitize_line, warnings),
             f"to rejoin: {rejoin_command}",
         ],

@@ -79,7 +79,7 @@ def retract_versions(peer: LocalPeer, insight_id: str, reason: str) -> list[Sent
 
 def _draft_version(peer: LocalPeer, insight_id: str) -> tuple[KnowledgeNode, Insight]:
     """Return an insight, and a successor for which the user alone is responsible."""
-    require_user(peer.caller, "edit an insight or make it a standing rule")
+    require_user(peer.caller, "edit an insight or pin it as a convention")
     node = find_insight(peer, insight_id)
     body = node.item.body
     short_id = node.id[:ID_CHARS]

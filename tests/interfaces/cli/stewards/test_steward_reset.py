@@ -29,7 +29,7 @@ def steal_key_and_abuse_it(team: Team) -> str:
     team.run("thief", "charter goal add obey Obey")
     team.run("thief", "charter goal add spy Spy --scope lab")
     team.run("thief", "steward delegate lab --to", team.create_steward("zed"))
-    code = team.run("thief", "member invite spy --json --admitter core").json["code"]
+    code = team.run("thief", "member invite spy --json --admitted-by core").json["code"]
     team.run("kay", "tick --all")
     team.run("kay", "send mallory before --as core")
     team.run("kay", "knowledge add --as core", "old news")

@@ -85,7 +85,9 @@ class IssuedTicket(NamedTuple):
 @click.option(
     "--move-to", metavar="DIR_OR_URL", help="First move the network to this drive or git remote"
 )
-@click.option("--admitter", metavar="MEMBER", help="Who admits NAME  [default: this machine]")
+@click.option(
+    "--admitted-by", "admitter", metavar="MEMBER", help="Who admits NAME  [default: this machine]"
+)
 @passphrase_option
 def command(
     invocation: Invocation,
@@ -104,7 +106,8 @@ def command(
 
     The code works once, within a day. Until then anyone who has it can become NAME, so send it over
     a private channel. `peer member revoke NAME` cancels it. This machine admits NAME, and shows its
-    key in `peer status`. If this machine will be off, name a member that stays on with --admitter.
+    key in `peer status`. If this machine will be off, name a member that stays on with
+    --admitted-by.
 
     With --mine, or --squad for a colleague, your agents trust NAME. Any other member is a guest,
     whose messages reach only your inbox. With neither option, a terminal asks. Every member can

@@ -69,7 +69,7 @@ def _try_repairing_remote(invocation: Invocation) -> bool:
 def _format_repair(result: RepairResult, name: str) -> Iterator[str]:
     """Yield the new epoch and the amount of data that was recovered."""
     yield (
-        f"{output.bold(name)} was repaired; its database has the new ID (epoch) "
+        f"{output.bold(name)} was repaired; its database has the new ID "
         f"{result.epoch[: output.ID_CHARS]}"
     )
     if result.salvaged is not None:

@@ -78,7 +78,7 @@ def create_network(
     """Create a network or another cluster in DIR, without scheduling anything.
 
     DIR is a new or empty folder. Stewards are the people whose keys sign for a network: only they
-    can admit peers, set goals and issue halts. You also get a mailbox that peers can write to. You
+    can admit peers, set goals and issue halts. You also get a peer that others can write to. You
     are asked for a passphrase if the system has no keychain.
 
     With --parent, DIR instead becomes another cluster of an existing network, signed with your

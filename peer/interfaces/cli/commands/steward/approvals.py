@@ -25,7 +25,7 @@ from soma_protocol.errors import NotFoundError
 def list_approvals(invocation: Invocation, include_all: bool) -> None:
     """List the requests that wait for a decision, as `peer approve` does.
 
-    A steward sees the requests received by the last tick of the steward's mailbox. A peer sees its
+    A steward sees the requests received by the last tick of their own peer. Any other peer sees its
     own requests.
     """
     list_requests(invocation, invocation.open_context(), include_all=include_all)
@@ -39,7 +39,7 @@ def list_approvals(invocation: Invocation, include_all: bool) -> None:
 @id_argument
 @passphrase_option
 def approve_request(invocation: Invocation, id: str, passphrase_file: str | None) -> None:
-    """Run `peer approve ID` for the steward's mailbox, whichever peer is the default.
+    """Run `peer approve ID` as the steward's peer, whichever peer is the default.
 
     The request is shown first. The approval covers exactly that text, sender and recipients, for 7
     days. The peer sends the item at its next tick.
@@ -55,7 +55,7 @@ def approve_request(invocation: Invocation, id: str, passphrase_file: str | None
 def deny_request(invocation: Invocation, id: str, reason: str, passphrase_file: str | None) -> None:
     """Deny a request, or veto an item.
 
-    This runs `peer approve ID --deny` for the steward's mailbox. The peer is given the reason and
+    This runs `peer approve ID --deny` as the steward's peer. The peer is given the reason and
     does not send the item, even if it was approved, unless it has already been sent.
     """
     mailbox = _open_mailbox(invocation)
@@ -67,7 +67,7 @@ def _open_mailbox(invocation: Invocation) -> LocalPeer:
         steward = invocation.steward()[1]
         join_command = f"peer join {quote_argument(steward.share)} --name {steward.name}"
         raise NotFoundError(
-            f"steward {steward.name} has no peer (mailbox) in this home to receive requests; run "
+            f"steward {steward.name} has no peer in this home to receive requests; run "
             f"`{join_command}`, then `peer member admit {steward.name} --steward`"
         )
     return Peer(*identity, exit_on_hang=True).local
