@@ -21,7 +21,6 @@ Every command loads this module, so it imports little.
 
 from __future__ import annotations
 
-import hashlib
 import json
 import os
 import sys
@@ -30,9 +29,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from peer.kernel.base.caller import AGENT_MARKERS, PROGRAM_VARIABLE, is_called_by_agent
-from peer.kernel.base.config.settings import effective_environment
 from peer.kernel.extension_points import list_hooks
-from peer.kernel.platform.process_trees import start_background_process
 from peer.kernel.storage.paths import get_home_root, read_private, write_private
 from soma_protocol.errors import HomeError
 
@@ -198,6 +195,9 @@ def start_user_process(home: str, command: Sequence[str], directory: str) -> Pop
     Raises:
         OSError: The program cannot be started.
     """
+    from peer.kernel.base.config.settings import effective_environment
+    from peer.kernel.platform.process_trees import start_background_process
+
     record = _load_record(home)
     dropped = {*AGENT_MARKERS, *_TERMINAL_NAMES, *_list_session_variables()}
     if is_called_by_agent() and record.general:  # Only values that a user's shell has had remain.
@@ -359,6 +359,8 @@ def _has_credentials(name: str, value: str) -> bool:
 
 
 def _hash_value(name: str, value: str) -> str:
+    import hashlib
+
     return hashlib.sha256(os.fsencode(f"{name}={value}")).hexdigest()[:_FINGERPRINT_DIGITS]
 
 

@@ -155,7 +155,10 @@ TICK_ONLY = (
 @pytest.mark.parametrize(
     ("args", "forbidden"),
     [
-        (("inbox", "--as", "librarian", "--json"), (*TICK_ONLY, "kernel.delivery", "trust")),
+        (
+            ("inbox", "--as", "librarian", "--json"),
+            (*TICK_ONLY, "kernel.base.config.settings", "kernel.delivery", "trust"),
+        ),
         (("send", "--as", "core", "scout", "hello"), TICK_ONLY),
         (("tick", "--as", "core"), NEVER_IN_IDLE_TICK),
     ],
