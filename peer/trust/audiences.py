@@ -55,7 +55,7 @@ def have_same_user(peer: LocalPeer, first: str, second: str) -> bool:
 
 
 def may_declare_rules(peer: LocalPeer, author: str, reader: str) -> bool:
-    """Return whether one peer's user can give standing rules to another's agents (READER-5)."""
+    """Return whether one peer's user can give conventions to another's agents (READER-5)."""
     return is_allowed(Action.DECLARE_RULE, [_classify_for(peer, author, reader)])
 
 

@@ -22,7 +22,7 @@ def edit_insight(peer: Peer, form: Form, id: str) -> FormResult:
 
 
 def make_standing(peer: Peer, form: Form, id: str) -> FormResult:
-    """Handle the form that republishes insight `id` as the user's standing rule."""
+    """Handle the form that republishes insight `id` as the user's pinned convention."""
     return _show_version(id, editing.make_standing(peer.local, id))
 
 

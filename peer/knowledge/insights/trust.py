@@ -200,7 +200,7 @@ def list_approved_ids(
     Args:
         peer: The local peer.
         nodes: The insights.
-        reader: For standing rules, the full address of the peer for which an agent works. Only
+        reader: For conventions, the full address of the peer for which an agent works. Only
             the user of that peer then counts (READER-5).
     """
 
@@ -220,7 +220,7 @@ def list_approved_ids(
 
 
 def is_declared_rule(node: KnowledgeNode) -> bool:
-    """Return whether an insight's author imported it or made it a standing rule in person."""
+    """Return whether an insight's author imported it or pinned it as a convention in person."""
     body = node.item.body
     if not (isinstance(body, Insight) and _is_by_person(node)):
         return False

@@ -150,7 +150,7 @@ def check_card(share: Share, identity: Identity, folder: str, clock: Clock) -> F
         folder: The peer's directory in the home.
         clock: The clock used if the card has to be rewritten.
     """
-    check = f"{identity.name}: card"
+    check = f"{identity.name}: public key"
     try:
         signer = keys.find_key(folder, identity.key)
         next_signer = keys.load_next_key(folder)
@@ -159,7 +159,7 @@ def check_card(share: Share, identity: Identity, folder: str, clock: Clock) -> F
     expected_key = (next_signer or signer).key
     fix = partial(publish_card, identity, share, signer, clock, next_signer)
     remedy = (
-        "rewrite the peer's card (name and public key) with `peer join "
+        "publish the peer's public key again with `peer join "
         f"{quote_argument(identity.share)} --name {identity.name}`"
     )
     try:
@@ -168,7 +168,7 @@ def check_card(share: Share, identity: Identity, folder: str, clock: Clock) -> F
     except (MissingError, SpecialFileError):
         yield finding_warn(
             check,
-            "the card (this peer's name and public key) is missing from the shared folder",
+            "the file with this peer's public key is missing from the shared folder",
             remedy,
             fix,
         )
@@ -176,7 +176,7 @@ def check_card(share: Share, identity: Identity, folder: str, clock: Clock) -> F
     except RuleError as error:
         yield finding_warn(
             check,
-            f"the card (this peer's name and public key) in the shared folder is invalid ({error})",
+            f"the file with this peer's public key in the shared folder is invalid ({error})",
             remedy,
             fix,
         )
@@ -185,24 +185,20 @@ def check_card(share: Share, identity: Identity, folder: str, clock: Clock) -> F
         rekey_remedy = f"request the new key again with `peer join --rekey --as {identity.name}`"
         yield finding_warn(
             check,
-            "this peer has a new key, but its card in the shared folder does not ask stewards to "
-            "admit that key",
+            "this peer has a new key, but the shared folder has no request to admit that key",
             rekey_remedy,
         )
     elif card_key != expected_key:
         yield finding_warn(
             check,
-            "the card that publishes this peer's public key in the shared folder has a different "
-            "key",
+            "the shared folder has a different public key for this peer",
             remedy,
             fix,
         )
     elif next_signer is not None:
-        yield finding_ok(
-            check, "this peer's published card requests a new key, which a steward must admit"
-        )
+        yield finding_ok(check, "this peer requests a new key, which a steward must admit")
     else:
-        yield finding_ok(check, "the card in the shared folder has this peer's correct public key")
+        yield finding_ok(check, "the shared folder has this peer's correct public key")
 
 
 def check_heartbeat(share: Share, identity: Identity, home: Home) -> Findings:

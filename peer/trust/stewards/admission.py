@@ -70,11 +70,11 @@ def fetch_applicant_card(signing: SigningSession, name: str) -> Card:
         if set(signing.list_locations().values()) - {cluster}:
             remedy = f"if it joined another cluster, add --network DIR; otherwise {remedy}"
         raise NotFoundError(
-            f"{name} has no card (request to join) in the shared folder of {cluster}; {remedy}"
+            f"{name} has no request to join in the shared folder of {cluster}; {remedy}"
         ) from error
     except RuleError as error:
         raise NotFoundError(
-            f"the identity card of {name} is invalid ({error}); have it run `peer join` again"
+            f"the request of {name} to join is invalid ({error}); have it run `peer join` again"
         ) from error
 
 
@@ -138,7 +138,7 @@ def admit_peer(
         expected_fingerprint, fingerprint
     ):
         raise HumanNeededError(
-            f"the identity card of {name} has the fingerprint {fingerprint}, not "
+            f"the request of {name} to join has the fingerprint {fingerprint}, not "
             f"{expected_fingerprint}; ask its owner for the correct one"
         )
     if draft.get_pool(name):

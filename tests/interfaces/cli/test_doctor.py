@@ -146,7 +146,7 @@ def test_doctor_fix_applies_safe_repairs_and_leaves_other_files(cli: PeerCli) ->
     assert result.json["ok"]
     assert {fix["error"] for fix in result.json["fixes"]} == {None}
     assert len(result.json["fixes"]) == len(safe) + 1
-    assert "core: card" in {fix["check"] for fix in result.json["fixes"]}, (
+    assert "core: public key" in {fix["check"] for fix in result.json["fixes"]}, (
         "the card is fixed once the key is private"
     )
     assert any("rekey --compromised" in fix["text"] for fix in result.json["fixes"])
@@ -196,7 +196,7 @@ def test_doctor_fix_rewrites_a_peers_public_key_file_if_it_is_foreign_or_invalid
         home = cli.base / "thief"
         cli("join", str(cli.share), "--name", "core", "--rekey", "--home", str(home))
     warnings = list_check_names(cli("doctor", "--as", "core", "--json"), "warn")
-    assert warnings == ["signing key", "core: card"]
+    assert warnings == ["signing key", "core: public key"]
     cli("doctor", "--as", "core", "--fix")
     assert json.loads(card.read_bytes())["signed"]["key"] == json.loads(before)["signed"]["key"]
 

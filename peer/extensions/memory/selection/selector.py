@@ -81,7 +81,7 @@ def record_shown(peer: LocalPeer, situation: Situation, selection: Selection) ->
 def _add_opening(
     builder: _SelectionBuilder, insights: Sequence[RelevantInsight], *, is_task: bool
 ) -> None:
-    """Add the standing rules and a few lessons, and the other insights if they all fit."""
+    """Add the conventions and a few lessons, and the other insights if they all fit."""
     insights = [
         insight.correction if insight.correction and insight.correction.is_approved else insight
         for insight in insights

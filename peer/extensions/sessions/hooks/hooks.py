@@ -1,6 +1,6 @@
 """Answer the hook calls of connected agent programs.
 
-- At the start of a session, the agent receives a briefing and the team's standing rules.
+- At the start of a session, the agent receives a briefing and the team's conventions.
 - At a user's prompt, the agent receives relevant insights, and is reminded of unread mail.
 - Before a tool call, the call is denied if the peer is halted. A hook never grants a permission.
 - With a tool call, the agent receives the insights about its files or its error.
@@ -228,7 +228,7 @@ def _handle_session_start(call: HookCall) -> HookResponse:
 
 
 def _handle_subagent_start(call: HookCall) -> HookResponse:
-    """Show the standing rules to a subagent, which does not see its parent's context."""
+    """Show the conventions to a subagent, which does not see its parent's context."""
     return HookResponse(_build_context_output(call, _take_insights(call, is_start=True)) or None)
 
 

@@ -62,7 +62,7 @@ def describe_activity(peer: LocalPeer, ids: Collection[str]) -> dict[str, Insigh
     for node in nodes:
         if not isinstance(body := node.item.body, Insight):
             continue
-        # An insight keeps its record when it is republished as a standing rule.
+        # An insight keeps its record when it is republished as a pinned convention.
         versions = [node, *knowledge.get_many(body.supersedes).values()]
         same_ids = [
             old.id for old in versions if (old.author, old.text) == (node.author, node.text)

@@ -45,7 +45,7 @@ def edit_insight(peer: LocalPeer, insight_id: str, text: str) -> Sent:
 
 
 def make_standing(peer: LocalPeer, insight_id: str) -> Sent:
-    """Republish one of the peer's insights as the user's standing rule. Raises as an edit does."""
+    """Republish one of the peer's insights as a pinned convention. Raises as an edit does."""
     node, body = _draft_version(peer, insight_id)
     if node.author != peer.address:
         short_id = node.id[:ID_CHARS]
