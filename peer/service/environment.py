@@ -196,7 +196,6 @@ def start_user_process(home: str, command: Sequence[str], directory: str) -> Pop
         OSError: The program cannot be started.
     """
     from peer.kernel.base.config.settings import effective_environment
-    from peer.kernel.platform.process_trees import start_background_process
 
     record = _load_record(home)
     dropped = {*AGENT_MARKERS, *_TERMINAL_NAMES, *_list_session_variables()}
@@ -208,6 +207,15 @@ def start_user_process(home: str, command: Sequence[str], directory: str) -> Pop
     changed = environment | _list_general_changes(record, environment)
     variables = {name: value for name, value in changed.items() if value is not None}
     return start_background_process(command, directory, variables)
+
+
+def start_background_process(
+    command: Sequence[str], directory: str, variables: dict[str, str]
+) -> Popen[bytes]:
+    """Start a detached process. Only this loads `subprocess`, which `peer inbox` cannot afford."""
+    from peer.kernel.platform import process_trees
+
+    return process_trees.start_background_process(command, directory, variables)
 
 
 def encode_shell_account(peer: LocalPeer) -> str:
