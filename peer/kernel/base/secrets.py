@@ -29,7 +29,7 @@ from typing import TYPE_CHECKING
 
 from peer.kernel.base import keys
 from peer.kernel.base.agent_access import list_identity_folders
-from peer.kernel.base.caller import TURN_PROGRAM, get_agent_name
+from peer.kernel.base.agent_config import find_host_folder, load_agent_config
 from peer.kernel.base.repository import list_working_trees, query_git
 from peer.kernel.base.secret_files import list_stored_tokens
 from peer.kernel.base.secret_formats import OWN_FORMAT, locate_formats
@@ -187,11 +187,11 @@ class SecretDetector:
         """Yield the root and path of each environment file, and whether the root is the user's."""
         limits = dict.fromkeys(self._list_caller_directories(), _MAX_CALLER_DIRECTORIES)
         limits |= dict.fromkeys(self._directories, _MAX_DIRECTORIES)
-        is_turn = self._peer and get_agent_name(self._peer.caller) == TURN_PROGRAM
+        is_hosted = self._peer and find_host_folder(self._peer.folder)
         roots: dict[str, tuple[int, bool]] = {}
         for directory, limit in limits.items():
             is_in_home = self._home and directory.startswith(os.path.join(self._home, ""))
-            if is_in_home or is_turn:  # A confined agent could have written its `.git`.
+            if is_in_home or is_hosted:  # A confined agent could have written its `.git`.
                 roots[directory] = (limit, False)
                 continue
             parent = os.path.realpath(directory)
@@ -208,6 +208,8 @@ class SecretDetector:
         peer = self._peer
         if peer is None or not self._home or peer.is_ticking or peer.is_resident:
             return []
+        if find_host_folder(peer.folder):
+            return [load_agent_config(peer.home).directory]
         if peer.caller.task is not None:
             return list(peer.caller.task.directories)
         directories = []

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import os
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from peer.kernel.base.secrets import SecretDetector
+from tests.support.network import send_note
 from tests.support.peer_cli import make_network
 from tests.support.repositories import run_git
+from tests.support.turns import OWNER, Team
 
 PASSWORD = "plum-Tree7x29"
 
@@ -120,3 +123,11 @@ def test_command_refuses_a_password_of_its_caller(
         peer.env["DB_PASSWORD"] = PASSWORD
     assert PASSWORD not in peer(*command, "--as", "core", code=2).stderr
     peer(*command, "--as", "core", "--allow-secret")
+
+
+def test_summary_of_a_turn_is_masked_with_the_files_of_its_agent(tmp_path: Path) -> None:
+    with closing(Team(tmp_path, helper=lambda turn: f"Logged in with {PASSWORD}.")) as team:
+        (tmp_path / "helper/.env").write_text(f"DB_PASSWORD={PASSWORD}\n")
+        send_note(team[OWNER], "helper", "Log in.")
+        team.run()
+        assert team.list_turns("helper")[-1].summary == "Logged in with [secret]."
