@@ -22,9 +22,9 @@ import binascii
 import json
 import os
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, lru_cache, partial
 from typing import TYPE_CHECKING
 
 from peer.kernel.base import keys
@@ -48,6 +48,7 @@ _MAX_FILE_BYTES = 1 << 20
 _MAX_FILES = 200  # For each working tree.
 _MAX_DIRECTORIES = 50_000  # For each working tree, starting at its top.
 _MAX_CALLER_DIRECTORIES = 2_000  # These are searched for every message.
+_SEARCH_INTERVAL_MS = 60_000
 _GIT_TIMEOUT_S = 5.0
 _FRAGMENT_BYTES = 9  # A multiple of three, so that its base64 is part of the whole key's.
 
@@ -61,7 +62,7 @@ _ENVIRONMENT_FILE = (
     r"|\.?(secrets?|credentials)(\.(json|ya?ml|toml|ini|properties))?)"
 )
 _FILE_NAME_PARTS = ("env", "vars", "rc", "secret", "credentials")  # Each such name has one.
-_SKIPPED_DIRECTORIES = (".git", "node_modules", "site-packages", "__pycache__", ".mypy_cache")
+_SKIPPED_DIRECTORIES = (".git", ".tox", ".venv", "__pycache__", "node_modules", "site-packages")
 _CREDENTIAL_NAME = (
     r"(?i)(?!.*(publi|[_-](file|path|dir|name|url|id)$))"
     r".*(secret|passw|(key|token|pass(phrase)?|[_-](pwd?|pin|pat)|salt|auth(orization)?"
@@ -200,8 +201,11 @@ class SecretDetector:
             roots[parent] = (limit if trees else 1, True)
             while parent != (parent := os.path.dirname(parent)):
                 roots.setdefault(parent, (0, True))
+        search: Callable[[str, int], Sequence[str]] = _search_directory
+        if self._peer and (self._peer.is_ticking or self._peer.is_resident):
+            search = partial(_search_once, self._peer.clock.monotonic_ms() // _SEARCH_INTERVAL_MS)
         for root, (limit, is_trusted) in roots.items():
-            paths = _search_directory(root, limit) if limit else [os.path.join(root, ".env")]
+            paths = search(root, limit) if limit else [os.path.join(root, ".env")]
             yield from ((root, path, is_trusted) for path in paths if os.path.lexists(path))
 
     def _list_caller_directories(self) -> list[str]:
@@ -304,6 +308,12 @@ def _search_directory(root: str, max_directories: int) -> Sequence[str]:
                 elif len(directories) < max_directories and entry.name not in _SKIPPED_DIRECTORIES:
                     directories.append(entry.path)
     return paths[:_MAX_FILES]
+
+
+@lru_cache(maxsize=256)
+def _search_once(period: int, root: str, max_directories: int) -> Sequence[str]:
+    """Search a directory at most once in a period, because a service may tick every second."""
+    return _search_directory(root, max_directories)
 
 
 def _read_values(root: str, path: str, follows_links: bool, includes_settings: bool) -> set[str]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from peer.kernel.base.secrets import mask_secrets
+from peer.kernel.base.secret_formats import locate_formats
 from peer.kernel.base.text import UNITS_MS
 from soma_protocol import limits
 from soma_protocol.errors import RuleError, UsageError
@@ -50,8 +50,9 @@ def validate_topics(topics: Iterable[str]) -> tuple[str, ...]:
     distinct = tuple(dict.fromkeys(map(parse_label, given)))
     for topic in distinct:
         if len(topic) > limits.word_chars_max or not re.fullmatch(_WORD, topic):
+            shown = "[secret]" if any(locate_formats(topic)) else topic[:80]
             raise UsageError(
-                f"invalid topic {mask_secrets(topic)[:80]!r}; use up to {limits.word_chars_max} "
+                f"invalid topic {shown!r}; use up to {limits.word_chars_max} "
                 "characters from a-z, 0-9 and . _ / -, starting with a letter or digit"
             )
     if len(distinct) > limits.topics_max:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secrets import mask_secrets
@@ -77,7 +77,7 @@ def select_overlapping_work(text: str, works: Iterable[AnnouncedWork]) -> list[A
     return [work for score, work in scored if score][:MAX_OVERLAPS]
 
 
-def extract_title(text: str) -> str:
+def extract_title(text: str, mask: Callable[[str], str] = mask_secrets) -> str:
     """Return the first line of a description, shortened to the length that is announced."""
     first_line = text.strip().splitlines()[0] if text.strip() else ""
-    return one_line(mask_secrets(first_line[:_MAX_SCREENED_CHARS]), MAX_TITLE_CHARS)
+    return one_line(mask(first_line[:_MAX_SCREENED_CHARS]), MAX_TITLE_CHARS)

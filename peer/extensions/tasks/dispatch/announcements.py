@@ -18,9 +18,9 @@ from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.task_secrets import open_detector
 from peer.extensions.tasks.wire.heartbeat import AnnouncedTask
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import find_secret
 from peer.knowledge.insights.team_work import extract_title
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS, limits
@@ -68,12 +68,13 @@ def record_announcements(peer: LocalPeer) -> None:
     selected = [task for task in recent if _is_announceable(peer, task)]
     if selected and not (get_authorization(peer).may_act and announced_tasks.is_announcing(peer)):
         selected = []
+    detector = open_detector(peer, *selected[: limits.announced_tasks_max])
     announcements = [
         AnnouncedTask(
             id=task.id,
-            title=extract_title(task.text),
+            title=extract_title(task.text, detector.mask),
             state=_summarize_state(task),
-            labels=tuple(label for label in task.options.labels if not find_secret(label, peer)),
+            labels=tuple(label for label in task.options.labels if not detector.find(label)),
             repository=_digest_task_repository(peer, task),
             submitter=task.submitter or None,
         )

@@ -53,7 +53,7 @@ def read_skill_file(squad: str, path: str, name: str = "") -> SquadSkill:
         raise UsageError(f"cannot read {path} ({error.strerror or error})") from error
     except UnicodeDecodeError as error:
         raise UsageError(f"{path} is not valid UTF-8; convert it first") from error
-    _check_text(text)
+    _check_text(text, os.path.dirname(os.path.abspath(path)))
     try:
         parse_skill(text, name)
     except SkillError as error:
@@ -61,14 +61,14 @@ def read_skill_file(squad: str, path: str, name: str = "") -> SquadSkill:
     return SquadSkill(squad=squad, name=name, text=text)
 
 
-def _check_text(text: str) -> None:
+def _check_text(text: str, directory: str) -> None:
     """Raise UsageError unless a text may be published, and a steward can see all of it."""
     if not text.strip() or len(text) > limits.skill_chars_max:
         raise UsageError(f"a skill must have 1 to {limits.skill_chars_max:,} characters")
     for char in text:
         if unicodedata.category(char) in ("Cc", "Cf") and char not in f"\n\t{_JOINERS}":
             raise UsageError(f"the skill has the invisible character U+{ord(char):04X}; remove it")
-    if secret := find_secret(text):
+    if secret := find_secret(text, None, directory):
         raise UsageError(f"the skill contains {secret}, which every member could read; remove it")
 
 
