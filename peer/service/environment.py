@@ -170,11 +170,15 @@ def apply_user_environment(home: str, *, keep_own: bool = False) -> None:
     """
     record = _load_record(home)
     changes = _list_general_changes(record)
-    if not keep_own:
-        _set_variables(changes)
-    elif not (is_called_by_agent() or _is_user_shell(record)):
-        _set_variables({name: changes[name] for name in changes.keys() - os.environ.keys()})
-        os.environ["PATH"] = changes["PATH"] or ""
+    if keep_own:
+        has_same_path = record.general.get("PATH") == os.environ.get("PATH")
+        missing = changes.keys() - os.environ.keys()
+        changes = {
+            name: changes[name] for name in (missing if has_same_path else {*missing, "PATH"})
+        }
+        if not changes or is_called_by_agent() or _is_user_shell(record):
+            return
+    _set_variables(changes)
 
 
 def build_rehearsal_environment(home: str | None = None) -> dict[str, str]:

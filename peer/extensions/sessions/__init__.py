@@ -12,7 +12,7 @@ class Extension(Manifest):
     hooks = {
         "StorageHooks": "storage_hooks:SessionStorageHooks",
         "MailHooks": "mail_hooks:SessionMailHooks",
-        "SecretHooks": "mail_hooks:SessionSecretHooks",
+        "SecretHooks": "secret_hooks:SessionSecretHooks",
         "DeliveryHooks": "delivery_hooks:SessionDeliveryHooks",
         "ServiceHooks": "service_hooks:SessionServiceHooks",
         "KnowledgeHooks": "knowledge_hooks:SessionKnowledgeHooks",

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.kernel.base.agent_programs import PROGRAM_NAMES
-from peer.kernel.base.secrets import SecretHooks
 from peer.kernel.mail.hooks import MailHooks, Routing, SenderFields
 from soma_protocol.errors import SomaError
 
@@ -146,12 +145,3 @@ class SessionMailHooks(MailHooks):
     def list_requested_replies(self, home: Home) -> set[int]:
         """List the recipient's first reply to each direct question of an agent."""
         return home[AgentSessionStore].list_first_replies()
-
-
-class SessionSecretHooks(SecretHooks):
-    """The directory of a session, which its shell or its MCP server may have left."""
-
-    def list_directories(self, peer: LocalPeer) -> list[str]:
-        """Return the directory in which the calling session was opened."""
-        sessions = peer.home[AgentSessionStore].list_open()
-        return [session.root for session in sessions if session.id == peer.caller.session_id]

@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated
 
-from peer.extensions.tasks.budgets.limits import MAX_BUDGET_DOLLARS
 from peer.extensions.tasks.formatting.tasks import format_task_details, format_task_list
 from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.policy.hooks import ResultHooks
@@ -273,9 +272,7 @@ def retry_task(
     id: Id,
     *,
     plan: bool = False,
-    budget: Annotated[
-        float | None, Param(metavar="DOLLARS", bounds=(0, MAX_BUDGET_DOLLARS), is_user_only=True)
-    ] = None,
+    budget: Annotated[float | None, Param(metavar="DOLLARS", is_user_only=True)] = None,
     start_anyway: bool = False,
     repair: bool = False,
 ) -> Result[list[TaskSummary]]:
