@@ -16,6 +16,7 @@ from typing import Any
 
 import pytest
 
+from peer.extensions.sessions.runtime.notices import contains_wake_notice
 from peer.extensions.sessions.runtime.registry import list_live_sessions
 from peer.kernel.storage import open_home_in
 from tests.extensions.engines.programs.model import (
@@ -117,6 +118,17 @@ def test_fresh_session_answers_twenty_questions_without_a_key_press(team: Team) 
     assert len(list_inbox_texts(team.laptop)) == 20
 
 
+def test_wake_up_costs_one_model_request(team: Team) -> None:
+    """SESS-8: the notice carries the message, so neither a tool call nor a second turn follows."""
+    with team.open_session("shop", override=lambda request: "Understood.") as agent:
+        team.ask("is the cellar dry")
+        agent.terminal.wait_for_text("Understood.")
+        time.sleep(2 * QUIET_PERIOD_S)
+        [request] = [request for request in agent.model.requests if request.tools]
+    assert "| is the cellar dry" in request.user
+    assert list_inbox_texts(team.desktop) == []
+
+
 def test_trace_on_both_machines_shows_the_wake_up_and_the_answer(team: Team) -> None:
     """SESS-57."""
 
@@ -213,7 +225,8 @@ def test_message_from_untrusted_peer_reaches_no_turn(team: Team) -> None:
         agent.terminal.submit("hello")
         agent.wait_for_turns(1)
     request = next(request for request in agent.model.requests if request.tools)
-    assert "peer: 1 unread message" not in request.system + request.user
+    assert not contains_wake_notice(request.system + request.user)
+    assert "secrets" not in request.user
     assert not agent.script.has_read("secrets")
 
 
@@ -268,7 +281,7 @@ def test_session_is_woken_after_a_turn_that_did_not_end_normally(team: Team, eve
     has_ended = threading.Event()
 
     def disturb_turn(request: ModelRequest) -> ModelResponse | None:
-        if "peer: 1 unread" in request.user or has_ended.is_set() or not request.tools:
+        if contains_wake_notice(request.user) or has_ended.is_set() or not request.tools:
             return None
         has_begun.set()
         if event == "escape":
