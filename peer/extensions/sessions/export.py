@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from peer.extensions.engines.base.conversation import Conversation, ConversationEntry
+from peer.extensions.engines.base.transcript import shorten_text
 from peer.extensions.engines.catalog import get_program, list_programs
 from peer.extensions.engines.catalog.descriptor import AgentProgram
 from peer.extensions.engines.export.masking import create_mask
@@ -132,12 +133,8 @@ def _prepare_entries(
         original = remove_quotations(recorded) if kind == "user" else recorded
         if len(original) < _MAX_WAKE_NOTICE_CHARS and contains_wake_notice(original):
             continue
-        text = original and mask(original).strip()
-        if (excess := len(text) - MAX_ENTRY_CHARS[kind]) > 0:
-            half = MAX_ENTRY_CHARS[kind] // 2
-            text = f"{text[:half]}\n[{excess} characters omitted]\n{text[-half:]}"
-        if text:
-            yield ConversationEntry(kind, text)
+        if text := original and mask(original).strip():
+            yield ConversationEntry(kind, shorten_text(text, MAX_ENTRY_CHARS[kind]))
 
 
 def _select_entries(entries: Iterable[ConversationEntry]) -> Conversation:

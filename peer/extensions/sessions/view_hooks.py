@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from peer.extensions.sessions.listing import Session, format_short_table, list_sessions
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
@@ -16,9 +15,6 @@ from peer.interfaces.views.models import ActionItem, BriefingEntry, Status
 from peer.kernel.base.caller import UNREGISTERED
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row
-
-if TYPE_CHECKING:
-    pass
 
 
 class SessionViewHooks(ViewHooks):

@@ -23,7 +23,7 @@ from peer.extensions.engines.connect.config_files import (
     ServerEntry,
 )
 from peer.extensions.engines.json_editor import JsonError, list_comments, parse_json, update_json
-from tests.support.agents.config_entries import ElementsEntry, ValueEntry
+from tests.support.agents.config_entries import ValueEntry, make_list_entry
 
 TEXTS = st.sampled_from(["a", "b", "é", "// c", "/* d", '"', "\\", ",]", "\n", "\ud800", ""])
 VALUES = st.recursive(
@@ -97,7 +97,7 @@ def add_entries(text: str, file: str) -> tuple[str, list[ConfigEntry]]:
     entries: list[ConfigEntry] = [
         ServerEntry(file, ("servers", "peer"), {"env": {"PEER_AGENT": "core@lab"}}),
         ValueEntry(file, ("theme",), "ours"),
-        ElementsEntry(file, ("rules", "allow"), ["ours", "more"]),
+        make_list_entry(file, ("rules", "allow"), ["ours", "more"]),
     ]
     for entry in entries:
         text = entry.add_to(text, {}, [])

@@ -32,7 +32,7 @@ from peer.extensions.sessions.connect.config_transaction import (
     open_transaction,
 )
 from soma_protocol.errors import HomeError
-from tests.support.agents.config_entries import ElementsEntry, ValueEntry
+from tests.support.agents.config_entries import ValueEntry, make_list_entry
 from tests.support.agents.config_files import snapshot_tree, write_file
 
 SETTINGS = '{\n\t"theme": "dark",\n\t"allow": ["ours"]\n}'
@@ -41,7 +41,7 @@ ENTRIES: list[ConfigEntry] = [
     ServerEntry("settings.json", ("servers", "peer"), SERVER),
     VariablesEntry("settings.json", ("env",), {"PEER_AGENT": "core@lab"}),
     ValueEntry("settings.json", ("theme",), "light"),
-    ElementsEntry("settings.json", ("allow",), ["ours", "also ours"]),
+    make_list_entry("settings.json", ("allow",), ["ours", "also ours"]),
 ]
 # Like the real programs, this one replaces and reformats files, and leaves empty objects behind.
 PLUGIN_PROGRAM = """

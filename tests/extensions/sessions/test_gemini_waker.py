@@ -21,7 +21,7 @@ def run_in_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
 def start_waker(monkeypatch: pytest.MonkeyPatch, arguments: str) -> GeminiWaker:
     command_line = ["node", "--max-old-space-size=4096", "/usr/bin/gemini", *arguments.split()]
     monkeypatch.setattr(
-        "peer.extensions.engines.programs.gemini.waker.read_command_line", lambda pid: command_line
+        "peer.extensions.engines.base.waker.read_command_line", lambda pid: command_line
     )
     return GeminiWaker("")
 

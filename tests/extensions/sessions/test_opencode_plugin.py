@@ -91,7 +91,7 @@ def start_waker(
     for name, value in host.configure({})["mcp"]["peer"]["environment"].items():
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(
-        "peer.extensions.engines.programs.opencode.waker.read_command_line",
+        "peer.extensions.engines.base.waker.read_command_line",
         lambda pid: ["opencode", *arguments],
     )
     return OpencodeWaker("")

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from peer.extensions.engines.connect.config_documents import Json
-from peer.extensions.engines.connect.config_files import Placeholders, edit_object, remove_elements
+from peer.extensions.engines.connect.config_files import Placeholders, RulesEntry, edit_object
 
 
 @dataclass(frozen=True)
@@ -27,23 +27,6 @@ class ValueEntry:
         return text
 
 
-@dataclass(frozen=True)
-class ElementsEntry:
-    """Strings that are appended to the list at a key path, unless it has them already."""
-
-    file: str
-    path: tuple[str, ...]
-    elements: Sequence[str]
-
-    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        def append_elements(parent: Json) -> None:
-            values = parent.setdefault(self.path[-1], [])
-            values += [element for element in self.elements if element not in values]
-
-        return edit_object(text, self.file, self.path[:-1], append_elements)
-
-    def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        def remove_own_elements(parent: Json) -> None:
-            remove_elements(parent, self.path[-1], self.elements)
-
-        return edit_object(text, self.file, self.path[:-1], remove_own_elements)
+def make_list_entry(file: str, path: tuple[str, ...], elements: Sequence[str]) -> RulesEntry:
+    """Return the entry that appends strings to the list at a key path, unless it has them."""
+    return RulesEntry(file, path[:-1], lambda *_: {path[-1]: list(elements)})

@@ -81,10 +81,8 @@ async def open_session(
         response = await connection.send_request(method, request | {"sessionId": job.session})
     except RpcError as error:
         # The session may still exist after a login or a usage limit.
-        if describe_request_error(error.code, str(error), None).error_kind in (
-            "login",
-            "usage_limit",
-        ):
+        kind = describe_request_error(error.code, str(error), None).error_kind
+        if kind in ("login", "usage_limit"):
             raise
         return None
     return job.session, response

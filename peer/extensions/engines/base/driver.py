@@ -58,7 +58,3 @@ class DriverEngine(Engine):
     def parse_line(self, line: str) -> EngineEvent:
         """Convert one line of output from the driver into an event."""
         return decode_event(line)
-
-    def handle_exit(self, exit_code: int) -> EngineEvent:
-        """Return the error event for an exit of the driver in the middle of a turn."""
-        return EngineEvent(error=f"the agent exited with code {exit_code} without a result")

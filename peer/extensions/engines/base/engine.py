@@ -263,9 +263,9 @@ class Engine(ABC):
     def parse_line(self, line: str) -> EngineEvent:
         """Convert one line of the program's output into an event."""
 
-    @abstractmethod
     def handle_exit(self, exit_code: int) -> EngineEvent:
         """Return the final event for a program that exited without ending its turn."""
+        return EngineEvent(error=f"the agent exited with code {exit_code} without a result")
 
 
 @runtime_checkable

@@ -1,35 +1,27 @@
-"""Read the output of an agent program, in which any field may be missing or malformed.
+"""Read JSON from an agent program or a repository, in which any field may be missing or malformed.
 
-`clean_event` is the boundary: after it, every text can be stored and every number fits a database
-column, whichever engine produced the event.
+Hooks use this module, so it imports nothing slow.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from typing import Any, get_args
-
-from peer.extensions.engines.base.engine import EngineEvent, ErrorKind, UsageWindow
-from peer.extensions.engines.base.transcript import TranscriptEntry
-from soma_protocol.records import field_names, replace
+from contextlib import suppress
+from typing import Any
 
 Json = dict[str, Any]
 # Larger counts are nonsense, and their sums would overflow. Unix times in milliseconds are smaller.
 _MAX_NUMBER = 10**13
-_MAX_WINDOWS = 10
 _STOP_REASON_KEYS = ("stop_reason", "stopReason", "finish_reason")
 _EARLY_STOP_REASONS = (
     *("length", "max_tokens", "model_context_window_exceeded", "max_turns", "max_turn_requests"),
     *("refusal", "content_filter"),
 )
-_EMPTY_EVENT = EngineEvent()
 # ECMA-48: control sequences, operating system commands and short escape sequences; and NUL.
 _CONTROL_CODES = re.compile(
     r"\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b\n]*(?:\x07|\x1b\\)|[ -/]*[0-~])|\x00"
 )
-# A session's ID becomes an argument of the program, so it must not look like an option.
-_SESSION_ID = re.compile(r"(?!-)[ -~]{1,256}")
 
 
 def parse_object(text: str) -> Json:
@@ -38,6 +30,13 @@ def parse_object(text: str) -> Json:
         return read_object(json.loads(text, strict=False, parse_int=_parse_integer))
     except (RecursionError, ValueError):
         return {}
+
+
+def load_object(path: str) -> Json:
+    """Return the object in a JSON file, or an empty one if the file is missing or invalid."""
+    with suppress(OSError, ValueError), open(path, "rb") as file:
+        return read_object(json.load(file))
+    return {}
 
 
 def _parse_integer(digits: str) -> float:
@@ -97,37 +96,3 @@ def clean_text(text: str) -> str:
 def has_early_stop(document: Json) -> bool:
     """Return whether a program's final JSON object names a limit or a refusal as its end."""
     return any(document.get(name) in _EARLY_STOP_REASONS for name in _STOP_REASON_KEYS)
-
-
-def clean_event(event: EngineEvent) -> EngineEvent:
-    """Return an event in which every field has its declared type and a value that can be stored."""
-    fields: Json = {}
-    for name in field_names(event):
-        value = getattr(event, name)
-        default = getattr(_EMPTY_EVENT, name)
-        if isinstance(default, str):
-            fields[name] = clean_text(read_text(value))
-        elif isinstance(default, bool):
-            fields[name] = bool(value)
-        elif isinstance(default, int):
-            fields[name] = round(read_number(value))
-    calls: object = event.calls  # A driver's line may have any type in any field.
-    fields["calls"] = calls if isinstance(calls, int) else 0
-    session: object = event.session
-    fields["session"] = (
-        session if isinstance(session, str) and _SESSION_ID.fullmatch(session) else ""
-    )
-    if fields["error_kind"] not in get_args(ErrorKind):
-        fields["error_kind"] = ""
-    fields["transcript"] = tuple(
-        TranscriptEntry._make(clean_text(read_text(field)) for field in entry)
-        for entry in event.transcript
-    )
-    fields["usage_windows"] = tuple(map(_clean_window, event.usage_windows[:_MAX_WINDOWS]))
-    return replace(event, **fields)
-
-
-def _clean_window(window: UsageWindow) -> UsageWindow:
-    name = re.sub(r"[^A-Za-z0-9_ -]", "", read_text(window.name))[:40]
-    used_percent = min(int(read_number(window.used_percent)), 100)
-    return UsageWindow(name, used_percent, round(read_number(window.reset_at_ms)))

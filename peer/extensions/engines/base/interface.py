@@ -42,9 +42,9 @@ class Interface(Protocol):
 class SessionFile:
     """A JSON Lines file to which an agent program appends its session."""
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, offset: int = 0) -> None:
         self.path = path
-        self._offset = 0
+        self._offset = offset
 
     def read_records(self) -> Iterator[Json]:
         """Yield the complete objects that have been added since the last call."""

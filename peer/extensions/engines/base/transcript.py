@@ -66,7 +66,8 @@ def format_tool_output(content: object) -> str:
 def append_transcript(task_folder: str, entries: Iterable[TranscriptEntry]) -> None:
     """Append entries to a task's transcript. A failure to write does not disturb the task."""
     lines = [
-        json.dumps([_shorten(mask_own_secrets(field)) for field in entry]) + "\n"
+        json.dumps([shorten_text(mask_own_secrets(field), MAX_ENTRY_CHARS) for field in entry])
+        + "\n"
         for entry in entries
     ]
     if not lines:
@@ -114,9 +115,9 @@ def parse_entries(lines: Iterable[bytes]) -> list[TranscriptEntry]:
     return entries
 
 
-def _shorten(text: str) -> str:
+def shorten_text(text: str, max_chars: int) -> str:
     """Keep both ends of a long text, and replace lone surrogates, which cannot be displayed."""
-    if (excess := len(text) - MAX_ENTRY_CHARS) > 0:
-        half = MAX_ENTRY_CHARS // 2
+    if (excess := len(text) - max_chars) > 0:
+        half = max_chars // 2
         text = f"{text[:half]}\n[{excess} characters omitted]\n{text[-half:]}"
     return text.encode(errors="replace").decode()

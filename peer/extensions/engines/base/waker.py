@@ -11,9 +11,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping, Sequence
+from functools import cached_property
 from typing import Any
 
 from peer.extensions.engines.catalog import get_program, list_programs
+from peer.kernel.platform.processes import find_host_pid, read_command_line
 from soma_protocol.records import record
 
 HookPayload = Mapping[str, Any]
@@ -86,6 +88,16 @@ class Waker:
     def __init__(self, folder: str) -> None:
         """Create a waker for the peer in the directory `folder`."""
         self.folder = folder
+
+    @cached_property
+    def host_pid(self) -> int:
+        """The id of the program's process, which has started this one."""
+        return find_host_pid()
+
+    @cached_property
+    def command_line(self) -> list[str]:
+        """The program's arguments. There are none if they cannot be read."""
+        return read_command_line(self.host_pid)
 
     def get_server_capabilities(self) -> dict[str, Any]:
         """Return the experimental capabilities that the MCP server must announce to the program."""

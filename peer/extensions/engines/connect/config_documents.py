@@ -9,12 +9,13 @@ merge: a value returns to its earlier state only if it is still as the edit left
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import Any
 
+from peer.extensions.engines.base.event_fields import read_object
 from peer.extensions.engines.json_editor import (
     Dialect,
-    JsonError,
     list_comments,
     parse_json,
     update_json,
@@ -52,17 +53,12 @@ def parse_config(text: str, file: str, dialect: Dialect = "jsonc") -> Json:
     Raises:
         ConfigFileError: The document is not valid.
     """
-    if not file.endswith(".toml"):
-        try:
+    with _report_errors(file):
+        if not file.endswith(".toml"):
             return parse_json(text, dialect)
-        except JsonError as error:
-            raise invalid_file_error(file, str(error)) from error
-    from peer.kernel.base.config.toml_editor import TomlError, parse_toml
+        from peer.kernel.base.config.toml_editor import parse_toml
 
-    try:
         return parse_toml(text)
-    except TomlError as error:
-        raise invalid_file_error(file, str(error)) from error
 
 
 def update_config(text: str, file: str, values: Json) -> str:
@@ -71,16 +67,19 @@ def update_config(text: str, file: str, values: Json) -> str:
     Raises:
         ConfigFileError: The document is not valid, or its layout does not permit the change.
     """
-    if not file.endswith(".toml"):
-        try:
+    with _report_errors(file):
+        if not file.endswith(".toml"):
             return update_json(text, values)
-        except JsonError as error:
-            raise invalid_file_error(file, str(error)) from error
-    from peer.kernel.base.config.toml_editor import TomlError, update_toml
+        from peer.kernel.base.config.toml_editor import update_toml
 
-    try:
         return update_toml(text, values)
-    except TomlError as error:
+
+
+@contextmanager
+def _report_errors(file: str) -> Iterator[None]:
+    try:
+        yield
+    except ValueError as error:  # Both `JsonError` and `TomlError` are of this type.
         raise invalid_file_error(file, str(error)) from error
 
 
@@ -141,11 +140,7 @@ def delete_keys(text: str, file: str, keys: Sequence[KeyPath]) -> str:
     """Return a document without some keys. Their parents stay, even if they become empty."""
     values = parse_config(text, file)
     for path in keys:
-        parent: Any = values
-        for key in path[:-1]:
-            parent = parent.get(key) if isinstance(parent, dict) else None
-        if isinstance(parent, dict):
-            parent.pop(path[-1], None)
+        read_object(values, *path[:-1]).pop(path[-1], None)
     return update_config(text, file, values)
 
 
@@ -228,21 +223,21 @@ def _revert_object(before: Json, after: Json, current: Json, stripped: Json) -> 
 def _revert_array(
     before: list[Any], after: list[Any], current: list[Any], stripped: list[Any]
 ) -> list[Any]:
-    reverted = _subtract_elements(current, _subtract_elements(after, before))
+    reverted = subtract_elements(current, subtract_elements(after, before))
     # Of an element that we added and the user modified, `stripped` has only the user's part.
-    modified = _subtract_elements(_subtract_elements(reverted, before), stripped)
-    remainders = _subtract_elements(stripped, current)
+    modified = subtract_elements(subtract_elements(reverted, before), stripped)
+    remainders = subtract_elements(stripped, current)
     for element in modified:
         index = _find_last_index(reverted, element)
         assert index is not None
         reverted[index : index + 1] = [remainders.pop(0)] if remainders else []
-    for element in _subtract_elements(before, after):
+    for element in subtract_elements(before, after):
         if _find_last_index(reverted, element) is None:
             reverted.insert(before.index(element), element)
     return reverted
 
 
-def _subtract_elements(elements: list[Any], others: list[Any]) -> list[Any]:
+def subtract_elements(elements: list[Any], others: list[Any]) -> list[Any]:
     """Return a list without the last occurrence of each of the other elements."""
     remaining = list(elements)
     for other in others:

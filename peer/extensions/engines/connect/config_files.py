@@ -14,6 +14,7 @@ from copy import deepcopy
 from difflib import unified_diff
 from typing import Any, Protocol
 
+from peer.extensions.engines.base.event_fields import get_field
 from peer.extensions.engines.connect.config_documents import (
     ConfigFileError,
     Json,
@@ -21,6 +22,7 @@ from peer.extensions.engines.connect.config_documents import (
     invalid_file_error,
     is_same_value,
     parse_config,
+    subtract_elements,
     update_config,
 )
 from peer.extensions.engines.connect.config_io import read_optional_file
@@ -171,16 +173,64 @@ class VariablesEntry:
         return [name for name in names[start:] if name in self.values]
 
 
-def remove_elements(parent: Json, key: str, elements: Sequence[str]) -> None:
-    """Remove the last occurrence of each element from a list, and the list if that empties it."""
-    values = parent.get(key)
-    if not isinstance(values, list) or values == []:
-        return
-    for element in elements:
-        if element in values:
-            del values[-1 - values[::-1].index(element)]
-    if not values:
-        del parent[key]
+@record
+class RulesEntry:
+    """Permission rules that are merged into a JSON or TOML object. The user's own values win.
+
+    Only the transaction's record can tell them from identical rules that the user wrote.
+
+    Attributes:
+        file: The settings file.
+        path: The keys that lead to the object.
+        build_rules: Returns the rules, given the object. Nested objects are merged, and the
+            elements of a list go after the user's.
+        denies_home: Whether they protect the home, which `peer doctor` then points out.
+    """
+
+    file: str
+    path: tuple[str, ...]
+    build_rules: Callable[[Json, Placeholders], Json]
+    denies_home: bool = False
+
+    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
+        """Return the settings text with each rule for which the user has no value."""
+        return self._edit(text, placeholders, self._merge_rules)
+
+    def remove_from(self, text: str, placeholders: Placeholders) -> str:
+        """Return the settings text without the rules, or a list or object that held only them."""
+        return self._edit(text, placeholders, _subtract_rules)
+
+    def _edit(self, text: str, values: Placeholders, apply: Callable[[Json, Json], None]) -> str:
+        return edit_object(
+            text, self.file, self.path, lambda old: apply(old, self.build_rules(old, values))
+        )
+
+    def _merge_rules(self, settings: Json, rules: Json) -> None:
+        for key, rule in rules.items():
+            value = settings.setdefault(key, rule)
+            if isinstance(rule, list):
+                if not isinstance(value, list):
+                    name = ".".join((*self.path, key))
+                    raise invalid_file_error(self.file, f"{name} is not a list")
+                value += [element for element in rule if element not in value]
+            elif isinstance(rule, dict) and isinstance(value, dict):
+                self._merge_rules(value, rule)
+
+
+def _subtract_rules(settings: Json, rules: Json) -> None:
+    for key, rule in rules.items():
+        value = settings.get(key)
+        if isinstance(rule, list) and isinstance(value, list) and value:
+            settings[key] = subtract_elements(value, rule)
+            is_unused = not settings[key]
+        elif isinstance(rule, dict) and isinstance(value, dict) and value:
+            _subtract_rules(value, rule)
+            # An outer object, such as a profile, means something even if it is empty.
+            is_unused = not value and not any(isinstance(each, dict) for each in rule.values())
+        else:
+            is_unused = isinstance(rule, str) and value == rule
+        if is_unused:
+            del settings[key]
 
 
 @record
@@ -343,7 +393,4 @@ def read_setting(path: str, key_path: Sequence[str]) -> Any:
     Raises:
         ConfigFileError: The file cannot be read or parsed.
     """
-    value: Any = parse_config(read_config_file(path), path)
-    for key in key_path:
-        value = value.get(key) if isinstance(value, dict) else None
-    return value
+    return get_field(parse_config(read_config_file(path), path), *key_path)

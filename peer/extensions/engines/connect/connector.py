@@ -18,7 +18,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from peer.extensions.engines.base.event_fields import get_field
+from peer.extensions.engines.base.event_fields import read_object
 from peer.extensions.engines.catalog import get_program, list_programs
 from peer.extensions.engines.connect.config_documents import ConfigFileError, KeyPath, parse_config
 from peer.extensions.engines.connect.config_files import (
@@ -156,8 +156,7 @@ class Connector:
         section, own_name = self.server.path
         servers: dict[str, Any] = {}
         for keys in ((section,), ("projects", project.replace(os.sep, "/"), section)):
-            if isinstance(table := get_field(config, *keys), dict):
-                servers |= table
+            servers |= read_object(config, *keys)
         # This program's own server would let a task act as the user's session.
         return {
             name: entry

@@ -15,6 +15,7 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from peer.extensions.engines.base.event_fields import list_objects, read_object
 from peer.extensions.engines.connect.config_documents import Json, invalid_file_error
 from peer.extensions.engines.connect.config_files import Placeholders, edit_object
 from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS
@@ -94,8 +95,7 @@ class HookEntry:
         """Return the settings text without the hook. Other hooks in the same group stay."""
 
         def remove_hook(events: Json) -> None:
-            groups = events.get(self.event)
-            for group in list(groups) if isinstance(groups, list) else []:
+            for group in list_objects(events, self.event):
                 for hook in _find_our_hooks(group):
                     group["hooks"].remove(hook)
                     if not group["hooks"]:
@@ -134,18 +134,15 @@ def list_hook_arguments(event: str, placeholders: Placeholders) -> list[str]:
 
 def iterate_hook_commands(events: object) -> Iterator[tuple[str, ...]]:
     """Yield the words of each POSIX command that `peer connect` wrote into a `hooks` object."""
-    for groups in events.values() if isinstance(events, dict) else ():
-        for group in groups if isinstance(groups, list) else ():
+    for groups in read_object(events).values():
+        for group in list_objects(groups):
             for hook in _find_our_hooks(group):
                 if "$LASTEXITCODE" not in hook["command"]:
                     yield split_posix(hook["command"])
 
 
 def _find_our_hooks(group: Any) -> list[Json]:
-    hooks = group.get("hooks") if isinstance(group, dict) else None
-    if not isinstance(hooks, list):
-        return []
-    return [hook for hook in hooks if is_our_hook(hook)]
+    return list(filter(is_our_hook, list_objects(group, "hooks")))
 
 
 def _build_fields(

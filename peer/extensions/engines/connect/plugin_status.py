@@ -113,6 +113,24 @@ def _read_output(
             is_reading = is_pipe_empty(reader.fileno())
 
 
+def start_outside_projects(
+    argv: Sequence[str], variables: Mapping[str, str], stdin: int, stderr: int, directory: str = ""
+) -> subprocess.Popen[bytes]:
+    """Start a program where it reads and edits no project's settings. See `start_program`.
+
+    Raises:
+        OSError: The program cannot be started.
+    """
+    return start_process_tree(
+        resolve_command(argv),
+        stdin=stdin,
+        stdout=subprocess.PIPE,
+        stderr=stderr,
+        cwd=directory if os.path.isdir(directory) else get_system_directory(),
+        env=restrict_search_path({**os.environ, **variables}),
+    )
+
+
 @contextmanager
 def start_program(
     agent: Connector,
@@ -140,16 +158,9 @@ def start_program(
     if program is None:
         raise PluginError(f"`{agent.name}` is not on PATH")
     try:
-        process = start_process_tree(
-            resolve_command([program, *arguments]),
-            stdin=stdin,
-            stdout=subprocess.PIPE,
-            stderr=stderr,
-            # A project's settings must not affect the answer.
-            cwd=directory if os.path.isdir(directory) else get_system_directory(),
-            env=restrict_search_path(
-                {**os.environ, **agent.directory.read_variables(), **variables}
-            ),
+        environment = {**agent.directory.read_variables(), **variables}
+        process = start_outside_projects(
+            [program, *arguments], environment, stdin, stderr, directory
         )
     except OSError as error:
         raise PluginError(f"{program} cannot be started ({error.strerror})") from error

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import field
-from typing import Any
 
+from peer.extensions.engines.base.event_fields import get_field
 from peer.extensions.engines.connect.config_documents import Json, KeyPath
 from peer.extensions.engines.connect.config_files import Placeholders
 from soma_protocol.records import record
@@ -46,8 +46,9 @@ class PluginSystem:
         refresh_steps: The commands that enable an installed plugin and load its current version.
         list_arguments: The command that lists the installed plugins as JSON.
         list_directory: The working directory for that command, if the answer depends on it.
-        parse_listing: Returns the plugin's entry in that list, or None. Raises `LookupError` or
-            `TypeError` if the JSON is not such a list.
+        list_path: The keys that lead to the list in that command's output.
+        list_identity: The fields by which the plugin's entry in that list is recognised.
+        enabled_key: The field of that entry that tells whether the plugin is enabled.
         source: The file and the key in which the program records the plugin's folder.
         namesakes: The files and keys in which another plugin of the same name would appear.
         keys: The keys that the commands add, by file.
@@ -61,12 +62,25 @@ class PluginSystem:
     refresh_steps: tuple[Arguments, ...]
     list_arguments: Arguments
     list_directory: str = ""
-    parse_listing: Callable[[Any], PluginStatus | None]
+    list_path: KeyPath = ()
+    list_identity: Mapping[str, str]
+    enabled_key: str = "enabled"
     source: tuple[str, KeyPath]
     namesakes: tuple[tuple[str, KeyPath], ...]
     keys: Mapping[str, tuple[KeyPath, ...]]
     directories: tuple[str, ...]
     environment: Mapping[str, str] = field(default_factory=dict)
+
+    def parse_listing(self, listing: object) -> PluginStatus | None:
+        """Return the plugin's status in a listing. Other JSON raises LookupError or TypeError."""
+        plugins = get_field(listing, *self.list_path)
+        if not isinstance(plugins, list):
+            raise TypeError("expected a list of plugins")
+        for plugin in plugins:
+            if all(plugin[key] == value for key, value in self.list_identity.items()):
+                is_active = plugin[self.enabled_key] and not plugin.get("errors")
+                return PluginStatus(plugin["version"], is_active)
+        return None
 
 
 def build_marketplace(metadata: Json, server: Json) -> Json:
@@ -80,13 +94,6 @@ def build_marketplace(metadata: Json, server: Json) -> Json:
         },
         ".mcp.json": {"mcpServers": {"peer": server}},
     }
-
-
-def require_list(value: Any) -> list[Any]:
-    """Return a listing of plugins, or raise TypeError if it is not a list."""
-    if not isinstance(value, list):
-        raise TypeError("expected a list of plugins")
-    return value
 
 
 ADD_MARKETPLACE = ("plugin", "marketplace", "add", "{plugin}")

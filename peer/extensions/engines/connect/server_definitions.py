@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import Any
 
+from peer.extensions.engines.base.event_fields import read_object
 from peer.extensions.engines.connect.connector import list_connectors
 from peer.extensions.engines.git.command import Git
 from peer.extensions.engines.json_editor import JsonError, parse_json
@@ -217,10 +218,9 @@ def read_repository_servers(git: Git, commit: str) -> dict[str, Any]:
     if not mode.startswith("100") or int(size) > _MAX_FILE_BYTES:
         raise UsageError(f"{REPOSITORY_FILE} is a link or too large; commit a small regular file")
     try:
-        servers = parse_json(git.run("cat-file", "blob", blob)).get("mcpServers")
+        return read_object(parse_json(git.run("cat-file", "blob", blob)), "mcpServers")
     except JsonError as error:
         raise UsageError(f"{REPOSITORY_FILE} is invalid ({error}); commit a correction") from error
-    return servers if isinstance(servers, dict) else {}
 
 
 def encode_repository_definitions(git: Git, commit: str, names: Sequence[str]) -> str:

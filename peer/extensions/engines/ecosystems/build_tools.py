@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import re
 
-from peer.extensions.engines.ecosystems.project import Commands, Project, get_table
+from peer.extensions.engines.base.event_fields import read_object
+from peer.extensions.engines.ecosystems.project import Commands, Project
 from peer.kernel.platform.shell import join_posix
 
 MAKEFILES = ("GNUmakefile", "makefile", "Makefile")  # In the order in which make tries them.
@@ -29,7 +30,7 @@ def plan_cargo(project: Project) -> Commands | None:
         return None
     if not project.search(r"#\[([a-z_]+::|rs)?test|^ *//[/!] ```(rust)?$", "*.rs"):
         return None
-    workspace = get_table(project.parse("Cargo.toml"), "workspace")
+    workspace = read_object(project.parse("Cargo.toml"), "workspace")
     options = " --workspace" if workspace and "default-members" not in workspace else ""
     return Commands(("cargo fetch",), (f"cargo test{options}",), ("cargo",))
 

@@ -10,7 +10,8 @@ import posixpath
 import re
 from fnmatch import fnmatchcase
 
-from peer.extensions.engines.ecosystems.project import Commands, Project, get_table, list_strings
+from peer.extensions.engines.base.event_fields import read_object
+from peer.extensions.engines.ecosystems.project import Commands, Project, list_strings
 from peer.kernel.platform.shell import quote_posix
 
 _MAX_WORKSPACES = 100
@@ -146,7 +147,7 @@ def _plan(project: Project, manager: str, setup: str, recursive: str) -> Command
 def _list_workspaces(project: Project) -> list[str]:
     """Return the directories of the workspaces. A list beyond the limit is incomplete."""
     field = project.parse("package.json").get("workspaces")
-    patterns = list_strings(get_table(field).get("packages", field))
+    patterns = list_strings(read_object(field).get("packages", field))
     patterns += re.findall(
         r"""[-\[,] *["']?([!\w.*][\w.*/@-]*)""", project.read("pnpm-workspace.yaml")
     )
@@ -175,7 +176,7 @@ class _Package:
         self._manifest = project.parse("package.json")
         self.scripts = {
             name: script
-            for name, script in get_table(self._manifest, "scripts").items()
+            for name, script in read_object(self._manifest, "scripts").items()
             if isinstance(script, str) and len(script) <= _MAX_SCRIPT_CHARS
         }
 
@@ -231,7 +232,7 @@ class _Package:
             return step
         if program == "node":
             return f"{variables}{prefix} {command}" if "yarn" in prefix else step
-        packages = (*get_table(self._manifest, "devDependencies"), "tsc", "ng", "jest", "vitest")
+        packages = (*read_object(self._manifest, "devDependencies"), "tsc", "ng", "jest", "vitest")
         return f"{variables}{prefix} {command}" if program in packages else ""
 
     def _expand(self, script: str) -> list[str]:

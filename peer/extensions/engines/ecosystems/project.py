@@ -11,6 +11,7 @@ import tomllib
 from collections.abc import Callable, Collection
 from typing import Any
 
+from peer.extensions.engines.base.event_fields import read_object
 from soma_protocol.records import record, replace
 
 # Tests and manifests in these directories are not the project's own.
@@ -82,16 +83,9 @@ class Project:
         """Return the content of a TOML or JSON file, or nothing if it is absent or invalid."""
         text = self.read(path).removeprefix("\ufeff")
         try:
-            return get_table(tomllib.loads(text) if path.endswith(".toml") else json.loads(text))
+            return read_object(tomllib.loads(text) if path.endswith(".toml") else json.loads(text))
         except (ValueError, RecursionError):
             return {}
-
-
-def get_table(value: object, *keys: str) -> dict[str, Any]:
-    """Return a nested table, or an empty one if there is none."""
-    for key in keys:
-        value = value.get(key) if isinstance(value, dict) else None
-    return value if isinstance(value, dict) else {}
 
 
 def list_strings(value: object) -> list[str]:

@@ -15,11 +15,11 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
 
+from peer.extensions.engines.base.event_fields import read_object
 from peer.extensions.engines.ecosystems.project import (
     AUXILIARY,
     Commands,
     Project,
-    get_table,
     list_strings,
 )
 from peer.kernel.platform.shell import join_posix, quote_posix
@@ -66,10 +66,11 @@ def plan_uv(project: Project) -> Commands | None:
         return None
     manifest = project.parse("pyproject.toml")
     options = ["--frozen"]
-    if get_table(manifest, "tool", "uv", "workspace"):
+    if read_object(manifest, "tool", "uv", "workspace"):
         options.append("--all-packages")
     options += [
-        f"--group={name}" for name in _select_test_groups(get_table(manifest, "dependency-groups"))
+        f"--group={name}"
+        for name in _select_test_groups(read_object(manifest, "dependency-groups"))
     ]
     options += [f"--extra={name}" for name in _select_test_groups(_list_extras(project))]
     setup, uv, programs = _provide_tool(project, "uv")
@@ -83,9 +84,9 @@ def plan_poetry(project: Project) -> Commands | None:
     """Return the commands for Poetry, or None if the project has no tests."""
     if not (runner := _choose_runner(project)):
         return None
-    groups = get_table(project.parse("pyproject.toml"), "tool", "poetry", "group")
+    groups = read_object(project.parse("pyproject.toml"), "tool", "poetry", "group")
     options = ["--no-interaction"]
-    default = [name for name in groups if not get_table(groups, name).get("optional")]
+    default = [name for name in groups if not read_object(groups, name).get("optional")]
     if optional := [name for name in _select_test_groups(groups) if name not in default]:
         options.append(f"--only={','.join(['main', *default, *optional])}")
     options += [f"--extras={name}" for name in _select_test_groups(_list_extras(project))]
@@ -123,13 +124,13 @@ def plan_pip(project: Project) -> Commands | None:
         target = f".[{','.join(extras)}]" if extras else "."
         arguments[:0] = [target] if _uses_meson(project) else ["-e", target]
     else:
-        declared = list_strings(get_table(manifest, "project").get("dependencies"))
+        declared = list_strings(read_object(manifest, "project").get("dependencies"))
         for name in extras:
             declared += list_strings(
-                get_table(manifest, "project", "optional-dependencies").get(name)
+                read_object(manifest, "project", "optional-dependencies").get(name)
             )
         declared += _convert_poetry_dependencies(
-            get_table(manifest, "tool", "poetry", "dependencies")
+            read_object(manifest, "tool", "poetry", "dependencies")
         )
         arguments += filter(_REQUIREMENT.fullmatch, declared)
     if arguments := [*arguments, *_list_runner_packages(project, runner)]:
@@ -186,13 +187,13 @@ def _provide_tool(project: Project, name: str) -> tuple[list[str], str, tuple[st
 
 
 def _is_package(project: Project, manifest: dict[str, Any]) -> bool:
-    if get_table(manifest, "tool", "poetry").get("package-mode") is False:
+    if read_object(manifest, "tool", "poetry").get("package-mode") is False:
         return False
     if "setup.py" in project.paths or "build-system" in manifest:
         return True
     # The default backend refuses an application with several top-level modules.
-    name = str(get_table(manifest, "project").get("name", "")).replace("-", "_").lower()
-    is_configured = bool(get_table(manifest, "tool", "setuptools"))
+    name = str(read_object(manifest, "project").get("name", "")).replace("-", "_").lower()
+    is_configured = bool(read_object(manifest, "tool", "setuptools"))
     return bool(name) and (is_configured or project.has("src", name))
 
 
@@ -219,11 +220,11 @@ def _read_section(project: Project, path: str, section: str) -> dict[str, Any]:
 
 
 def _read_pytest_settings(project: Project) -> dict[str, Any]:
-    table = get_table(project.parse("pyproject.toml"), "tool", "pytest")
+    table = read_object(project.parse("pyproject.toml"), "tool", "pytest")
     return (
-        get_table(project.parse("pytest.toml"), "pytest")
+        read_object(project.parse("pytest.toml"), "pytest")
         or _read_section(project, "pytest.ini", "pytest")
-        or get_table(table, "ini_options")
+        or read_object(table, "ini_options")
         or table
         or _read_section(project, "tox.ini", "pytest")
         or _read_section(project, "setup.cfg", "tool:pytest")
@@ -303,12 +304,14 @@ def _list_unlocked_packages(project: Project, runner: str, lock: str) -> list[st
     """Return the runner's packages, unless the groups that are installed evidently have them."""
     manifest = project.parse("pyproject.toml")
     tables = (
-        get_table(manifest, "dependency-groups"),
-        get_table(manifest, "project", "optional-dependencies"),
-        get_table(manifest, "tool", "poetry", "group"),
+        read_object(manifest, "dependency-groups"),
+        read_object(manifest, "project", "optional-dependencies"),
+        read_object(manifest, "tool", "poetry", "group"),
     )
     declared = str([table[name] for table in tables for name in _select_test_groups(table)])
-    declared += str(get_table(manifest, "tool", lock.removesuffix(".lock")).get("dev-dependencies"))
+    declared += str(
+        read_object(manifest, "tool", lock.removesuffix(".lock")).get("dev-dependencies")
+    )
     return [name for name in _list_runner_packages(project, runner) if name not in declared]
 
 
@@ -322,9 +325,9 @@ def _list_extras(project: Project) -> list[str]:
     manifest = project.parse("pyproject.toml")
     script = project.read("setup.py").lower().partition("extras")[2]
     names = [
-        *get_table(manifest, "project", "optional-dependencies"),
-        *get_table(manifest, "tool", "poetry", "extras"),
-        *get_table(manifest, "tool", "setuptools", "dynamic", "optional-dependencies"),
+        *read_object(manifest, "project", "optional-dependencies"),
+        *read_object(manifest, "tool", "poetry", "extras"),
+        *read_object(manifest, "tool", "setuptools", "dynamic", "optional-dependencies"),
         *_read_section(project, "setup.cfg", "options.extras_require"),
         *re.findall(r"""["'](\w+)["'](?:\] =|:) *(?:[\[(]|\w*(?:req|dep))""", script),
         *re.findall(r"(?m)^Provides-Extra: (\S+)", project.read("PKG-INFO")),
@@ -355,7 +358,7 @@ def _find_test_dependencies(project: Project) -> tuple[list[str], list[str], lis
             [name for name in names if purpose.fullmatch(name) or name in named]
             for names, named in (
                 (_list_extras(project), named_extras),
-                (list(get_table(manifest, "dependency-groups")), named_groups),
+                (list(read_object(manifest, "dependency-groups")), named_groups),
             )
         )
         files = [name for name in named_files if name in project.paths]
@@ -376,28 +379,30 @@ def _find_test_dependencies(project: Project) -> tuple[list[str], list[str], lis
 
 def _read_test_environment(project: Project, manifest: dict[str, Any]) -> dict[str, Any]:
     """Return the settings of the default test environment of tox or Hatch."""
-    hatch = get_table(manifest, "tool", "hatch", "envs")
+    hatch = read_object(manifest, "tool", "hatch", "envs")
     return (
         _read_section(project, "tox.ini", "testenv")
-        or get_table(manifest, "tool", "tox", "env_run_base")
-        or get_table(project.parse("tox.toml"), "env_run_base")
-        or get_table(hatch.get("hatch-test") or hatch.get("test") or hatch.get("default"))
+        or read_object(manifest, "tool", "tox", "env_run_base")
+        or read_object(project.parse("tox.toml"), "env_run_base")
+        or read_object(hatch.get("hatch-test") or hatch.get("test") or hatch.get("default"))
     )
 
 
 def _list_tool_groups(manifest: dict[str, Any], purpose: re.Pattern[str]) -> list[str]:
     """Return the requirements in the groups of Poetry, PDM and uv, which pip cannot read."""
-    tools = get_table(manifest, "tool")
+    tools = read_object(manifest, "tool")
     requirements = []
-    for name, group in get_table(tools, "poetry", "group").items():
+    for name, group in read_object(tools, "poetry", "group").items():
         if purpose.fullmatch(name):
-            requirements += _convert_poetry_dependencies(get_table(group, "dependencies"))
-    for name, group in get_table(tools, "pdm", "dev-dependencies").items():
+            requirements += _convert_poetry_dependencies(read_object(group, "dependencies"))
+    for name, group in read_object(tools, "pdm", "dev-dependencies").items():
         if purpose.fullmatch(name):
             requirements += list_strings(group)
     if purpose.fullmatch("dev"):
-        requirements += _convert_poetry_dependencies(get_table(tools, "poetry", "dev-dependencies"))
-        requirements += list_strings(get_table(tools, "uv").get("dev-dependencies"))
+        requirements += _convert_poetry_dependencies(
+            read_object(tools, "poetry", "dev-dependencies")
+        )
+        requirements += list_strings(read_object(tools, "uv").get("dev-dependencies"))
     return requirements
 
 
@@ -405,14 +410,14 @@ def _convert_poetry_dependencies(dependencies: dict[str, Any]) -> list[str]:
     """Return Poetry's dependencies as requirements, except for conditional and local ones."""
     requirements = []
     for name, value in dependencies.items():
-        if name == "python" or get_table(value).keys() - {"version", "extras"}:
+        if name == "python" or read_object(value).keys() - {"version", "extras"}:
             continue
-        version = str(get_table(value).get("version", value)).replace(" ", "")
+        version = str(read_object(value).get("version", value)).replace(" ", "")
         if fixed := re.match(r"\^((?:0\.)?\d+)|~(\d+(?:\.\d+)?)", version):
             version = f">={version[1:]},=={fixed[1] or fixed[2]}.*"
         elif version[:1].isdigit():
             version = f"=={version}"
-        extras = ",".join(list_strings(get_table(value).get("extras")))
+        extras = ",".join(list_strings(read_object(value).get("extras")))
         is_valid = re.fullmatch(r"[<>=!~][\w<>=!~.,*]+", version)
         requirements.append(
             name + (f"[{extras}]" if extras else "") + (version if is_valid else "")

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 from peer.agents.turns.directory import read_beginning
+from peer.extensions.engines.base.event_fields import read_object
 from peer.extensions.engines.catalog import list_programs
 from peer.extensions.engines.connect.server_definitions import REPOSITORY_FILE, parse_definition
 from peer.extensions.engines.json_editor import JsonError, parse_json
@@ -107,10 +108,9 @@ def read_mcp_servers(directory: str) -> dict[str, Any]:
     """Return the entries of a directory's `.mcp.json` by name, or raise `UsageError`."""
     text = read_beginning(directory, REPOSITORY_FILE, _MAX_SERVER_FILE_BYTES)
     try:
-        servers = parse_json(text or "{}").get("mcpServers")
+        return read_object(parse_json(text or "{}"), "mcpServers")
     except JsonError as error:
         raise UsageError(f"{REPOSITORY_FILE} is invalid ({error})", "correct it") from error
-    return servers if isinstance(servers, dict) else {}
 
 
 def format_approval(name: str, entry: object) -> str:

@@ -9,10 +9,11 @@ from typing import Any
 
 import click
 
+from peer.extensions.engines.base.event_fields import parse_object
 from peer.extensions.engines.base.waker import select_hook_waker
 from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS
 from peer.extensions.sessions.hooks import hooks
-from peer.extensions.sessions.hooks.prompt_hook import drop_inherited_settings, parse_payload
+from peer.extensions.sessions.hooks.prompt_hook import drop_inherited_settings
 from peer.extensions.sessions.runtime.waking import fail_wake
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation
@@ -104,4 +105,4 @@ def _read_hook_input() -> dict[str, Any]:
     """Return the JSON object on stdin, or an empty one if the input is missing or invalid."""
     if is_terminal(sys.stdin):
         return {}
-    return parse_payload(decode_text(sys.stdin.buffer.read(), "replace"))
+    return parse_object(decode_text(sys.stdin.buffer.read(), "replace"))

@@ -14,7 +14,6 @@ import json
 import os
 import shutil
 import subprocess
-import tempfile
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import asdict, field
@@ -37,17 +36,9 @@ from peer.extensions.engines.connect.config_io import (
     remove_temporary_file,
     replace_file,
 )
+from peer.extensions.engines.connect.plugin_status import start_outside_projects
+from peer.kernel.base.subprocesses import run_bounded
 from peer.kernel.base.text import one_line
-from peer.kernel.platform.process_trees import (
-    signal_process_tree,
-    start_process_tree,
-)
-from peer.kernel.platform.processes import KILL
-from peer.kernel.platform.programs import (
-    get_system_directory,
-    resolve_command,
-    restrict_search_path,
-)
 from peer.kernel.platform.shell import join_command
 from peer.kernel.storage.paths import make_private_folder, write_private
 from soma_protocol.errors import HomeError
@@ -60,6 +51,7 @@ COMMAND_TIMEOUT_SECONDS = 120
 
 _STATE_FILE = "state.json"
 _MAX_ERROR_CHARS = 300
+_MAX_OUTPUT_BYTES = 16 << 20
 
 
 class CommandError(ConfigFileError):
@@ -291,34 +283,18 @@ def _run_program(argv: Sequence[str], environment: Mapping[str, str]) -> str:
     """
     command_line = join_command(list(argv))
     remedy = "run it in a terminal to see the cause"
-    # Pipes would stay open for as long as any background process of the command runs.
-    with tempfile.TemporaryFile() as stdout, tempfile.TemporaryFile() as stderr:
-        try:
-            process = start_process_tree(
-                resolve_command(argv),
-                stdin=subprocess.DEVNULL,
-                stdout=stdout,
-                stderr=stderr,
-                # Agent programs also read and edit the settings of the current project.
-                cwd=get_system_directory(),
-                env=restrict_search_path({**os.environ, **environment}),
-            )
-        except OSError as error:
-            raise CommandError(f"cannot run `{command_line}` ({error.strerror})", remedy) from error
-        try:
-            exit_code = process.wait(COMMAND_TIMEOUT_SECONDS)
-        except subprocess.TimeoutExpired as error:
-            raise CommandError(f"`{command_line}` timed out", remedy) from error
-        finally:
-            if process.returncode is None:
-                signal_process_tree(process, KILL)
-                process.wait()
-        stdout.seek(0)
-        stderr.seek(0)
-        output = stdout.read().decode(errors="replace")
-        if exit_code:
-            reason = one_line(stderr.read().decode(errors="replace") or output, _MAX_ERROR_CHARS)
-            raise CommandError(f"`{command_line}` exited with {exit_code} ({reason})", remedy)
+    try:
+        process = start_outside_projects(argv, environment, subprocess.DEVNULL, subprocess.PIPE)
+    except OSError as error:
+        raise CommandError(f"cannot run `{command_line}` ({error.strerror})", remedy) from error
+    result = run_bounded(process, COMMAND_TIMEOUT_SECONDS, _MAX_OUTPUT_BYTES, allow_daemons=True)
+    output = result.stdout.decode(errors="replace")
+    if result.exceeded:
+        problem = "timed out" if result.exceeded == "time" else "printed too much"
+        raise CommandError(f"`{command_line}` {problem}", remedy)
+    if process.returncode:
+        reason = one_line(result.stderr or output, _MAX_ERROR_CHARS)
+        raise CommandError(f"`{command_line}` exited with {process.returncode} ({reason})", remedy)
     return output
 
 

@@ -11,8 +11,8 @@ import os
 import sqlite3
 import sys
 from collections.abc import Sequence
-from typing import Any
 
+from peer.extensions.engines.base.event_fields import parse_object
 from peer.extensions.sessions.hooks.fast_hook import read_input
 from peer.extensions.sessions.hooks.hooks import handle_hook
 from peer.interfaces.api.peer import Peer
@@ -39,7 +39,7 @@ def answer_prompt_hook(argv: Sequence[str]) -> bool:
         identity = Locator(home=home, name=options["--as"], environment={}).identity()
         drop_inherited_settings()
         peer = Peer(*identity, defer_key=True)
-        output = handle_hook(peer, argv[1], parse_payload(read_input())).output
+        output = handle_hook(peer, argv[1], parse_object(read_input())).output
         if output is not None:
             sys.stdout.write(f"{json.dumps(output)}\n")
             sys.stdout.flush()
@@ -58,12 +58,3 @@ def drop_inherited_settings() -> None:
     for name in list(os.environ):
         if name.startswith("PEER_") and name not in _CALLER_VARIABLES:
             del os.environ[name]
-
-
-def parse_payload(text: str) -> dict[str, Any]:
-    """Return the JSON object that a hook received, or an empty one if the text is invalid."""
-    try:
-        value = json.loads(text)
-    except ValueError:
-        return {}
-    return value if isinstance(value, dict) else {}

@@ -23,8 +23,9 @@ from peer.extensions.engines.base.engine import (
     HookedEngine,
     InterruptibleEngine,
 )
+from peer.extensions.engines.base.engine_events import clean_event
 from peer.extensions.engines.base.error_kinds import is_lost_session
-from peer.extensions.engines.base.event_fields import clean_event, clean_text, parse_object
+from peer.extensions.engines.base.event_fields import clean_text, parse_object
 from peer.extensions.engines.base.transcript import TranscriptEntry, append_transcript
 from peer.extensions.engines.base.turn_progress import TurnProgress
 from peer.extensions.engines.sandbox.policy import Sandbox

@@ -14,7 +14,7 @@ from peer.extensions.engines.base import command, turn_progress
 from peer.extensions.engines.base.command import CommandEngine
 from peer.extensions.engines.base.driver import decode_event
 from peer.extensions.engines.base.engine import EngineEvent
-from peer.extensions.engines.base.event_fields import clean_event
+from peer.extensions.engines.base.engine_events import clean_event
 from peer.extensions.engines.base.turn_progress import TurnProgress
 from peer.extensions.engines.programs.claude.engine import ClaudeEngine
 from peer.extensions.engines.programs.codex.engine import CodexEngine

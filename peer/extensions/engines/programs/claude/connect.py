@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Callable, Sequence
 from pathlib import PurePath
-from typing import Any
 
-from peer.extensions.engines.connect.config_documents import Json, invalid_file_error
+from peer.extensions.engines.connect.config_documents import Json
 from peer.extensions.engines.connect.config_files import (
     Placeholders,
+    RulesEntry,
     ServerEntry,
     SkillFile,
     VariablesEntry,
-    edit_object,
-    remove_elements,
 )
 from peer.extensions.engines.connect.connector import (
     IDENTITY_VARIABLES,
@@ -34,10 +31,8 @@ from peer.extensions.engines.connect.plugin_systems import (
     MARKETPLACE_NAME,
     PLUGIN_ID,
     REMOVE_MARKETPLACE,
-    PluginStatus,
     PluginSystem,
     build_marketplace,
-    require_list,
 )
 from peer.kernel.base.agent_access import CONFIGURATION_FILES, SECRET_FILES
 from peer.kernel.platform.shell import (
@@ -46,58 +41,20 @@ from peer.kernel.platform.shell import (
     join_posix,
     join_powershell,
 )
-from soma_protocol.records import record
 
 _SETTINGS = "~/.claude/settings.json"
+_MARKETPLACE_KEY = ("extraKnownMarketplaces", MARKETPLACE_NAME)
 _TOOL_PREFIX = "mcp__peer"
 _PLUGIN_TOOL_PREFIX = "mcp__plugin_peer_peer"
 
 
-@record
-class ClaudeRules:
-    """Allow or deny rules in Claude Code's settings. The user's ask and deny rules win.
-
-    Attributes:
-        file: The settings file.
-        action: The key of the rules in `permissions`.
-        list_rules: Returns the rules.
-        denies_home: Whether they protect the home, which `peer doctor` then points out.
-    """
-
-    file: str
-    action: str
-    list_rules: Callable[[Placeholders], Sequence[str]]
-    denies_home: bool = False
-
-    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """Return the settings text with the rules after the user's own."""
-
-        def add_rules(permissions: Json) -> None:
-            rules = permissions.setdefault(self.action, [])
-            if not isinstance(rules, list):
-                raise invalid_file_error(self.file, f"permissions.{self.action} is not a list")
-            rules += [rule for rule in self.list_rules(placeholders) if rule not in rules]
-
-        return edit_object(text, self.file, ("permissions",), add_rules)
-
-    def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """Return the settings text without the rules.
-
-        Only the transaction's record can tell them from identical rules that the user wrote.
-        """
-
-        def remove_rules(permissions: Json) -> None:
-            remove_elements(permissions, self.action, self.list_rules(placeholders))
-
-        return edit_object(text, self.file, ("permissions",), remove_rules)
-
-
-def _approve_tools(server: str) -> ClaudeRules:
+def _approve_tools(server: str) -> RulesEntry:
+    """Return allow rules for a server's pre-approved tools. The user's ask and deny rules win."""
     rules = [f"{server}__{tool}" for tool in PRE_APPROVED_TOOLS]
-    return ClaudeRules(_SETTINGS, "allow", lambda _: rules)
+    return RulesEntry(_SETTINGS, ("permissions",), lambda *_: {"allow": list(rules)})
 
 
-def _list_home_rules(placeholders: Placeholders) -> list[str]:
+def _build_home_rules(permissions: Json, placeholders: Placeholders) -> Json:
     """Return deny rules for the home's keys and settings, which also hold without the hooks.
 
     A deny rule has no exceptions, so one for the whole home would lock tasks out of their files.
@@ -106,42 +63,16 @@ def _list_home_rules(placeholders: Placeholders) -> list[str]:
     home = PurePath(os.path.realpath(str(placeholders["home"]))).as_posix()
     home = re.sub(r"\A(\w):", lambda drive: f"/{drive[1].lower()}", home)
     home = re.sub(r"[][*?]", r"\\\g<0>", home)
-    return [
-        *(f"Read(/{home}/{files})" for files in SECRET_FILES),
-        *(f"Edit(/{home}/{files})" for files in (*SECRET_FILES, *CONFIGURATION_FILES)),
-    ]
+    reads = [f"Read(/{home}/{files})" for files in SECRET_FILES]
+    edits = [f"Edit(/{home}/{files})" for files in (*SECRET_FILES, *CONFIGURATION_FILES)]
+    return {"deny": reads + edits}
 
 
-@record
-class ClaudePluginRestrictions:
-    """Copies of the user's ask and deny rules for the MCP tools, under their names in the plugin.
+def _rename_restrictions(permissions: Json, placeholders: Placeholders) -> Json:
+    """Return the user's ask and deny rules for the MCP server, under their names in the plugin.
 
     Without them, moving the server into the plugin would silently lift those restrictions.
     """
-
-    file: str
-
-    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """Return the settings text with a copy of each such rule."""
-
-        def add_rules(permissions: Json) -> None:
-            for action, copies in _rename_restrictions(permissions).items():
-                permissions[action] += [rule for rule in copies if rule not in permissions[action]]
-
-        return edit_object(text, self.file, ("permissions",), add_rules)
-
-    def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """Return the settings text without the copies."""
-
-        def remove_rules(permissions: Json) -> None:
-            for action, copies in _rename_restrictions(permissions).items():
-                remove_elements(permissions, action, copies)
-
-        return edit_object(text, self.file, ("permissions",), remove_rules)
-
-
-def _rename_restrictions(permissions: Json) -> dict[str, list[str]]:
-    """Return the ask and deny rules for the MCP server, renamed for the plugin, by action."""
     return {
         action: [
             rule.replace(_TOOL_PREFIX, _PLUGIN_TOOL_PREFIX, 1)
@@ -172,13 +103,6 @@ def _build_manifests(metadata: Json, server: Json, placeholders: Placeholders) -
     return build_marketplace(metadata, server) | {"monitors/monitors.json": [monitor]}
 
 
-def _parse_listing(listing: Any) -> PluginStatus | None:
-    for plugin in require_list(listing):
-        if plugin["id"] == PLUGIN_ID and plugin["scope"] == "user":
-            return PluginStatus(plugin["version"], plugin["enabled"] and not plugin.get("errors"))
-    return None
-
-
 _PLUGINS = PluginSystem(
     build_manifests=_build_manifests,
     server_file=".mcp.json",
@@ -192,19 +116,16 @@ _PLUGINS = PluginSystem(
         ("plugin", "update", PLUGIN_ID),
     ),
     list_arguments=("plugin", "list", "--json"),
-    parse_listing=_parse_listing,
-    source=(
-        _SETTINGS,
-        ("extraKnownMarketplaces", MARKETPLACE_NAME, "source", "path"),
-    ),
+    list_identity={"id": PLUGIN_ID, "scope": "user"},
+    source=(_SETTINGS, (*_MARKETPLACE_KEY, "source", "path")),
     namesakes=(
-        (_SETTINGS, ("extraKnownMarketplaces", MARKETPLACE_NAME)),
+        (_SETTINGS, _MARKETPLACE_KEY),
         ("~/.claude/plugins/known_marketplaces.json", (MARKETPLACE_NAME,)),
     ),
     keys={
         _SETTINGS: (
             ("enabledPlugins", PLUGIN_ID),
-            ("extraKnownMarketplaces", MARKETPLACE_NAME),
+            _MARKETPLACE_KEY,
         ),
         "~/.claude/plugins/installed_plugins.json": (("plugins", PLUGIN_ID),),
         "~/.claude/plugins/known_marketplaces.json": ((MARKETPLACE_NAME,),),
@@ -235,9 +156,12 @@ CONNECTOR = Connector(
     plugins=_PLUGINS,
     settings=(
         VariablesEntry(_SETTINGS, ("env",), IDENTITY_VARIABLES),
-        ClaudeRules(_SETTINGS, "deny", _list_home_rules, denies_home=True),
+        RulesEntry(_SETTINGS, ("permissions",), _build_home_rules, denies_home=True),
     ),
-    plugin_settings=(_approve_tools(_PLUGIN_TOOL_PREFIX), ClaudePluginRestrictions(_SETTINGS)),
+    plugin_settings=(
+        _approve_tools(_PLUGIN_TOOL_PREFIX),
+        RulesEntry(_SETTINGS, ("permissions",), _rename_restrictions),
+    ),
     standalone_settings=(_approve_tools(_TOOL_PREFIX),),
     hook_switch=(_SETTINGS, ("disableAllHooks",), True),
 )

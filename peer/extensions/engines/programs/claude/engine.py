@@ -25,6 +25,7 @@ from peer.extensions.engines.base.event_fields import (
     Json,
     has_early_stop,
     list_objects,
+    load_object,
     parse_object,
     read_number,
     read_object,
@@ -38,7 +39,7 @@ from peer.extensions.engines.base.transcript import (
     summarize_call,
 )
 from peer.extensions.engines.base.whole_agent import create_private_directory
-from peer.extensions.engines.programs.claude.waker import locate_claude_home, read_json
+from peer.extensions.engines.programs.claude.waker import locate_claude_home
 from peer.extensions.engines.sandbox.environment import select_variables
 from peer.extensions.engines.sandbox.launch import (
     Launch,
@@ -201,10 +202,8 @@ class ClaudeEngine(Engine):
 
         Claude Code ignores those settings with `--restricted`, so they must be passed explicitly.
         """
-        configured = _read_user_settings().get("env")
-        variables = dict(os.environ)
-        if isinstance(configured, dict):
-            variables |= {name: str(value) for name, value in configured.items()}
+        configured = read_object(_read_user_settings(), "env")
+        variables = dict(os.environ) | {name: str(value) for name, value in configured.items()}
         patterns = list(_LOGIN_VARIABLES)
         for switch, provider_patterns in _PROVIDER_VARIABLES.items():
             if variables.get(switch):
@@ -301,13 +300,13 @@ class ClaudeEngine(Engine):
 
     def handle_exit(self, exit_code: int) -> EngineEvent:
         """Return the error event for an exit of Claude Code in the middle of a turn."""
-        error = f"the agent exited with code {exit_code} without a result"
+        error = super().handle_exit(exit_code).error
         cause = _parse_assistant_event(self._failed_request).text or self._plain_line
         return self._classify_result(EngineEvent(error=f"{error}: {cause}" if cause else error), {})
 
 
 def _read_user_settings() -> Json:
-    return read_json(os.path.join(locate_claude_home(), "settings.json"))
+    return load_object(os.path.join(locate_claude_home(), "settings.json"))
 
 
 def _define_subagents(turn: EngineRequest, *, is_interactive: bool) -> list[str]:

@@ -8,11 +8,17 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 
 from peer.extensions.engines.base.engine import EngineEvent, EngineRequest
-from peer.extensions.engines.base.event_fields import Json, read_number, read_object
+from peer.extensions.engines.base.event_fields import (
+    Json,
+    get_number,
+    load_object,
+    read_number,
+    read_object,
+)
 from peer.extensions.engines.base.interface import Interface, SessionFile
 from peer.extensions.engines.base.transcript import TranscriptEntry
 from peer.extensions.engines.programs.claude.engine import ClaudeEngine
@@ -91,12 +97,11 @@ class ClaudeInterface(Interface):
         )
 
     def _read_status(self) -> None:
-        with suppress(OSError, TypeError, ValueError):  # The file may be half written.
-            status = dict(json.loads(self._status_path.read_bytes()))
-            if (session := str(status.get("session_id") or self._session)) != self._session:
-                self._session = session  # The user has run /clear.
-                self._file = None
-            self._record_cost(read_number(read_object(status, "cost").get("total_cost_usd")))
+        status = load_object(str(self._status_path))  # The file may be half written.
+        if (session := str(status.get("session_id") or self._session)) != self._session:
+            self._session = session  # The user has run /clear.
+            self._file = None
+        self._record_cost(get_number(status, "cost", "total_cost_usd"))
 
     def _record_cost(self, dollars: float) -> None:
         known = self._costs_by_session.get(self._session, 0)

@@ -13,9 +13,10 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Callable, Sequence
-from functools import cached_property, partial
+from functools import partial
 from typing import Any
 
+from peer.extensions.engines.base.event_fields import get_field, load_object
 from peer.extensions.engines.base.waker import (
     HookPayload,
     ProgramState,
@@ -25,7 +26,6 @@ from peer.extensions.engines.base.waker import (
     parse_options,
 )
 from peer.extensions.engines.programs.claude import monitor
-from peer.kernel.platform.processes import find_host_pid, read_command_line
 
 _SOCKET_TIMEOUT_S = 2
 _BYPASS_MODE = "bypassPermissions"
@@ -44,19 +44,13 @@ class ClaudeWaker(Waker):
 
     name = "claude"
 
-    @cached_property
-    def _host_pid(self) -> int:
-        return find_host_pid()
-
     def _is_scripted(self) -> bool:
         """Return whether Claude Code runs without a user."""
         entry_point = os.environ.get("CLAUDE_CODE_ENTRYPOINT", "cli")
         if entry_point.startswith("sdk") or entry_point in ("mcp", "claude-code-github-action"):
             return True
         # `claude -p` replaces an inherited "cli", but may keep the entry point of an editor.
-        return entry_point != "cli" and not {"-p", "--print"}.isdisjoint(
-            read_command_line(self._host_pid)
-        )
+        return entry_point != "cli" and not {"-p", "--print"}.isdisjoint(self.command_line)
 
     def identify(self) -> ProgramState | None:
         """Return the state at launch, or None for `claude -p` and the SDKs."""
@@ -64,13 +58,13 @@ class ClaudeWaker(Waker):
             return None
         return ProgramState(
             session_id=os.environ.get("CLAUDE_CODE_SESSION_ID"),
-            is_unattended=_may_bypass_prompts(read_command_line(self._host_pid)),
+            is_unattended=_may_bypass_prompts(self.command_line),
         )
 
     def inspect(self) -> ProgramState:
         """Return whether the session is busy or waits, according to Claude Code's status file."""
-        path = os.path.join(locate_claude_home(), "sessions", f"{self._host_pid}.json")
-        fields = read_json(path)
+        path = os.path.join(locate_claude_home(), "sessions", f"{self.host_pid}.json")
+        fields = load_object(path)
         status = str(fields.get("status"))
         since_ms = fields.get("statusUpdatedAt")
         is_waiting = status == "waiting" and fields.get("waitingFor") != _USER_DIALOG
@@ -84,8 +78,8 @@ class ClaudeWaker(Waker):
         from peer.kernel.platform.unix_sockets import HAS_UNIX_SOCKETS
 
         mechanisms = []
-        if monitor.is_running(self.folder, self._host_pid):
-            wake = partial(monitor.post_notice, self.folder, self._host_pid)
+        if monitor.is_running(self.folder, self.host_pid):
+            wake = partial(monitor.post_notice, self.folder, self.host_pid)
             mechanisms.append(WakeMechanism("plugin monitor", wake))
         if HAS_UNIX_SOCKETS and os.environ.get("CLAUDE_CODE_MESSAGING_SOCKET"):
             mechanisms.append(WakeMechanism("session socket", _send_to_socket))
@@ -108,7 +102,7 @@ class ClaudeWaker(Waker):
     def read_hook_mode(self, payload: HookPayload) -> bool | None:
         """Return whether prompts are bypassed. Plan mode does so if bypass mode is available."""
         if payload.get("permission_mode") == "plan":
-            return _may_bypass_prompts(read_command_line(self._host_pid)) is not False
+            return _may_bypass_prompts(self.command_line) is not False
         return super().read_hook_mode(payload)
 
     def is_user_exit_hook(self, payload: HookPayload) -> bool:
@@ -163,20 +157,8 @@ def _may_bypass_prompts(arguments: Sequence[str]) -> bool | None:
         os.path.join(locate_claude_home(), "settings.json"),
     )
     return _BYPASS_MODE in settings_option or any(
-        isinstance(permissions := read_json(path).get("permissions"), dict)
-        and permissions.get("defaultMode") == _BYPASS_MODE
-        for path in paths
+        get_field(load_object(path), "permissions", "defaultMode") == _BYPASS_MODE for path in paths
     )
-
-
-def read_json(path: str) -> dict[str, Any]:
-    """Return the object in a JSON file, or an empty one if the file is missing or invalid."""
-    try:
-        with open(path, "rb") as file:
-            value = json.load(file)
-    except (OSError, ValueError):
-        return {}
-    return value if isinstance(value, dict) else {}
 
 
 def locate_claude_home() -> str:

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-import json
 import os
 import subprocess
 from contextlib import suppress
-from typing import Any
 
 from peer.extensions.engines.connect.config_documents import Json
 from peer.extensions.engines.connect.config_files import (
     Placeholders,
+    RulesEntry,
     ServerEntry,
     SkillFile,
     VariablesEntry,
-    edit_object,
+    is_our_server,
     read_setting,
 )
 from peer.extensions.engines.connect.connector import (
@@ -37,94 +36,44 @@ from peer.extensions.engines.connect.plugin_systems import (
     MARKETPLACE_NAME,
     PLUGIN_ID,
     REMOVE_MARKETPLACE,
-    PluginStatus,
     PluginSystem,
     build_marketplace,
-    require_list,
 )
-from peer.extensions.engines.programs.codex.daemon import describe_protocol_problem
+from peer.extensions.engines.programs.codex.daemon import (
+    DaemonClient,
+    DaemonError,
+    describe_protocol_problem,
+)
 from peer.kernel.base.agent_access import SECRET_FILES
-from peer.kernel.base.version import VERSION
 from peer.kernel.platform.programs import find_program, get_system_directory
 from peer.service.findings import (
     Findings,
     finding_critical,
     finding_warn,
 )
-from soma_protocol.records import record
 
 _CONFIG = "~/.codex/config.toml"
 
 
-@record
-class CodexApprovals:
-    """The Codex settings that let it call the pre-approved MCP tools without asking the user.
-
-    A tool for which the user has chosen an approval mode is left alone.
-    """
-
-    file: str
-
-    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """Return the settings text with an approval mode for each pre-approved tool."""
-
-        def approve_tools(server: Json) -> None:
-            tools = server.get("tools", {})
-            if "default_tools_approval_mode" in server or not isinstance(tools, dict):
-                return
-            for tool in PRE_APPROVED_TOOLS:
-                if isinstance(tools.setdefault(tool, {}), dict):
-                    tools[tool].setdefault("approval_mode", "approve")
-            server["tools"] = tools
-
-        return edit_object(text, self.file, ("mcp_servers", "peer"), approve_tools)
-
-    def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """Return the text unchanged, because these settings go with the MCP server's entry."""
-        return text
+def _build_approvals() -> Json:
+    """Return the settings of a server whose pre-approved tools Codex calls without asking."""
+    return {"tools": {tool: {"approval_mode": "approve"} for tool in PRE_APPROVED_TOOLS}}
 
 
-@record
-class CodexHomeRules:
-    """Entries that hide the home's keys in each permission profile that the user has defined.
+def _approve_tools(server: Json, placeholders: Placeholders) -> Json:
+    """Return the approvals for our server, unless the user has chosen a mode for all its tools."""
+    is_open = is_our_server(server) and "default_tools_approval_mode" not in server
+    return _build_approvals() if is_open else {}
+
+
+def _build_home_rules(profiles: Json, placeholders: Placeholders) -> Json:
+    """Return the entries that hide the home's keys in each of the user's permission profiles.
 
     No profile is created, because selecting it would replace the user's choice of a sandbox.
     """
-
-    file: str
-    denies_home = True
-
-    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """Return the settings text with the entries in each profile."""
-
-        def add_rules(profiles: Json) -> None:
-            for profile in profiles.values():
-                if isinstance(profile, dict) and isinstance(
-                    rules := profile.setdefault("filesystem", {}), dict
-                ):
-                    for path in _list_secret_paths(placeholders):
-                        rules.setdefault(path, "deny")
-
-        return edit_object(text, self.file, ("permissions",), add_rules)
-
-    def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """Return the settings text without the entries."""
-
-        def remove_rules(profiles: Json) -> None:
-            for profile in profiles.values():
-                if isinstance(profile, dict) and isinstance(
-                    rules := profile.get("filesystem"), dict
-                ):
-                    for path in _list_secret_paths(placeholders):
-                        if rules.get(path) == "deny":
-                            del rules[path]
-
-        return edit_object(text, self.file, ("permissions",), remove_rules)
-
-
-def _list_secret_paths(placeholders: Placeholders) -> list[str]:
     home = os.path.realpath(str(placeholders["home"]))
-    return [os.path.join(home, files.removesuffix("/**")) for files in SECRET_FILES]
+    paths = [os.path.join(home, files.removesuffix("/**")) for files in SECRET_FILES]
+    return {name: {"filesystem": dict.fromkeys(paths, "deny")} for name in profiles}
 
 
 def query_hooks(agent: Connector) -> list[Json]:
@@ -133,28 +82,19 @@ def query_hooks(agent: Connector) -> list[Json]:
     Raises:
         PluginError: Codex is not on PATH, or does not list its hooks.
     """
-    requests = (
-        {
-            "id": 1,
-            "method": "initialize",
-            "params": {"clientInfo": {"name": "peer", "version": VERSION}},
-        },
-        {"method": "initialized"},
-        {"id": 2, "method": "hooks/list", "params": {"cwds": [get_system_directory()]}},
-    )
     with (
-        suppress(OSError, ValueError, LookupError, TypeError, AttributeError),
+        suppress(DaemonError, OSError, ValueError, LookupError, TypeError, AttributeError),
         start_program(agent, ("app-server",), {}, stderr=subprocess.DEVNULL) as process,
     ):
         assert process.stdin is not None
         assert process.stdout is not None
-        process.stdin.write("".join(f"{json.dumps(request)}\n" for request in requests).encode())
-        process.stdin.flush()  # The server stops as soon as its input is closed.
-        for line in process.stdout:
-            response = json.loads(line)
-            if response.get("id") == 2:
-                process.communicate()
-                return [dict(hook) for hook in response["result"]["data"][0]["hooks"]]
+        pipe = process.stdin.fileno()
+        client = DaemonClient(
+            lambda line: os.write(pipe, f"{line}\n".encode()), process.stdout.readline
+        )
+        hooks = client.list_hooks(get_system_directory())
+        process.communicate()  # The server stops as soon as its input is closed.
+        return hooks
     raise PluginError("Codex does not list its hooks")
 
 
@@ -198,15 +138,7 @@ def _build_windows_hook(posix: str, powershell: str) -> Json:
 
 
 def _build_manifests(metadata: Json, server: Json, placeholders: Placeholders) -> Json:
-    approvals = {tool: {"approval_mode": "approve"} for tool in PRE_APPROVED_TOOLS}
-    return build_marketplace(metadata, server | {"tools": approvals})
-
-
-def _parse_listing(listing: Any) -> PluginStatus | None:
-    for plugin in require_list(listing["installed"]):
-        if plugin["pluginId"] == PLUGIN_ID:
-            return PluginStatus(plugin["version"], plugin["enabled"])
-    return None
+    return build_marketplace(metadata, server | _build_approvals())
 
 
 _PLUGINS = PluginSystem(
@@ -219,7 +151,8 @@ _PLUGINS = PluginSystem(
     refresh_steps=(("plugin", "add", PLUGIN_ID),),
     # Without the filter, a broken marketplace of the user's would make the command fail.
     list_arguments=("plugin", "list", "--marketplace", MARKETPLACE_NAME, "--json"),
-    parse_listing=_parse_listing,
+    list_path=("installed",),
+    list_identity={"pluginId": PLUGIN_ID},
     source=(_CONFIG, ("marketplaces", MARKETPLACE_NAME, "source")),
     namesakes=((_CONFIG, ("marketplaces", MARKETPLACE_NAME)),),
     keys={_CONFIG: (("plugins", PLUGIN_ID), ("marketplaces", MARKETPLACE_NAME))},
@@ -254,9 +187,9 @@ CONNECTOR = Connector(
     plugins=_PLUGINS,
     settings=(
         VariablesEntry(_CONFIG, ("shell_environment_policy", "set"), IDENTITY_VARIABLES),
-        CodexHomeRules(_CONFIG),
+        RulesEntry(_CONFIG, ("permissions",), _build_home_rules, denies_home=True),
     ),
-    standalone_settings=(CodexApprovals(_CONFIG),),
+    standalone_settings=(RulesEntry(_CONFIG, ("mcp_servers", "peer"), _approve_tools),),
     hook_switch=(_CONFIG, ("features", "hooks"), False),
     check_manual_steps=_check_trust,
     check_health=_check_daemon,

@@ -12,16 +12,13 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from peer.extensions.engines.programs.codex.transcript import bypasses_prompts
 from peer.kernel.base.version import VERSION
 from peer.kernel.platform.unix_sockets import create_unix_socket
-
-if TYPE_CHECKING:
-    from websocket import WebSocket
 
 SOCKET_PATH = os.path.join("app-server-control", "app-server-control.sock")
 SERVER_NAME = "peer"
@@ -38,17 +35,16 @@ class RequestRefusedError(DaemonError):
 
 
 class DaemonClient:
-    """One connection to the daemon. Use it only inside `connect_daemon`."""
+    """One connection to an app server: the daemon, or a process that was started for a query."""
 
-    def __init__(self, connection: WebSocket) -> None:
-        self._connection = connection
+    def __init__(self, send: Callable[[str], object], receive: Callable[[], str | bytes]) -> None:
+        """Perform the handshake, given the functions that write and read one message."""
+        self._send = send
+        self._receive = receive
         self._request_id = 0
-
-    def initialize(self) -> None:
-        """Perform the handshake that must precede all other requests."""
         client = {"name": "peer", "version": VERSION}
         self._call("initialize", clientInfo=client, capabilities={"experimentalApi": True})
-        self._connection.send(json.dumps({"method": "initialized"}))
+        send(json.dumps({"method": "initialized"}))
 
     def list_threads(self) -> list[dict[str, Any]]:
         """Return the loaded threads that a user opened, without subagents and internal threads."""
@@ -92,7 +88,7 @@ class DaemonClient:
 
     def list_hooks(self, directory: str) -> list[dict[str, Any]]:
         """Return the hooks that are configured for a directory, trusted or not."""
-        return list(self._call("hooks/list", cwds=[directory])["data"][0]["hooks"])
+        return list(map(dict, self._call("hooks/list", cwds=[directory])["data"][0]["hooks"]))
 
     def queue_message(self, thread_id: str, text: str, message_id: str) -> None:
         """Queue a message that starts a turn once the thread is idle, as `codex queue` does."""
@@ -106,9 +102,9 @@ class DaemonClient:
     def _call(self, method: str, **parameters: object) -> Any:
         self._request_id += 1
         request = {"id": self._request_id, "method": method, "params": parameters}
-        self._connection.send(json.dumps(request))
+        self._send(json.dumps(request))
         for _ in range(_MAX_SKIPPED_MESSAGES):
-            message = json.loads(self._connection.recv())
+            message = json.loads(self._receive())
             # Notifications and approval requests have a method. They are meant for the terminal.
             if "method" in message or message["id"] != self._request_id:
                 continue
@@ -157,9 +153,7 @@ def connect_daemon(codex_home: str) -> Iterator[DaemonClient]:
                 suppress_origin=True,
                 skip_utf8_validation=True,  # It is slow, and decoding validates the text anyway.
             )
-            client = DaemonClient(connection)
-            client.initialize()
-            yield client
+            yield DaemonClient(connection.send, connection.recv)
             connection.send_close()
     except (OSError, WebSocketException) as error:
         raise DaemonError(f"cannot reach the Codex daemon: {error}") from error

@@ -213,7 +213,7 @@ class CodexEngine(Engine):
 
     def handle_exit(self, exit_code: int) -> EngineEvent:
         """Return the error event for an exit of Codex in the middle of a turn."""
-        error = f"the agent exited with code {exit_code} without a result: {self._plain_line}"
+        error = f"{super().handle_exit(exit_code).error}: {self._plain_line}"
         return self._add_usage(EngineEvent(error=self._error or error.removesuffix(": ")))
 
 

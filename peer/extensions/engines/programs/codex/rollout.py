@@ -7,12 +7,15 @@ interface, so a missing file or field only means that Codex's wording decides.
 
 from __future__ import annotations
 
+import os
+from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
 from peer.extensions.engines.base.engine import EngineEvent, ErrorKind, UsageWindow
 from peer.extensions.engines.base.error_kinds import classify_status
-from peer.extensions.engines.base.event_fields import Json, parse_object, read_number, read_object
+from peer.extensions.engines.base.event_fields import Json, read_number, read_object
+from peer.extensions.engines.base.interface import SessionFile
 from peer.extensions.engines.programs.codex.transcript import find_transcript
 from soma_protocol.records import replace
 
@@ -32,12 +35,12 @@ class Rollout:
     def __init__(self, codex_home: str, session: str, *, resumed: bool) -> None:
         self._codex_home = codex_home
         self._session = session
-        self._path = ""
-        self._offset = 0
         self._limits: Json = {}
+        self._file: SessionFile | None = None
         if resumed:  # The usage that earlier turns recorded is out of date.
             with suppress(OSError, ValueError):
-                self._offset = self._locate().stat().st_size
+                if path := find_transcript(codex_home, session):
+                    self._file = SessionFile(Path(path), os.path.getsize(path))
 
     def complete_event(self, event: EngineEvent) -> EngineEvent:
         """Add the newly recorded model, usage and error class to an event."""
@@ -74,23 +77,13 @@ class Rollout:
             if (window := read_object(self._limits.get(name)))
         )
 
-    def _locate(self) -> Path:
-        self._path = self._path or find_transcript(self._codex_home, self._session)
-        if not self._path:
-            raise FileNotFoundError(self._session)
-        return Path(self._path)
-
-    def _read_payloads(self) -> list[Json]:
-        payloads = []
-        with suppress(OSError, ValueError), self._locate().open("rb") as file:
-            file.seek(self._offset)
-            for line in file:
-                if line.endswith(b"\n"):  # Otherwise Codex is still writing it.
-                    self._offset += len(line)
-                    record = parse_object(line.decode(errors="replace"))
-                    # Only the payload of an event has a type of its own.
-                    payloads.append({"type": record.get("type")} | read_object(record, "payload"))
-        return payloads
+    def _read_payloads(self) -> Iterator[Json]:
+        with suppress(ValueError):  # The program may have printed any ID.
+            if not self._file and (path := find_transcript(self._codex_home, self._session)):
+                self._file = SessionFile(Path(path))
+        for record in self._file.read_records() if self._file else ():
+            # Only the payload of an event has a type of its own.
+            yield {"type": record.get("type")} | read_object(record, "payload")
 
 
 def count_tokens(usage: Json) -> int:

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import os
 import socket
-import subprocess
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import Any
@@ -30,8 +29,8 @@ from peer.extensions.engines.programs.codex.daemon import (
     connect_daemon,
 )
 from peer.kernel.base.clock import SystemClock, SystemEntropy
+from peer.kernel.base.subprocesses import run_command
 from peer.kernel.platform.processes import find_host_pid, list_open_files, read_command_line
-from peer.kernel.platform.programs import resolve_command
 
 _TERMINAL_SERVER_NAME = "codex_tui"  # Each terminal serves its threads some tools on a local port.
 _LOCK_DIRECTORY = "thread-writer-locks"  # It has a file for each loaded thread.
@@ -283,17 +282,10 @@ class FileThread:
         )
 
     def _wake(self, notice: str) -> None:
-        try:
-            subprocess.run(
-                resolve_command(["codex", "queue", "--thread", self._id, "--message", notice]),
-                stdin=subprocess.DEVNULL,
-                capture_output=True,
-                env={**os.environ, "CODEX_HOME": self._codex_home},
-                timeout=_COMMAND_TIMEOUT_S,
-                check=True,
-            )
-        except subprocess.SubprocessError as error:
-            raise WakeError("`codex queue` failed") from error
+        command = ["codex", "queue", "--thread", self._id, "--message", notice]
+        environment = {**os.environ, "CODEX_HOME": self._codex_home}
+        if error := run_command(command, _COMMAND_TIMEOUT_S, None, environment).error:
+            raise WakeError(f"`codex queue` {error}")
 
 
 CodexThread = DaemonThread | FileThread

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-from typing import Any
 
 from peer.extensions.engines.connect.config_documents import Json
 from peer.extensions.engines.connect.config_files import (
@@ -27,9 +26,7 @@ from peer.extensions.engines.connect.hook_settings import (
 from peer.extensions.engines.connect.permissions import PRE_APPROVED_TOOLS
 from peer.extensions.engines.connect.plugin_systems import (
     PLUGIN_NAME,
-    PluginStatus,
     PluginSystem,
-    require_list,
 )
 
 _SETTINGS = "~/.gemini/settings.json"
@@ -59,13 +56,6 @@ def _build_manifests(metadata: Json, server: Json, placeholders: Placeholders) -
     return {"gemini-extension.json": metadata | {"mcpServers": {"peer": server}}}
 
 
-def _parse_listing(listing: Any) -> PluginStatus | None:
-    for extension in require_list(listing):
-        if extension["name"] == PLUGIN_NAME:
-            return PluginStatus(extension["version"], extension["isActive"])
-    return None
-
-
 _EXTENSIONS = PluginSystem(
     build_manifests=_build_manifests,
     server_file="gemini-extension.json",
@@ -76,7 +66,8 @@ _EXTENSIONS = PluginSystem(
     list_arguments=("extensions", "list", "--output-format", "json"),
     # `extensions disable` affects only the directories below the user's home.
     list_directory="~/.gemini",
-    parse_listing=_parse_listing,
+    list_identity={"name": PLUGIN_NAME},
+    enabled_key="isActive",
     source=(_LINK_FILE, ("source",)),
     namesakes=(
         (_LINK_FILE, ("source",)),

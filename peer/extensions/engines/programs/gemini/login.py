@@ -12,7 +12,6 @@ import json
 import os
 import re
 import socket
-import subprocess
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
@@ -22,7 +21,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from peer.extensions.engines.base.event_fields import get_text
 from peer.extensions.engines.json_editor import JsonError, parse_json
-from peer.kernel.platform.programs import find_program
+from peer.kernel.base.subprocesses import run_command
 from peer.kernel.platform.system import build_keychain_query
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record
@@ -201,9 +200,7 @@ def _read_stored_key(directory: Path) -> str:
     Only this entry is taken from the store, which also has the tokens of the user's MCP servers.
     """
     for read_entry in (_read_file_keychain, _read_system_keychain):
-        with suppress(
-            InvalidTag, KeyError, OSError, TypeError, ValueError, subprocess.TimeoutExpired
-        ):
+        with suppress(InvalidTag, KeyError, OSError, TypeError, ValueError):
             return str(json.loads(read_entry(directory))["token"]["accessToken"])
     return ""
 
@@ -219,16 +216,5 @@ def _read_file_keychain(directory: Path) -> str:
 
 
 def _read_system_keychain(directory: Path) -> str:
-    name, *arguments = build_keychain_query(_KEYCHAIN_SERVICE, _KEYCHAIN_ACCOUNT)
-    program = find_program(name)
-    if program is None:
-        return ""
-    return subprocess.run(
-        [program, *arguments],
-        cwd=directory,
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        encoding="utf-8",
-        timeout=_KEYCHAIN_TIMEOUT_S,
-        check=False,
-    ).stdout
+    query = build_keychain_query(_KEYCHAIN_SERVICE, _KEYCHAIN_ACCOUNT)
+    return run_command(query, _KEYCHAIN_TIMEOUT_S, str(directory), os.environ).output

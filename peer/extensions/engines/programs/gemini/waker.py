@@ -13,7 +13,7 @@ import zlib
 from functools import cached_property
 
 from peer.extensions.engines.base.waker import HookPayload, ProgramState, Waker, parse_options
-from peer.kernel.platform.processes import find_host_pid, read_command_line, uses_terminal
+from peer.kernel.platform.processes import uses_terminal
 
 _SESSION_VARIABLE = "GEMINI_SESSION_ID"  # Only hooks have it.
 _OWN_EVENTS = ("BeforeAgent", "AfterAgent", "BeforeTool", "AfterTool")
@@ -29,20 +29,12 @@ class GeminiWaker(Waker):
     reports_lost_context = False
 
     @cached_property
-    def _host_pid(self) -> int:
-        return find_host_pid()
-
-    @cached_property
-    def _command_line(self) -> list[str]:
-        return read_command_line(self._host_pid)
-
-    @cached_property
     def _is_scripted(self) -> bool:
-        options = parse_options(self._command_line)
+        options = parse_options(self.command_line)
         if any(option in options for option in _SCRIPT_OPTIONS):
             return True
         is_in_ci = "true" in (os.environ.get("CI"), os.environ.get("GITHUB_ACTIONS"))
-        return is_in_ci or not uses_terminal(self._host_pid)
+        return is_in_ci or not uses_terminal(self.host_pid)
 
     def identify(self) -> ProgramState | None:
         """Return the state at launch, or None for `gemini -p` and for redirected runs."""
@@ -86,9 +78,9 @@ class GeminiWaker(Waker):
 
         Gemini CLI ignores a setting that selects this mode, so the command line is enough.
         """
-        if not self._command_line:
+        if not self.command_line:
             return None
-        options = parse_options(self._command_line)
+        options = parse_options(self.command_line)
         mode = options.get("approval-mode", "default")
         return "y" in options or "yolo" in options or mode not in _MODES_WITH_PROMPTS
 

@@ -6,60 +6,35 @@ import json
 import os
 from fnmatch import fnmatchcase
 
+from peer.extensions.engines.base.event_fields import read_object
 from peer.extensions.engines.connect.config_documents import Json
 from peer.extensions.engines.connect.config_files import (
     GeneratedFile,
     Placeholders,
+    RulesEntry,
     ServerEntry,
     SkillFile,
-    edit_object,
 )
 from peer.extensions.engines.connect.connector import IDENTITY_VARIABLES, ConfigDirectory, Connector
 from peer.extensions.engines.connect.permissions import PROMPTED_TOOLS
 from peer.kernel.base.version import PEER_COMMAND
-from soma_protocol.records import record
 
 _CONFIG = "~/.config/opencode/opencode.json"
 _EMPTY_SETTINGS = "const SETTINGS = {}"
 
 
-@record
-class OpencodePrompts:
-    """The opencode rules that make it ask the user before it calls a task-related MCP tool.
+def _build_prompts(config: Json, placeholders: Placeholders) -> Json:
+    """Return an "ask" rule for each task tool, because opencode runs any that no rule mentions.
 
-    Without them, opencode runs any MCP tool that no rule mentions.
+    The last matching rule wins, so a tool that one of the user's patterns covers gets none.
     """
-
-    file: str
-
-    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
-        """Return the settings text with an "ask" rule for each task tool that has no rule yet."""
-
-        def add_rules(config: Json) -> None:
-            rules = config.setdefault("permission", {})
-            if not isinstance(rules, dict):
-                return  # The user has chosen one action for all tools.
-            for tool in PROMPTED_TOOLS:
-                # The last matching rule wins, so a new rule could override the user's "deny".
-                if not any(fnmatchcase(f"peer_{tool}", pattern) for pattern in rules):
-                    rules[f"peer_{tool}"] = "ask"
-
-        return edit_object(text, self.file, (), add_rules)
-
-    def remove_from(self, text: str, placeholders: Placeholders) -> str:
-        """Return the settings text without the rules that prompt for the task tools."""
-
-        def remove_rules(config: Json) -> None:
-            rules = config.get("permission")
-            if not isinstance(rules, dict) or rules == {}:
-                return
-            for tool in PROMPTED_TOOLS:
-                if rules.get(f"peer_{tool}") == "ask":
-                    del rules[f"peer_{tool}"]
-            if not rules:
-                del config["permission"]
-
-        return edit_object(text, self.file, (), remove_rules)
+    rules = read_object(config, "permission")
+    prompts = {
+        name: "ask"
+        for name in (f"peer_{tool}" for tool in PROMPTED_TOOLS)
+        if name in rules or not any(fnmatchcase(name, pattern) for pattern in rules)
+    }
+    return {"permission": prompts}
 
 
 def _build_plugin(placeholders: Placeholders) -> str:
@@ -102,7 +77,7 @@ CONNECTOR = Connector(
     ),
     skill=SkillFile("~/.config/opencode/skills/peer/SKILL.md"),
     script=GeneratedFile("~/.config/opencode/plugins/peer.js", "//", _build_plugin),
-    standalone_settings=(OpencodePrompts(_CONFIG),),
+    standalone_settings=(RulesEntry(_CONFIG, (), _build_prompts),),
     notes=(
         (
             "by default, opencode runs commands and edits files without asking, also when a"

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
 from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -20,7 +19,7 @@ from pathlib import Path
 from peer.extensions.engines.acp.engine import AcpEngine, AcpInterface
 from peer.extensions.engines.acp.job import SERVER_NAME
 from peer.extensions.engines.base.engine import Engine, EngineRequest
-from peer.extensions.engines.base.event_fields import Json
+from peer.extensions.engines.base.event_fields import Json, get_field
 from peer.extensions.engines.base.interface import Interface
 from peer.extensions.engines.base.whole_agent import (
     AgentSetup,
@@ -40,7 +39,7 @@ from peer.extensions.engines.programs.opencode.login import (
 from peer.extensions.engines.sandbox.launch import Launch
 from peer.kernel.base.clock import SystemClock
 from peer.kernel.base.config.settings import strip_privileged_variables
-from peer.kernel.platform.programs import resolve_command
+from peer.kernel.base.subprocesses import run_command
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
@@ -73,8 +72,7 @@ class OpencodeEngine(AcpEngine):
         """Return the variables of the default provider, and the one that its settings refer to."""
         with suppress(UsageError):  # A launch reports it.
             login = load_opencode_login("")
-            options = login.settings.get("options")
-            key = options.get("apiKey") if isinstance(options, dict) else None
+            key = get_field(login.settings, "options", "apiKey")
             referenced = {name: value for name, value in os.environ.items() if key and value == key}
             return login.variables | referenced
         return {}
@@ -231,17 +229,8 @@ def _renew_login(login: OpencodeLogin, home: str) -> None:
         "OPENCODE_DB": ":memory:",
         "OPENCODE_CONFIG_CONTENT": json.dumps(_build_config(login) | {"permission": {"*": "deny"}}),
     }
-    with suppress(subprocess.TimeoutExpired):
-        subprocess.run(
-            resolve_command([OpencodeEngine.program, "run", "Reply with OK."]),
-            cwd=home,
-            env=environment,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL,
-            stderr=subprocess.DEVNULL,
-            timeout=_RENEWAL_TIMEOUT_S,
-            check=False,
-        )
+    command = [OpencodeEngine.program, "run", "Reply with OK."]
+    run_command(command, _RENEWAL_TIMEOUT_S, home, environment)
 
 
 def create_interface(task_folder: str) -> Interface:

@@ -11,10 +11,9 @@ import json
 import os
 import re
 from collections.abc import Iterator, Mapping
-from contextlib import suppress
 from pathlib import Path
 
-from peer.extensions.engines.base.event_fields import Json, read_object
+from peer.extensions.engines.base.event_fields import Json, parse_object, read_object
 from peer.extensions.engines.json_editor import JsonError, parse_json
 from peer.extensions.engines.sandbox.environment import select_variables
 from soma_protocol.errors import UsageError
@@ -109,7 +108,7 @@ def load_opencode_login(model: str) -> OpencodeLogin:
     """
     config = _load_config()
     accounts = _load_accounts()
-    catalogue = _parse_leniently(_read_text(locate_catalogue()))
+    catalogue = parse_object(_read_text(locate_catalogue()))
     default_model = _find_default_model(config, accounts, catalogue)
     provider = (model if "/" in model else default_model).partition("/")[0]
     provider = provider or next(_list_usable_providers(config, accounts, catalogue))
@@ -190,15 +189,7 @@ def _parse_config(text: str, source: str, directory: Path) -> Json:
 
 def _load_accounts() -> Json:
     path = _locate_directory("XDG_DATA_HOME", ".local/share") / "auth.json"
-    return _parse_leniently(os.environ.get("OPENCODE_AUTH_CONTENT") or _read_text(path))
-
-
-def _parse_leniently(text: str) -> Json:
-    """Parse one of opencode's own files. It also treats a damaged one as empty."""
-    with suppress(ValueError):
-        if isinstance(document := json.loads(text), dict):
-            return document
-    return {}
+    return parse_object(os.environ.get("OPENCODE_AUTH_CONTENT") or _read_text(path))
 
 
 def _find_default_model(config: Json, accounts: Json, catalogue: Json) -> str:
@@ -207,7 +198,7 @@ def _find_default_model(config: Json, accounts: Json, catalogue: Json) -> str:
     if model := agent.get("model") or config.get("model"):
         return str(model)
     path = _locate_directory("XDG_STATE_HOME", ".local/state") / "model.json"
-    recent = _parse_leniently(_read_text(path)).get("recent")
+    recent = parse_object(_read_text(path)).get("recent")
     usable = {
         *_list_usable_providers(config, accounts, catalogue),
         *(name for name in catalogue if _has_any_variable(name, config, catalogue)),

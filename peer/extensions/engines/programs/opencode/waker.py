@@ -15,7 +15,6 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Mapping, Sequence
-from functools import cached_property
 from typing import Any
 
 from peer.extensions.engines.base.waker import (
@@ -26,7 +25,6 @@ from peer.extensions.engines.base.waker import (
     Waker,
     parse_options,
 )
-from peer.kernel.platform.processes import find_host_pid, read_command_line
 
 _WINDOW_VARIABLE = "PEER_OPENCODE_WINDOW"  # The plugin's id of the window; empty for a script.
 _CHANNEL_VARIABLE = "PEER_OPENCODE_CHANNEL"  # "PORT TOKEN"; empty if the plugin could not listen.
@@ -41,14 +39,7 @@ class OpencodeWaker(Waker):
     name = "opencode"
     prefers_waking = True  # opencode reports the end of a turn only once the turn is over.
 
-    def __init__(self, folder: str) -> None:
-        """Create a waker for the peer in the directory `folder`."""
-        super().__init__(folder)
-        self._plugin_problem = ""
-
-    @cached_property
-    def _command_line(self) -> list[str]:
-        return read_command_line(find_host_pid())
+    _plugin_problem = ""
 
     def identify(self) -> ProgramState | None:
         """Return the state at launch, or None for `opencode run` and opencode's servers."""
@@ -86,9 +77,9 @@ class OpencodeWaker(Waker):
 
     def _decide_mode(self, report: Mapping[str, Any]) -> bool:
         """Return whether the plugin's report or the command line shows a bypass, or is unclear."""
-        if not self._command_line or report.get("bypasses") is not False:
+        if not self.command_line or report.get("bypasses") is not False:
             return True
-        return not parse_options(self._command_line).keys().isdisjoint(_BYPASS_OPTIONS)
+        return not parse_options(self.command_line).keys().isdisjoint(_BYPASS_OPTIONS)
 
     def _wake(self, notice: str) -> None:
         self._call_plugin(notice=notice)
@@ -116,7 +107,7 @@ class OpencodeWaker(Waker):
 
     def _read_start_options(self) -> dict[str, str | bool | None]:
         """Return the options that choose the first turn's context. Plugins cannot see them."""
-        options = parse_options(self._command_line)
+        options = parse_options(self.command_line)
         return {
             "agent": options.get("agent"),
             "model": options.get("model") or options.get("m"),
