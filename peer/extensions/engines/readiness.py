@@ -6,9 +6,7 @@ from collections.abc import Iterable
 from contextlib import closing, suppress
 
 from peer.extensions.engines.connect.connector import list_connectors
-from peer.extensions.engines.connect.plugin_status import is_logged_out
-from peer.extensions.engines.selection.billing import list_withheld_keys
-from peer.extensions.engines.selection.engines import get_engine, list_missing_secrets
+from peer.extensions.engines.selection.engines import get_engine, lacks_login, list_missing_secrets
 from peer.extensions.engines.selection.status import list_engine_programs, list_installed_engines
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.storage.paths import Identity
@@ -42,14 +40,9 @@ def _check_logins(peer: LocalPeer) -> Findings:
         check = f"login {agent.name}"
         engine = get_engine(peer, agent.name)
         secrets = list(load_account(peer, "").secrets)
-        usable_keys = set(engine.paid_keys).difference(list_withheld_keys(peer, engine))
         if needed := list_missing_secrets(peer, agent.name, engine, secrets):
             text = f"{agent.title} needs your shell's {needed[0]}, which a scheduler lacks"
             yield finding_warn(check, text, "store the login in the agent's own settings")
-        elif (
-            usable_keys.isdisjoint(engine.login_environment())
-            and not engine.uses_custom_endpoint()
-            and is_logged_out(agent)
-        ):
+        elif lacks_login(peer, agent.name):
             text = f"{agent.title} is not logged in"
             yield finding_warn(check, text, f"run `{engine.login_command}`")

@@ -228,7 +228,7 @@ def _subtract_rules(settings: Json, rules: Json) -> None:
             # An outer object, such as a profile, means something even if it is empty.
             is_unused = not value and not any(isinstance(each, dict) for each in rule.values())
         else:
-            is_unused = isinstance(rule, str) and value == rule
+            is_unused = value == rule and not isinstance(rule, list | dict)
         if is_unused:
             del settings[key]
 
