@@ -350,11 +350,10 @@ def test_hook_output_quotes_text_from_other_peers(cli: PeerCli) -> None:
     turn = '{"stop_hook_active": false}'
     start = cli("hook", "SessionStart", "--as", "core").json["hookSpecificOutput"]
     stop = cli("hook", "Stop", "--as", "core", stdin=turn).json["hookSpecificOutput"]
-    assert os.devnull not in stop["additionalContext"]
     cli("halt", "core", "--reason", hostile.replace("\n", " "))
     denial = cli("hook", "BeforeTool", "--as", "core").json
 
-    for prompt in (start["additionalContext"], denial["reason"]):
+    for prompt in (start["additionalContext"], stop["additionalContext"], denial["reason"]):
         lines = [line for line in prompt.splitlines() if os.devnull in line]
         assert lines
         assert all(line.startswith("| ") and " @" not in line for line in lines)
