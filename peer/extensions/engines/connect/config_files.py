@@ -226,7 +226,8 @@ def _subtract_rules(settings: Json, rules: Json) -> None:
         elif isinstance(rule, dict) and isinstance(value, dict) and value:
             _subtract_rules(value, rule)
             # An outer object, such as a profile, means something even if it is empty.
-            is_unused = not value and not any(isinstance(each, dict) for each in rule.values())
+            is_outer = any(isinstance(each, dict) for each in rule.values())
+            is_unused = not (settings[key] or is_outer)
         else:
             is_unused = value == rule and not isinstance(rule, list | dict)
         if is_unused:
