@@ -20,8 +20,8 @@ from pathlib import Path
 
 from benchmarks.handover import MACHINES, Team, wait_until
 from benchmarks.measure import print_verdict
-from peer.extensions.engines.base.event_fields import Json
 from peer.extensions.engines.file_names import TRANSCRIPT
+from peer.extensions.engines.json_fields import Json
 from peer.extensions.tasks.task_paths import CONVERSATION
 from peer.kernel.base.version import PEER_COMMAND
 

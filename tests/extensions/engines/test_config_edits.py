@@ -22,6 +22,7 @@ from peer.extensions.engines.connect.config_files import (
     ConfigEntry,
     ServerEntry,
 )
+from peer.extensions.engines.connect.connector import load_connector
 from peer.extensions.engines.json_editor import JsonError, list_comments, parse_json, update_json
 from tests.support.agents.config_entries import ValueEntry, make_list_entry
 
@@ -208,3 +209,13 @@ def test_revert_of_appended_lines_keeps_the_text_before_and_after_them(
         "SKILL.md", before=before, after=after, current=current, stripped=current
     )
     assert reverted == before + later
+
+
+@pytest.mark.parametrize("table", ["permissions.work", "permissions.work.filesystem"])
+def test_removing_the_home_rules_keeps_an_empty_codex_profile(table: str) -> None:
+    rules = load_connector("codex").settings[-1]
+    placeholders = {"home": "home"}
+    text = rules.add_to(f"[{table}]\n", placeholders, [])
+    assert "deny" in text
+    remainder = parse_config(rules.remove_from(text, placeholders), rules.file)
+    assert remainder == {"permissions": {"work": {"filesystem": {}}}}

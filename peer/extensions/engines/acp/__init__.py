@@ -4,7 +4,7 @@
 reads prompts and notes from stdin, and prints one `EngineEvent` per line. Everything that the agent
 sends is untrusted. The driver offers it neither files nor a terminal, and opens no path for it.
 
-Messages are read with `base.event_fields`, because the SDK's models reject a whole message for
+Messages are read with `json_fields`, because the SDK's models reject a whole message for
 one unknown value, which could hide a tool call or the end of a turn.
 
 The worker imports `engine` and `permissions`, which do not load the SDK.

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 
 from peer.extensions.engines.acp.job import AGENT_VARIABLE_PREFIX, Job
-from peer.extensions.engines.base.event_fields import Json
+from peer.extensions.engines.json_fields import Json
 from peer.kernel.base.caller import RUN_VARIABLES
 from peer.kernel.base.text import one_line
 from peer.kernel.platform.process_trees import (

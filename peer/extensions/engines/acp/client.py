@@ -21,7 +21,7 @@ from peer.extensions.engines.acp.session_setup import initialize_agent, open_ses
 from peer.extensions.engines.acp.tool_calls import ToolCall
 from peer.extensions.engines.base.driver import print_event
 from peer.extensions.engines.base.engine import EngineEvent
-from peer.extensions.engines.base.event_fields import Json, get_field, get_text, list_objects
+from peer.extensions.engines.json_fields import Json, get_field, get_text, list_objects
 from peer.kernel.base.clock import SystemClock
 
 MAX_PROVIDER_ERRORS = 3  # In a row, without any progress.

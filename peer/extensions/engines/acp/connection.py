@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from importlib.util import find_spec, module_from_spec
 
 from peer.extensions.engines.acp.agent_process import AgentProcess
-from peer.extensions.engines.base.event_fields import Json
+from peer.extensions.engines.json_fields import Json
 
 METHOD_NOT_FOUND = -32601
 

@@ -31,7 +31,7 @@ from typing import Literal
 
 from peer.extensions.engines.acp.job import Job
 from peer.extensions.engines.acp.tool_calls import ToolCall, describe_content, get_kind, list_paths
-from peer.extensions.engines.base.event_fields import Json, get_text
+from peer.extensions.engines.json_fields import Json, get_text
 from peer.extensions.engines.wire import MAX_QUESTION_CHARS
 from peer.kernel.base.untrusted import quote_untrusted
 

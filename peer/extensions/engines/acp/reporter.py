@@ -6,14 +6,14 @@ from peer.extensions.engines.acp.job import Job
 from peer.extensions.engines.acp.tool_calls import ToolCall, describe_output
 from peer.extensions.engines.base.driver import print_event
 from peer.extensions.engines.base.engine import EngineEvent
-from peer.extensions.engines.base.event_fields import (
+from peer.extensions.engines.base.transcript import EntryKind, TranscriptEntry, summarize_call
+from peer.extensions.engines.json_fields import (
     Json,
     get_field,
     get_number,
     get_text,
     list_objects,
 )
-from peer.extensions.engines.base.transcript import EntryKind, TranscriptEntry, summarize_call
 
 MAX_MESSAGE_CHARS = 500_000  # With every character escaped, its event still fits into one line.
 MAX_TRACKED_CALLS = 1_000

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from peer.extensions.engines.acp.connection import Connection, RpcError
 from peer.extensions.engines.acp.failures import describe_request_error
 from peer.extensions.engines.acp.job import SERVER_NAME, Job
-from peer.extensions.engines.base.event_fields import Json, get_field, get_text, list_objects
+from peer.extensions.engines.json_fields import Json, get_field, get_text, list_objects
 from peer.kernel.base.version import VERSION
 from soma_protocol.errors import UsageError
 

@@ -6,8 +6,8 @@ import json
 import re
 
 from peer.extensions.engines.acp.job import SERVER_NAME
-from peer.extensions.engines.base.event_fields import Json, get_field, get_text, list_objects
 from peer.extensions.engines.base.transcript import format_tool_input
+from peer.extensions.engines.json_fields import Json, get_field, get_text, list_objects
 
 MAX_DETAIL_CHARS = 20_000
 _KINDS = ("read", "search", "think", "edit", "delete", "move", "execute", "fetch", "switch_mode")

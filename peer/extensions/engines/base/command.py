@@ -29,7 +29,7 @@ from peer.extensions.engines.base.error_kinds import (
     is_engine_notice,
     select_cause,
 )
-from peer.extensions.engines.base.event_fields import (
+from peer.extensions.engines.json_fields import (
     Json,
     clean_text,
     has_early_stop,

@@ -9,8 +9,8 @@ import re
 from typing import get_args
 
 from peer.extensions.engines.base.engine import EngineEvent, ErrorKind, UsageWindow
-from peer.extensions.engines.base.event_fields import Json, clean_text, read_number, read_text
 from peer.extensions.engines.base.transcript import TranscriptEntry
+from peer.extensions.engines.json_fields import Json, clean_text, read_number, read_text
 from soma_protocol.records import field_names, replace
 
 _MAX_WINDOWS = 10

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Protocol
 
 from peer.extensions.engines.base.engine import EngineEvent, EngineRequest
-from peer.extensions.engines.base.event_fields import Json, parse_object
+from peer.extensions.engines.json_fields import Json, parse_object
 from peer.extensions.engines.sandbox.launch import Launch
 
 

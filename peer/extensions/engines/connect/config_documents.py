@@ -13,13 +13,13 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from peer.extensions.engines.base.event_fields import read_object
 from peer.extensions.engines.json_editor import (
     Dialect,
     list_comments,
     parse_json,
     update_json,
 )
+from peer.extensions.engines.json_fields import read_object
 from soma_protocol.errors import SomaError
 
 Json = dict[str, Any]

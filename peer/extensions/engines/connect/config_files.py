@@ -14,7 +14,6 @@ from copy import deepcopy
 from difflib import unified_diff
 from typing import Any, Protocol
 
-from peer.extensions.engines.base.event_fields import get_field
 from peer.extensions.engines.connect.config_documents import (
     ConfigFileError,
     Json,
@@ -26,6 +25,7 @@ from peer.extensions.engines.connect.config_documents import (
     update_config,
 )
 from peer.extensions.engines.connect.config_io import read_optional_file
+from peer.extensions.engines.json_fields import get_field
 from soma_protocol.records import record
 
 Placeholders = Mapping[str, str | list[str]]  # The values for `{…}` in the entries of a program.
@@ -217,17 +217,17 @@ class RulesEntry:
                 self._merge_rules(value, rule)
 
 
-def _subtract_rules(settings: Json, rules: Json) -> None:
+def _subtract_rules(settings: Json, rules: Json, *, is_nested: bool = False) -> None:
     for key, rule in rules.items():
         value = settings.get(key)
         if isinstance(rule, list) and isinstance(value, list) and value:
             settings[key] = subtract_elements(value, rule)
             is_unused = not settings[key]
         elif isinstance(rule, dict) and isinstance(value, dict) and value:
-            _subtract_rules(value, rule)
-            # An outer object, such as a profile, means something even if it is empty.
-            is_outer = any(isinstance(each, dict) for each in rule.values())
-            is_unused = not (settings[key] or is_outer)
+            _subtract_rules(value, rule, is_nested=True)
+            # Nested objects, such as a profile and its tables, may be the user's even if empty.
+            has_nested = any(isinstance(each, dict) for each in rule.values())
+            is_unused = not (settings[key] or is_nested or has_nested)
         else:
             is_unused = value == rule and not isinstance(rule, list | dict)
         if is_unused:

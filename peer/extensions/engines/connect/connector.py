@@ -18,7 +18,6 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from peer.extensions.engines.base.event_fields import read_object
 from peer.extensions.engines.catalog import get_program, list_programs
 from peer.extensions.engines.connect.config_documents import ConfigFileError, KeyPath, parse_config
 from peer.extensions.engines.connect.config_files import (
@@ -33,6 +32,7 @@ from peer.extensions.engines.connect.plugin_systems import (
     PluginSystem,
 )
 from peer.extensions.engines.json_editor import Dialect
+from peer.extensions.engines.json_fields import read_object
 from peer.kernel.storage.paths import expand_user_path
 from peer.service.findings import Findings
 from soma_protocol.records import record

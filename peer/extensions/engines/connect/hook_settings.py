@@ -15,10 +15,10 @@ import re
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from peer.extensions.engines.base.event_fields import list_objects, read_object
 from peer.extensions.engines.connect.config_documents import Json, invalid_file_error
 from peer.extensions.engines.connect.config_files import Placeholders, edit_object
 from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS
+from peer.extensions.engines.json_fields import list_objects, read_object
 from peer.kernel.base.version import PEER_COMMAND
 from peer.kernel.platform.shell import (
     HAS_WINDOWS_SHELLS,

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import field
 
-from peer.extensions.engines.base.event_fields import get_field
 from peer.extensions.engines.connect.config_documents import Json, KeyPath
 from peer.extensions.engines.connect.config_files import Placeholders
+from peer.extensions.engines.json_fields import get_field
 from soma_protocol.records import record
 
 PLUGIN_NAME = "peer"

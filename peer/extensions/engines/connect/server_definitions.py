@@ -13,10 +13,10 @@ from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import Any
 
-from peer.extensions.engines.base.event_fields import read_object
 from peer.extensions.engines.connect.connector import list_connectors
 from peer.extensions.engines.git.command import Git
 from peer.extensions.engines.json_editor import JsonError, parse_json
+from peer.extensions.engines.json_fields import read_object
 from peer.extensions.engines.wire import MAX_TOOL_DEFINITION_CHARS
 from peer.kernel.base.secrets import SecretDetector, list_credentials, list_labelled_values
 from peer.kernel.platform.shell import join_posix

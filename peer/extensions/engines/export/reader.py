@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import NamedTuple, Protocol
 
 from peer.extensions.engines.base.conversation import ConversationEntry
-from peer.extensions.engines.base.event_fields import Json, get_text, parse_object
 from peer.extensions.engines.base.transcript import format_tool_input
+from peer.extensions.engines.json_fields import Json, get_text, parse_object
 
 MAX_LINE_BYTES = 4 << 20  # Without images. Parsing may need twenty times as much memory.
 MAX_PARTS = 1_000

@@ -10,8 +10,8 @@ from peer.agents.turns.limits import compute_remaining_budget
 from peer.agents.turns.result import TurnResult
 from peer.extensions.engines.base.engine import EngineEvent, EngineRequest, InterruptibleEngine
 from peer.extensions.engines.base.engine_events import clean_event
-from peer.extensions.engines.base.event_fields import clean_text
 from peer.extensions.engines.base.turn_progress import TurnProgress
+from peer.extensions.engines.json_fields import clean_text
 from peer.extensions.engines.sandbox.policy import Sandbox
 from peer.extensions.engines.sandbox.refusals import RefusalFinder
 from peer.extensions.engines.sandbox.spawn import build_unconfined_environment, start_process

@@ -9,9 +9,9 @@ from typing import Any
 
 import click
 
-from peer.extensions.engines.base.event_fields import parse_object
 from peer.extensions.engines.base.waker import select_hook_waker
 from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS
+from peer.extensions.engines.json_fields import parse_object
 from peer.extensions.sessions.hooks import hooks
 from peer.extensions.sessions.hooks.prompt_hook import drop_inherited_settings
 from peer.extensions.sessions.runtime.waking import fail_wake

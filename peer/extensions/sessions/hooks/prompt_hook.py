@@ -12,7 +12,7 @@ import sqlite3
 import sys
 from collections.abc import Sequence
 
-from peer.extensions.engines.base.event_fields import parse_object
+from peer.extensions.engines.json_fields import parse_object
 from peer.extensions.sessions.hooks.fast_hook import read_input
 from peer.extensions.sessions.hooks.hooks import handle_hook
 from peer.interfaces.api.peer import Peer

@@ -15,9 +15,9 @@ from dataclasses import field
 from typing import NamedTuple
 
 from peer.extensions.engines.base.engine import Subagent
-from peer.extensions.engines.base.event_fields import Json, list_objects, read_object
 from peer.extensions.engines.catalog import list_equipment_paths
 from peer.extensions.engines.json_editor import JsonError, parse_json
+from peer.extensions.engines.json_fields import Json, list_objects, read_object
 from peer.extensions.engines.references import (
     MAX_REFERENCE_DEPTH,
     is_file_name,

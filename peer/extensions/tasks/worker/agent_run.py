@@ -25,9 +25,9 @@ from peer.extensions.engines.base.engine import (
 )
 from peer.extensions.engines.base.engine_events import clean_event
 from peer.extensions.engines.base.error_kinds import is_lost_session
-from peer.extensions.engines.base.event_fields import clean_text, parse_object
 from peer.extensions.engines.base.transcript import TranscriptEntry, append_transcript
 from peer.extensions.engines.base.turn_progress import TurnProgress
+from peer.extensions.engines.json_fields import clean_text, parse_object
 from peer.extensions.engines.sandbox.policy import Sandbox
 from peer.extensions.engines.selection import rate_limits
 from peer.extensions.engines.selection.billing import describe_api_keys, estimate_cost

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from functools import partial
 
-from peer.extensions.engines.base.event_fields import clean_text
+from peer.extensions.engines.json_fields import clean_text
 from peer.extensions.engines.sandbox.policy import Sandbox
 from peer.extensions.engines.sandbox.probe import update_sandbox_problem
 from peer.extensions.tasks.dispatch.select_engine import reject_task

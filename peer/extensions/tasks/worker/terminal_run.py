@@ -15,10 +15,10 @@ from typing import Any
 
 from peer.extensions.engines.base.engine import EngineEvent, EngineRequest
 from peer.extensions.engines.base.engine_events import clean_event
-from peer.extensions.engines.base.event_fields import clean_text
 from peer.extensions.engines.base.interface import Interface
 from peer.extensions.engines.base.transcript import TranscriptEntry, append_transcript
 from peer.extensions.engines.catalog import get_program
+from peer.extensions.engines.json_fields import clean_text
 from peer.extensions.engines.sandbox.launch import Launch
 from peer.extensions.engines.sandbox.spawn import resolve_launch
 from peer.extensions.tasks.lifecycle import transitions

@@ -12,8 +12,8 @@ import os
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
-from peer.extensions.engines.base.event_fields import Json, read_object, read_text
 from peer.extensions.engines.base.transcript import TranscriptEntry
+from peer.extensions.engines.json_fields import Json, read_object, read_text
 from peer.extensions.memory.selection.selector import record_shown, select_insights
 from peer.extensions.memory.triggers.errors import shorten_output
 from peer.extensions.memory.triggers.tool_calls import list_named_paths, read_outcome

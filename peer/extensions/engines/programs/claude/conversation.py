@@ -13,7 +13,6 @@ from itertools import islice
 from pathlib import Path
 
 from peer.extensions.engines.base.conversation import ConversationEntry
-from peer.extensions.engines.base.event_fields import Json, get_text, list_objects, read_object
 from peer.extensions.engines.export.reader import (
     GAP,
     INTERRUPTION,
@@ -24,6 +23,7 @@ from peer.extensions.engines.export.reader import (
     describe_error,
     read_records,
 )
+from peer.extensions.engines.json_fields import Json, get_text, list_objects, read_object
 
 _MAX_HEADER_RECORDS = 100
 _MAX_QUEUED_PROMPTS = 20

@@ -21,7 +21,15 @@ from peer.extensions.engines.base.engine import (
     UsageWindow,
 )
 from peer.extensions.engines.base.error_kinds import classify_status
-from peer.extensions.engines.base.event_fields import (
+from peer.extensions.engines.base.reset_times import parse_reset_value
+from peer.extensions.engines.base.transcript import (
+    TranscriptEntry,
+    format_tool_input,
+    format_tool_output,
+    summarize_call,
+)
+from peer.extensions.engines.base.whole_agent import create_private_directory
+from peer.extensions.engines.json_fields import (
     Json,
     has_early_stop,
     list_objects,
@@ -31,14 +39,6 @@ from peer.extensions.engines.base.event_fields import (
     read_object,
     read_text,
 )
-from peer.extensions.engines.base.reset_times import parse_reset_value
-from peer.extensions.engines.base.transcript import (
-    TranscriptEntry,
-    format_tool_input,
-    format_tool_output,
-    summarize_call,
-)
-from peer.extensions.engines.base.whole_agent import create_private_directory
 from peer.extensions.engines.programs.claude.waker import locate_claude_home
 from peer.extensions.engines.sandbox.environment import select_variables
 from peer.extensions.engines.sandbox.launch import (

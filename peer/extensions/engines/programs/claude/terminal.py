@@ -12,15 +12,15 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from peer.extensions.engines.base.engine import EngineEvent, EngineRequest
-from peer.extensions.engines.base.event_fields import (
+from peer.extensions.engines.base.interface import Interface, SessionFile
+from peer.extensions.engines.base.transcript import TranscriptEntry
+from peer.extensions.engines.json_fields import (
     Json,
     get_number,
     load_object,
     read_number,
     read_object,
 )
-from peer.extensions.engines.base.interface import Interface, SessionFile
-from peer.extensions.engines.base.transcript import TranscriptEntry
 from peer.extensions.engines.programs.claude.engine import ClaudeEngine
 from peer.extensions.engines.programs.claude.waker import locate_claude_home
 from peer.extensions.engines.sandbox.launch import Launch

@@ -16,7 +16,6 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
-from peer.extensions.engines.base.event_fields import get_field, load_object
 from peer.extensions.engines.base.waker import (
     HookPayload,
     ProgramState,
@@ -25,6 +24,7 @@ from peer.extensions.engines.base.waker import (
     Waker,
     parse_options,
 )
+from peer.extensions.engines.json_fields import get_field, load_object
 from peer.extensions.engines.programs.claude import monitor
 
 _SOCKET_TIMEOUT_S = 2

@@ -12,14 +12,6 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from peer.extensions.engines.base.conversation import ConversationEntry
-from peer.extensions.engines.base.event_fields import (
-    Json,
-    get_text,
-    list_objects,
-    parse_object,
-    read_number,
-    read_object,
-)
 from peer.extensions.engines.export.reader import (
     GAP,
     INTERRUPTION,
@@ -29,6 +21,14 @@ from peer.extensions.engines.export.reader import (
     describe_call,
     describe_error,
     read_records,
+)
+from peer.extensions.engines.json_fields import (
+    Json,
+    get_text,
+    list_objects,
+    parse_object,
+    read_number,
+    read_object,
 )
 from peer.extensions.engines.programs.codex.transcript import is_interactive
 

@@ -19,7 +19,6 @@ from tomlkit.exceptions import TOMLKitError
 
 from peer.extensions.engines.base.engine import Engine, EngineEvent, EngineRequest
 from peer.extensions.engines.base.error_kinds import classify_message
-from peer.extensions.engines.base.event_fields import Json, parse_object, read_object, read_text
 from peer.extensions.engines.base.transcript import (
     TranscriptEntry,
     format_tool_input,
@@ -27,6 +26,7 @@ from peer.extensions.engines.base.transcript import (
     summarize_call,
 )
 from peer.extensions.engines.connect.environment import REMOTE_VARIABLES
+from peer.extensions.engines.json_fields import Json, parse_object, read_object, read_text
 from peer.extensions.engines.programs.codex.connect import CONNECTOR
 from peer.extensions.engines.programs.codex.rollout import Rollout, count_tokens
 from peer.extensions.engines.sandbox.environment import select_variables

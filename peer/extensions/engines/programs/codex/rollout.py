@@ -14,8 +14,8 @@ from pathlib import Path
 
 from peer.extensions.engines.base.engine import EngineEvent, ErrorKind, UsageWindow
 from peer.extensions.engines.base.error_kinds import classify_status
-from peer.extensions.engines.base.event_fields import Json, read_number, read_object
 from peer.extensions.engines.base.interface import SessionFile
+from peer.extensions.engines.json_fields import Json, read_number, read_object
 from peer.extensions.engines.programs.codex.transcript import find_transcript
 from soma_protocol.records import replace
 

@@ -15,7 +15,6 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from peer.extensions.engines.base.engine import EngineEvent, EngineRequest
-from peer.extensions.engines.base.event_fields import Json, read_object
 from peer.extensions.engines.base.interface import Interface, SessionFile
 from peer.extensions.engines.base.transcript import (
     TranscriptEntry,
@@ -23,6 +22,7 @@ from peer.extensions.engines.base.transcript import (
     format_tool_output,
     summarize_call,
 )
+from peer.extensions.engines.json_fields import Json, read_object
 from peer.extensions.engines.programs.codex.engine import (
     PRIVATE_HOME,
     CodexEngine,

@@ -6,7 +6,6 @@ import json
 import os
 from fnmatch import fnmatchcase
 
-from peer.extensions.engines.base.event_fields import read_object
 from peer.extensions.engines.connect.config_documents import Json
 from peer.extensions.engines.connect.config_files import (
     GeneratedFile,
@@ -17,6 +16,7 @@ from peer.extensions.engines.connect.config_files import (
 )
 from peer.extensions.engines.connect.connector import IDENTITY_VARIABLES, ConfigDirectory, Connector
 from peer.extensions.engines.connect.permissions import PROMPTED_TOOLS
+from peer.extensions.engines.json_fields import read_object
 from peer.kernel.base.version import PEER_COMMAND
 
 _CONFIG = "~/.config/opencode/opencode.json"

@@ -19,7 +19,6 @@ from pathlib import Path
 from peer.extensions.engines.acp.engine import AcpEngine, AcpInterface
 from peer.extensions.engines.acp.job import SERVER_NAME
 from peer.extensions.engines.base.engine import Engine, EngineRequest
-from peer.extensions.engines.base.event_fields import Json, get_field
 from peer.extensions.engines.base.interface import Interface
 from peer.extensions.engines.base.whole_agent import (
     AgentSetup,
@@ -29,6 +28,7 @@ from peer.extensions.engines.base.whole_agent import (
     prepare_state_directory,
 )
 from peer.extensions.engines.json_editor import JsonError, parse_json
+from peer.extensions.engines.json_fields import Json, get_field
 from peer.extensions.engines.programs.opencode.connect import CONNECTOR
 from peer.extensions.engines.programs.opencode.login import (
     OpencodeLogin,
