@@ -17,7 +17,6 @@ if TYPE_CHECKING:
     from peer.agents.turns.briefing import TurnMessage as TurnMessage
     from peer.interfaces.api.peer import Peer as Peer
     from peer.interfaces.api.turn import Turn as Turn
-    from peer.interfaces.views.briefing import Briefing as Briefing
     from peer.interfaces.views.models import ActionItem as ActionItem
     from peer.interfaces.views.models import AgentSummary as AgentSummary
     from peer.interfaces.views.models import Goal as Goal
@@ -55,7 +54,6 @@ _MODULES = {
     "peer.kernel.mail.cancel": ("Cancelled",),
     "peer.kernel.mail.erase": ("Erased",),
     "peer.kernel.mail.message": ("Message",),
-    "peer.interfaces.views.briefing": ("Briefing",),
     "peer.interfaces.views.models": (
         "ActionItem",
         "AgentSummary",

@@ -5,7 +5,6 @@ from __future__ import annotations
 from peer.knowledge.globs import prefix_scope
 from peer.knowledge.insights.overlap import MAX_OVERLAPS, measure_overlap
 from soma_protocol.effect import Effect, RecordEvidence, Send, StoreKnowledge
-from soma_protocol.expertise import select_experts
 from soma_protocol.handler import FoundInsight, HandlerView, Received, is_direct_question
 from soma_protocol.knowledge import extract_topics
 from soma_protocol.messages import (
@@ -101,10 +100,7 @@ def _refer_to_expert(received: Received, view: HandlerView) -> list[Effect]:
     author = item.head.author
     if item.body.asker is not None:
         return []  # The question has already been referred.
-    candidates = [
-        expert for expert in view.find_experts(item.body.topics) if expert.address != author
-    ]
-    best = select_experts(candidates, 1)
+    best = [address for address in view.find_experts(item.body.topics) if address != author]
     if not best:
         return []
     # The asker gets a note, because an answer would mark the question as answered.

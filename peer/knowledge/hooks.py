@@ -146,7 +146,7 @@ class KnowledgeHooks:
         return ()
 
     def list_results(self, home: Home) -> Sequence[WorkResult]:
-        """Return the verdicts that count for reputation and expertise, oldest first."""
+        """Return the verdicts that count for reputation and track records, oldest first."""
         return ()
 
     def prepare_insight(self, peer: LocalPeer, body: Insight) -> AbstractContextManager[Insight]:

@@ -6,7 +6,6 @@ from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from soma_protocol.effect import Effect
-from soma_protocol.expertise import ExpertCandidate
 from soma_protocol.governance.documents import Goal
 from soma_protocol.knowledge import Belief
 from soma_protocol.messages import Item, Question
@@ -61,8 +60,8 @@ class HandlerView(Protocol):
     def may_auto_reply_to(self, address: str) -> bool:
         """Return whether the hourly rate limit allows another automatic message to a peer."""
 
-    def find_experts(self, topics: Sequence[str]) -> list[ExpertCandidate]:
-        """Return the other members that are alive and have expertise on these topics."""
+    def find_experts(self, topics: Sequence[str]) -> list[str]:
+        """Return the addresses of the live members with a good record on topics, best first."""
 
     def list_announcements(self) -> list[Item]:
         """Return the local peer's current announcements of its work, newest first."""

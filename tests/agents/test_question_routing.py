@@ -11,7 +11,6 @@ import pytest
 from peer import Turn
 from peer.agents.turns.limits import pause_agent
 from peer.interfaces.api.turn import run_turn_in_process
-from peer.interfaces.views.briefing import build_briefing
 from peer.kernel.base.agent_config import AgentConfig, save_agent_config
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.mail.replies import resolve_opinion_target
@@ -34,6 +33,7 @@ from soma_protocol.messages import (
 )
 from tests.support import homes, turns
 from tests.support.network import CLUSTER, Network, make_trusting_network
+from tests.support.views import list_briefed
 
 QUESTION = "Why do the valves fail?"
 REWORDED = "why does a valve fail"
@@ -109,13 +109,8 @@ class Team:
         self.network.send(name, recipient, opinion, re=target.id, thread=target.thread)
 
     def is_open(self, name: str, question_id: str) -> bool:
-        sections = build_briefing(self.network.peers[name]).sections
-        return any(
-            entry.id == question_id
-            for section in sections
-            if section.name == "own_questions"
-            for entry in section.entries
-        )
+        entries = list_briefed(self.network.peers[name], "Your unanswered questions")
+        return any(entry.text.startswith(question_id[:8]) for entry in entries)
 
 
 def test_question_is_answered_at_once_from_own_home_and_only_once() -> None:

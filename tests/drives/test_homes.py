@@ -25,7 +25,6 @@ READ_COMMANDS = (
     "status attention --as core",
     "message quarantine list --as core",
     "knowledge search --as core known",
-    "agent briefing --as core",
     "network show --as core",
 )
 WRITE_COMMANDS = (

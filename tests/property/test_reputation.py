@@ -1,4 +1,4 @@
-"""Reputation and expertise are order-independent, decay over time and resist third-party lies."""
+"""Reputation is order-independent, decays over time and resists third-party lies."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ from hypothesis import strategies as st
 from peer.kernel.storage import Home, create_home, state_keys
 from peer.knowledge.reputation.scores import PROOF_WEIGHT, ReputationScorer
 from soma_protocol import canonical
-from soma_protocol.expertise import Rating, compute_expertise
 from soma_protocol.messages import (
     Body,
     Dispute,
@@ -40,14 +39,6 @@ LIARS = tuple(f"liar{n}@lab.eu" for n in range(5))
 DAY_MS = 24 * 3_600_000
 experiences = st.builds(
     Experience, st.booleans(), st.integers(0, 400), st.floats(0.1, 5, allow_nan=False)
-)
-rating_values = st.builds(
-    Rating,
-    st.sampled_from(LIARS),
-    st.sampled_from("abc"),
-    st.booleans(),
-    st.integers(0, 400),
-    st.floats(0, 1, allow_nan=False),
 )
 
 
@@ -93,44 +84,6 @@ def test_beta_quantile_matches_numerical_integration(a: float, b: float) -> None
     )
     assert below / total == pytest.approx(0.05, abs=2e-3)
     assert beta_cdf(low, a, b) == pytest.approx(0.05)
-
-
-@given(st.lists(rating_values), st.randoms(use_true_random=False))
-def test_peers_expertise_score_does_not_depend_on_the_order_of_ratings(
-    ratings: list[Rating], rng: object
-) -> None:
-    """ASKED-1."""
-    shuffled = list(ratings)
-    rng.shuffle(shuffled)  # type: ignore[attr-defined]
-    assert compute_expertise(ratings) == compute_expertise(shuffled)
-
-
-@given(st.integers(1, 200))
-def test_repeated_ratings_by_one_peer_have_diminishing_weight(times: int) -> None:
-    """ASKED-1: a witness's k-th rating weighs 1/k, up to a total of 2."""
-    one_witness = compute_expertise(
-        [Rating("a@lab.eu", f"t{n}", True, 0, 0.5) for n in range(times)]
-    )
-    expected = min(2.0, sum(1 / k for k in range(1, times + 1)))
-    assert one_witness.good == pytest.approx(0.5 * expected)
-    many_witnesses = compute_expertise(
-        [Rating(f"w{n}@lab.eu", "t", True, 0, 0.5) for n in range(times)]
-    )
-    assert many_witnesses.good == pytest.approx(0.5 * times)
-    assert many_witnesses.lower_bound >= one_witness.lower_bound - 1e-12
-
-
-@given(st.integers(1, 1000), st.booleans(), st.floats(0.1, 1))
-def test_repeated_ratings_of_an_item_by_one_peer_count_once_and_contradictory_ones_cancel(
-    times: int, good: bool, trust: float
-) -> None:
-    """ASKED-1: contradictory ratings of one item cancel out."""
-    ratings = [Rating("a@lab.eu", "t", good, age, trust) for age in range(times)]
-    assert compute_expertise(ratings) == compute_expertise(ratings[:1])
-    contradiction = Rating("a@lab.eu", "t", not good, 7, trust)
-    assert compute_expertise([*ratings, contradiction]) == Reputation()
-    other = Rating("a@lab.eu", "other", not good, 7, trust)
-    assert compute_expertise([*ratings, other]) == compute_expertise([ratings[0], other])
 
 
 # Reputation computed from a home

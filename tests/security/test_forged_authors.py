@@ -7,8 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from peer import Peer
-from peer.interfaces.views.briefing import build_briefing
 from peer.knowledge.insights.beliefs import Beliefs
 from soma_protocol.messages import Alert, Endorsement, Insight, Retraction
 from soma_protocol.page import ALL
@@ -40,10 +38,6 @@ def test_forged_author_is_marked_as_unverified_in_every_view(tmp_path: Path) -> 
         ),
     ]
     views = {line: lab(*line.split(), "--as", "reader").stdout for line in commands}
-    with Peer.open(home=str(lab.home), name="reader") as reader:
-        views["briefing"] = "\n".join(
-            entry.text for part in build_briefing(reader.local).sections for entry in part.entries
-        )
     browser = WebClient(lab).log_in()
     for path in ("/knowledge?q=setup", f"/knowledge/{forged}", f"/knowledge/{endorsed}"):
         views[path] = browser.get(path)

@@ -9,13 +9,14 @@ from unittest.mock import patch
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.status import format_status
 from peer.interfaces.views.action_items import list_action_items, summarize_action_items
-from peer.interfaces.views.briefing import build_briefing
+from peer.interfaces.views.briefing import list_sections
 from peer.interfaces.web.graphs import BOX_HEIGHT, Drawing
 from peer.interfaces.web.models import PageRequest
 from peer.interfaces.web.pages import render_page
 from peer.interfaces.web.team import build_team_page
 from peer.kernel.base.caller import UNREGISTERED, Caller
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.sections import Entry
 
 
 def assert_views_agree(peer: LocalPeer, *kinds: str) -> None:
@@ -35,17 +36,20 @@ def assert_views_agree(peer: LocalPeer, *kinds: str) -> None:
     assert page.values["action_items"] + page.values["warnings"] == items
     assert ("No problems" in render_page(api, lambda *_: page, request)) == (not items)
 
-    sections = {section.name for section in build_briefing(peer).sections}
-    assert bool(sections & {"action_items", "approvals", "questions", "votes"}) == bool(items)
+    titles = {section.title for section in list_sections(peer)}
+    assert bool(titles & {"Needs attention:", "Unanswered questions to you:"}) == bool(items)
 
 
 def read_as_agent(peer: LocalPeer) -> str:
     """Return the text of an agent's status and of its briefing's action items."""
     agent = replace(peer, caller=Caller(UNREGISTERED))
-    sections = [
-        section for section in build_briefing(agent).sections if section.name == "action_items"
-    ]
-    return f"{list_action_items(agent)} {sections}"
+    return f"{list_action_items(agent)} {list_briefed(agent, 'Needs attention')}"
+
+
+def list_briefed(peer: LocalPeer, title: str) -> list[Entry]:
+    """Return all entries of one section of a session's briefing."""
+    sections = [section for section in list_sections(peer) if section.title == f"{title}:"]
+    return [entry for section in sections for entry in section.entries]
 
 
 def assert_is_legible(drawing: Drawing) -> None:

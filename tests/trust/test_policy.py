@@ -124,7 +124,7 @@ def as_model(peer: LocalPeer) -> LocalPeer:
 
 def read_as_model(peer: LocalPeer) -> str:
     """Return the briefing and the action items that a session gets."""
-    return f"{build_briefing(as_model(peer)).as_text()} {list_action_items(as_model(peer))}"
+    return f"{build_briefing(as_model(peer))} {list_action_items(as_model(peer))}"
 
 
 def test_authors_are_classified_by_the_roster(network: Network) -> None:

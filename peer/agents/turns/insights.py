@@ -39,7 +39,7 @@ def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Row]
     knowledge = peer.home.knowledge
     newest_row_id = knowledge.get_newest_row_id()
     finder = _InsightFinder(peer)
-    has_insights = knowledge.count(0, newest_row_id, "insight")
+    has_insights = knowledge.count_insights(0, newest_row_id)
     is_enabled = are_insights_shown(peer) and has_insights
     nodes, further_count = finder.list_candidates(subjects) if is_enabled else ([], 0)
     rows = []

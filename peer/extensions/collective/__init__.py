@@ -34,4 +34,4 @@ class Extension(Manifest):
     item_traits = {"lasting": ("proposal", "vote"), "unscreened": ("vote",), "immediate": ("vote",)}
     options = {"halt": "halt_options:options"}
     pages = {"collective": "web.pages:PAGES"}
-    action_traits = {"needs_user": ("vote",), "sectioned": ("vote",)}
+    action_traits = {"needs_user": ("vote",)}

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 
 from peer.extensions.collective import statistics
 from peer.interfaces.formatting.status import format_fact
 from peer.interfaces.views.hooks import (
-    SectionSpec,
     StatusPlace,
     ViewHooks,
 )
-from peer.interfaces.views.models import ActionItem, BriefingEntry, Status
+from peer.interfaces.views.models import ActionItem, Status
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row, format_count, one_line
+from peer.kernel.base.text import Row, format_count
 from peer.trust.governance.authorization import get_authorization
 
 if TYPE_CHECKING:
@@ -71,20 +70,3 @@ class VoteViewHooks(ViewHooks):
             count = format_count(pending, "open proposal")
             lines["requests"] = [f"  votes      {count}: `peer charter vote list`"]
         return lines
-
-    def get_briefing_sections(self) -> Mapping[str, SectionSpec]:
-        """Return the section of open proposals."""
-        section = SectionSpec("votes", "Open for your vote", "peer charter vote list")
-        return {"announcements": section}
-
-    def list_briefing_entries(self, peer: LocalPeer) -> Mapping[str, Sequence[BriefingEntry]]:
-        """Return the proposals that await this peer's vote."""
-        from peer.knowledge.insights.models import MAX_SUMMARY_CHARS
-
-        entries = []
-        for vote in _list_open_proposals(peer):
-            if peer.name in vote.missing:
-                text = f"{vote.id[:8]} proposed by {vote.sender}"
-                quote = one_line(f"{vote.key} = {vote.value}", MAX_SUMMARY_CHARS)
-                entries.append(BriefingEntry(text, vote.id, vote.sender, quote))
-        return {"votes": entries}

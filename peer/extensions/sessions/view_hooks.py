@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 
 from peer.extensions.sessions.listing import Session, format_short_table, list_sessions
-from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.sessions.views import list_stuck_session_items
 from peer.interfaces.views.hooks import (
     StatusPlace,
     ViewHooks,
 )
-from peer.interfaces.views.models import ActionItem, BriefingEntry, Status
-from peer.kernel.base.caller import UNREGISTERED
+from peer.interfaces.views.models import ActionItem, Status
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row
 
@@ -31,12 +29,3 @@ class SessionViewHooks(ViewHooks):
     def format_status(self, status: Status) -> Mapping[StatusPlace, Iterable[str]]:
         """Return a short table of the sessions."""
         return {"tables": format_short_table([*map(Session.from_row, status.details["sessions"])])}
-
-    def list_briefing_entries(self, peer: LocalPeer) -> Mapping[str, Sequence[BriefingEntry]]:
-        """Return the address of the calling session."""
-        session = peer.home[AgentSessionStore].get(peer.caller.session_id or UNREGISTERED)
-        if session is None:
-            return {}
-        return {
-            "identity": [BriefingEntry(f"this session's address is {peer.name}/{session.name}")]
-        }

@@ -13,13 +13,14 @@ from peer.interfaces.formatting.status import FACT_INDENT, format_fact
 from peer.interfaces.views.hooks import (
     Exposure,
     MemberListing,
-    SectionSpec,
     StatusPlace,
     ViewHooks,
 )
-from peer.interfaces.views.models import ActionItem, BriefingEntry, RankedEntry, Status
+from peer.interfaces.views.models import ActionItem, RankedEntry, Status
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.sections import Entry, Section
 from peer.kernel.base.text import Row, one_line
+from peer.kernel.base.untrusted import quote_untrusted
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import Home
 from peer.trust.governance.goals import load_effective_charters
@@ -27,7 +28,6 @@ from peer.trust.governance.goals import load_effective_charters
 if TYPE_CHECKING:
     from peer.kernel.storage.usage import Usage
 
-MAX_BRIEFED_TASKS = 10
 _MAX_TITLE_CHARS = 50
 _DAILY_COUNTS = ("to_answer", "to_review", "to_accept", "held", "to_merge", "done", "failed")
 
@@ -122,23 +122,17 @@ class TaskViewHooks(ViewHooks):
             lines.append(" " * FACT_INDENT + summary)
         return {"work": lines}
 
-    def get_briefing_sections(self) -> Mapping[str, SectionSpec]:
-        """Return the section of the caller's tasks."""
-        title = "Your tasks, as of the last sync"
-        section = SectionSpec("tasks", title, "peer task list --all", MAX_BRIEFED_TASKS)
-        return {"action_items": section}
-
-    def list_briefing_entries(self, peer: LocalPeer) -> Mapping[str, Sequence[BriefingEntry]]:
+    def list_briefing_sections(self, peer: LocalPeer) -> Iterable[Section]:
         """Return the tasks that the calling session has submitted."""
         if not has_tasks(peer):
-            return {}
+            return ()
         from peer.extensions.tasks.views.session_tasks import list_session_tasks
 
         entries = []
         for task, state in list_session_tasks(peer):
             title = one_line(task.text or task.method, _MAX_TITLE_CHARS)
-            entries.append(BriefingEntry(f"{task.id[:8]} {state}", task.id, quote=title))
-        return {"tasks": entries}
+            entries.append(Entry(f"{task.id[:8]} {state}", quote_untrusted(title)))
+        return [Section("Your tasks, as of the last sync:", entries, 0, "peer task list --all")]
 
     def list_activity(
         self, peer: LocalPeer, since_ms: int, *, omit_current: bool

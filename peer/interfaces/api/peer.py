@@ -65,7 +65,6 @@ if TYPE_CHECKING:
     import peer.interfaces.operations.status.show
     import peer.interfaces.operations.status.spend  # noqa: F401
     from peer.interfaces import operations, reading
-    from peer.interfaces.views.briefing import Briefing
     from peer.kernel.base.local_peer import LocalPeer
     from peer.kernel.base.tick_report import TickReport
     from peer.kernel.mail.replies import Stage
@@ -233,17 +232,3 @@ class Peer(PeerHandle):
         return replace(
             sent, goal_warning=get_authorization(self.local).policy.check_goals(body.goals)
         )
-
-    def briefing(self, max_tokens: int = 2000, *, since: str | None = None) -> Briefing:
-        """Build a summary that lets an agent resume work after losing its context.
-
-        Args:
-            max_tokens: The maximum size, from 400 to 100,000 tokens of 3 UTF-8 bytes each.
-            since: The `cursor` of an earlier briefing. Defaults to that of the last one.
-
-        Raises:
-            UsageError: The budget or the cursor is invalid.
-        """
-        from peer.interfaces.views.briefing import build_briefing
-
-        return build_briefing(self.local, max_tokens, since)

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from peer.kernel.mail.message import Message
     from peer.knowledge.insights.curation.caveats import Caveat
     from peer.knowledge.insights.curation.similar import SimilarInsight
-    from peer.knowledge.insights.provenance import RatedInsight
+    from peer.knowledge.insights.provenance import InsightExplanation
     from peer.knowledge.insights.recall import RecallHit
 
 OPINION_LABELS = {
@@ -179,7 +179,7 @@ def format_caveats(caveats: tuple[Caveat, ...]) -> list[str]:
     return lines
 
 
-def format_insight(insight: RatedInsight) -> list[str]:
+def format_insight(insight: InsightExplanation) -> list[str]:
     """Format an insight with its certainty, author, text, endorsements and disputes."""
     short_id = insight.id[:ID_CHARS]
     tags = _list_insight_warnings(insight)
@@ -249,7 +249,7 @@ def format_similar_insights(insights: list[SimilarInsight]) -> list[str]:
     return lines
 
 
-def _list_insight_warnings(insight: RatedInsight | RecallHit) -> list[str]:
+def _list_insight_warnings(insight: InsightExplanation | RecallHit) -> list[str]:
     """Return one-word reasons to doubt an insight, such as "retracted" or "contested"."""
     state = [] if insight.state == "current" else [insight.state]
     return state + (["contested"] if insight.contested else [])

@@ -119,11 +119,6 @@ def print_committed(
         stdout.clear_error()
 
 
-def measure_json_bytes(document: object) -> int:
-    """Return the number of bytes that `print_json` writes for a document."""
-    return len(encode_json(document).encode()) + 1
-
-
 def print_json(value: Any) -> None:
     """Print a value as one JSON document on stdout."""
     click.echo(encode_json(value))

@@ -11,28 +11,15 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 from peer.kernel.extension_points import list_hooks
 
 if TYPE_CHECKING:
-    from peer.interfaces.views.models import ActionItem, BriefingEntry, RankedEntry, Status
+    from peer.interfaces.views.models import ActionItem, RankedEntry, Status
     from peer.kernel.base.local_peer import LocalPeer
+    from peer.kernel.base.sections import Section
     from peer.kernel.base.text import Row
     from peer.kernel.storage import Home
     from peer.kernel.storage.usage import Usage
 
 # The first four are among the labelled lines of the status screen. `tables` follows the members.
 StatusPlace = Literal["work", "charter", "requests", "members", "tables"]
-
-
-class SectionSpec(NamedTuple):
-    """A section of the briefing.
-
-    Attributes:
-        name: Its name in JSON.
-        command: The command that lists all entries. NAME stands for the local peer's name.
-    """
-
-    name: str
-    title: str
-    command: str
-    max_entries: int | None = None
 
 
 class MemberListing(NamedTuple):
@@ -83,13 +70,9 @@ class ViewHooks:
         """Return its lines of the status screen."""
         return {}
 
-    def get_briefing_sections(self) -> Mapping[str, SectionSpec]:
-        """Return its sections of the briefing, each by the name of the core's section before it."""
-        return {}
-
-    def list_briefing_entries(self, peer: LocalPeer) -> Mapping[str, Sequence[BriefingEntry]]:
-        """Return the entries of its sections, and of `identity`, by section name."""
-        return {}
+    def list_briefing_sections(self, peer: LocalPeer) -> Iterable[Section]:
+        """Return its sections of a session's briefing, with other peers' words quoted."""
+        return ()
 
     def list_activity(
         self, peer: LocalPeer, since_ms: int, *, omit_current: bool

@@ -7,7 +7,6 @@ from typing import Literal
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.sections import Entry
 from peer.kernel.base.text import JsonModel, Row, format_timestamp
-from peer.kernel.base.untrusted import quote_untrusted
 from peer.kernel.extension_points import list_manifests
 from soma_protocol.messages import Severity
 from soma_protocol.records import record
@@ -90,7 +89,6 @@ ActionTrait = Literal[
     "prominent",  # The status screen shows it among the critical items.
     "unquoted",  # It may quote any peer, so a briefing shows only its kind.
     "identified",  # Its subject is an ID, which a briefing shows too.
-    "sectioned",  # A briefing has a section for it, and does not list it as an action item.
 ]
 
 
@@ -247,24 +245,3 @@ class ActivityEntry(JsonModel):
 
 
 RankedEntry = tuple[int, int, ActivityEntry]  # (importance from 1 to 9, time in ms, entry)
-
-
-@record
-class BriefingEntry(JsonModel):
-    """One entry of a briefing, the summary that brings a restarted agent up to date.
-
-    Attributes:
-        text: A description generated from a template.
-        id: The id of the item that the entry is about, or "".
-        sender: The author of the quotation, or "".
-        quote: An untrusted quotation, or "".
-    """
-
-    text: str
-    id: str = ""
-    sender: str = ""
-    quote: str = ""
-
-    def to_entry(self) -> Entry:
-        """Convert to an entry of a text summary, with the quotation escaped for a prompt."""
-        return Entry(self.text, quote_untrusted(self.quote) if self.quote else "")

@@ -1,33 +1,27 @@
 """Read-only listings of reputations and topic experts.
 
-The formulas are in `soma_protocol.reputation` and `soma_protocol.expertise`. The evidence is
-gathered in `peer.knowledge.reputation.scores`.
+The formulas are in `soma_protocol.reputation` and `peer.knowledge.questions.track_record`. The
+evidence is gathered in `peer.knowledge.reputation.scores`.
 """
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel
 from peer.kernel.base.validation import check_utf8
-from peer.kernel.health import liveness
-from peer.knowledge.insights.beliefs import MAX_NODES_PER_TOPIC, RECENT_DAYS, Beliefs
+from peer.knowledge.questions.track_record import compute_records
 from peer.knowledge.reputation.evidence import Evidence
 from peer.knowledge.reputation.scores import ReputationScorer
-from peer.trust.governance.authorization import Authorization, get_authorization
+from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import is_muted, list_muted
 from soma_protocol.errors import NotFoundError, UsageError
-from soma_protocol.expertise import UNRATED_SCORE
 from soma_protocol.governance.documents import Member
-from soma_protocol.messages import Answer
 from soma_protocol.names import to_short_name
 from soma_protocol.records import record
 from soma_protocol.relay import linked_clusters
-
-LOCAL_PEER_STATE = "local"
 
 
 @record
@@ -86,39 +80,23 @@ class ReputationSummary(JsonModel):
 
 @record
 class Expert(JsonModel):
-    """A contributor to a topic, with its expertise score.
+    """A peer's record on some topics, by which questions and work are assigned.
 
     Attributes:
-        score: The 5 % lower bound of its expertise, from 0 to 1; 0.05 if it is unrated.
-        contributions: The number of its insights on the topic.
-        endorsed: The number of endorsements of its insights.
-        accepted: The number of its accepted answers, and results of tasks with the topic as label.
-        disputed: The number of disputes of its insights and answers, and its rejected results.
-        asked: How often the local peer asked it in the last week.
-        state: Its liveness state, or `local` for the local peer.
+        score: The estimated chance of a good result, from 0 to 1.
+        good: The weight of the evidence in its favour, after decay.
+        bad: The weight of the evidence against it.
     """
 
     name: str
     score: float
-    contributions: int
-    endorsed: int
-    accepted: int
-    disputed: int
-    asked: int
-    state: str
-
-
-def load_beliefs(peer: LocalPeer) -> Beliefs:
-    """Open a view of the insights that a peer has stored and how certain it is of them now.
-
-    Nothing is hidden from this view.
-    """
-    return Beliefs(peer.home, peer.address, peer.clock.wall_ms())
+    good: float
+    bad: float
 
 
 def list_reputations(peer: LocalPeer) -> list[ReputationSummary]:
     """Return the reputations of other members and of other peers with evidence, highest first."""
-    scorer = load_beliefs(peer).evidence
+    scorer = ReputationScorer(peer.home, peer.address)
     reputations = scorer.list_reputations()
     members = map(peer.full_address, get_authorization(peer).other_members)
     addresses = dict.fromkeys([*members, *sorted(reputations)])
@@ -143,7 +121,7 @@ def describe_reputation(peer: LocalPeer, name: str) -> ReputationSummary:
         raise UsageError(
             f"{name} is the local peer, which has no reputation of its own; specify another peer"
         )
-    scorer = load_beliefs(peer).evidence
+    scorer = ReputationScorer(peer.home, peer.address)
     evidence = scorer.list_evidence(address)
     is_linked_author = address in peer.home.knowledge.list_forwarded_authors()
     if not (evidence or is_linked_author) and _find_active_member(peer, address) is None:
@@ -197,60 +175,13 @@ def _summarize_evidence(peer: LocalPeer, entry: Evidence) -> EvidenceSummary:
 
 
 def list_experts(peer: LocalPeer, topics: Sequence[str]) -> list[Expert]:
-    """Return the contributors to the topics, ordered by score and then by latest contribution."""
-    beliefs = load_beliefs(peer)
-    home = peer.home
-    topics = [topic for topic in topics if topic not in list_muted(home)]
-    scores = beliefs.score_expertise(topics)
-    question_counts = home.knowledge.count_recent_questions(peer.address, beliefs.day - RECENT_DAYS)
-    contributions = _count_contributions(peer, topics)
-    states = _get_liveness_states(peer, get_authorization(peer))
-    experts = [
+    """Return the unmuted peers that have a record on the topics, best first."""
+    unmuted = set(topics).difference(list_muted(peer.home))
+    records = compute_records(peer, unmuted) if unmuted else {}
+    return [
         Expert(
-            name=to_short_name(address, peer.identity.cluster),
-            score=round(scores.get(address, UNRATED_SCORE), 3),
-            contributions=counts["contributions"],
-            endorsed=counts["endorsed"],
-            accepted=counts["accepted"],
-            disputed=counts["disputed"],
-            asked=question_counts.get(address, 0),
-            state=states.get(address, "unknown"),
+            peer.short_name(entry.address), entry.score, round(entry.good, 3), round(entry.bad, 3)
         )
-        for address, counts in sorted(
-            contributions.items(), key=lambda entry: (-entry[1]["newest"], entry[0])
-        )
-        if not is_muted(home, address)
+        for entry in sorted(records.values(), key=lambda entry: -entry.score)
+        if not is_muted(peer.home, entry.address)
     ]
-    return sorted(experts, key=lambda expert: -expert.score)
-
-
-def _count_contributions(peer: LocalPeer, topics: Sequence[str]) -> dict[str, Counter[str]]:
-    """Count contributions and opinions by author. `newest` is the row id of the latest insight."""
-    by_author: dict[str, Counter[str]] = {}
-    knowledge = peer.home.knowledge
-    for node in knowledge.list_by_topics(topics, MAX_NODES_PER_TOPIC) if topics else ():
-        counts = by_author.setdefault(node.author, Counter())
-        counts["contributions"] += 1
-        counts["newest"] = max(counts["newest"], node.row_id)
-    opinions = {
-        (opinion.witness, opinion.target, opinion.link): opinion
-        for topic in topics
-        for opinion in knowledge.list_opinions_on_topic(topic, MAX_NODES_PER_TOPIC)
-    }
-    for opinion in opinions.values():
-        positive_key = "accepted" if opinion.kind == Answer.kind else "endorsed"
-        by_author.setdefault(opinion.author, Counter())[
-            positive_key if opinion.is_positive else "disputed"
-        ] += 1
-    for result in ReputationScorer(peer.home, peer.address).list_results():
-        if result.worker and not result.labels.isdisjoint(topics):
-            counts = by_author.setdefault(result.worker, Counter())
-            counts["accepted" if result.is_accepted else "disputed"] += 1
-    return by_author
-
-
-def _get_liveness_states(peer: LocalPeer, authorization: Authorization) -> dict[str, str]:
-    rows = liveness.build_liveness_table(peer, authorization)
-    return {peer.full_address(row["name"]): row["state"] for row in rows} | {
-        peer.address: LOCAL_PEER_STATE
-    }

@@ -18,7 +18,7 @@ from peer.knowledge.insights.beliefs import RATED_KINDS
 from peer.knowledge.insights.curation.activity import describe_activity, list_learned
 from peer.knowledge.insights.curation.similar import find_similar
 from peer.knowledge.insights.models import KnowledgeItem
-from peer.knowledge.insights.provenance import InsightExplanation, RatedInsight
+from peer.knowledge.insights.provenance import InsightExplanation
 from peer.knowledge.insights.recall import Query
 from peer.knowledge.insights.scope import describe_repository
 from peer.knowledge.questions.history import find_closed_ids
@@ -93,7 +93,7 @@ def build_graph_page(peer: Peer, request: PageRequest) -> Page:
     return Page("knowledge_graph.html", "Knowledge", "Knowledge graph", values)
 
 
-def _draw_knowledge(peer: Peer, insights: Sequence[RatedInsight]) -> Drawing:
+def _draw_knowledge(peer: Peer, insights: Sequence[KnowledgeItem]) -> Drawing:
     """Draw insights between their authors and their topics.
 
     Ratings are only counted, because a line for each would hide the authors.
@@ -118,9 +118,9 @@ def _draw_knowledge(peer: Peer, insights: Sequence[RatedInsight]) -> Drawing:
     return draw_graph(list(nodes.values()), edges, in_columns=True)
 
 
-def _describe_insight(insight: RatedInsight) -> Node:
+def _describe_insight(insight: KnowledgeItem) -> Node:
     """Return the node of an insight, with its certainty and its ratings."""
-    counts = {"endorsed": len(insight.supported_by), "disputed": len(insight.disputed_by)}
+    counts = {"endorsed": insight.support, "disputed": insight.disputes}
     facts = [f"certainty {insight.certainty:.2f}"]
     facts += [f"{verb} by {count}" for verb, count in counts.items() if count]
     tone = "bad" if counts["disputed"] > counts["endorsed"] else ""

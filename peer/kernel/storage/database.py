@@ -15,7 +15,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from functools import lru_cache
-from typing import Any, TypeVar
+from typing import Any
 
 from peer.kernel.extension_points import list_manifests
 from peer.kernel.manifest import Manifest
@@ -50,7 +50,6 @@ _UNREADABLE_CODES = tuple(sqlite3.SQLITE_IOERR | kind << 8 for kind in (1, 2, 32
 
 _MAX_BOUND_VALUES = 500  # Per query.
 
-T = TypeVar("T")
 Row = tuple[Any, ...]  # Column values, in the order of the SELECT.
 ChangeStamp = tuple[int, int, int]
 
@@ -174,6 +173,23 @@ class Database:
             return self._connection.execute(sql, values).fetchall()
         except sqlite3.DatabaseError as error:
             raise self._translate_error(error) from error
+
+    def read_batched(
+        self, sql: str, listed: Iterable[str] | Iterable[int], *values: object
+    ) -> list[Row]:
+        """Run a query for each batch of a long list, and return all rows.
+
+        Args:
+            sql: The query, in which `:batch` stands for the parameters of one batch.
+            listed: The list. It is sorted, so the order of batches does not depend on a set's.
+            values: The parameters that precede `:batch`.
+        """
+        ordered = sorted(listed)
+        rows = []
+        for start in range(0, len(ordered), _MAX_BOUND_VALUES):
+            batch = ordered[start : start + _MAX_BOUND_VALUES]
+            rows += self.read(sql.replace(":batch", make_placeholders(batch)), *values, *batch)
+        return rows
 
     def read_one(self, sql: str, *values: object) -> Row | None:
         """Run a query and return its first row, or None."""
@@ -453,12 +469,6 @@ class Store:
 
     def __init__(self, db: Database) -> None:
         self._db = db
-
-
-def split_batches(values: Sequence[T]) -> Iterator[Sequence[T]]:
-    """Yield slices that are short enough to be bound to one query."""
-    for start in range(0, len(values), _MAX_BOUND_VALUES):
-        yield values[start : start + _MAX_BOUND_VALUES]
 
 
 def make_placeholders(values: Sequence[object]) -> str:

@@ -193,8 +193,6 @@ HAS_LINKED_INPUT = IntKey("has_linked_input")  # Present once a turn could read 
 TURN_CHARTER_DIGEST = TextKey("turn_charter_digest")  # Of the goals and values.
 
 # Owned by peer.interfaces.views.
-BRIEFING_CURSOR = TextKey("briefing_cursor")
-BRIEFING_PEER_STATES = BytesKey("briefing_peer_states")
 
 # Owned by peer.interfaces.web. Families are by the hash of a secret, and hold its expiry time.
 WEB_HOST = TextKey("web_host")

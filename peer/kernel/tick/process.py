@@ -29,7 +29,6 @@ from peer.trust.governance.authorization import get_authorization, list_live_mem
 from peer.trust.governance.goals import load_policy
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import RuleError
-from soma_protocol.expertise import ExpertCandidate
 from soma_protocol.governance.documents import Goal
 from soma_protocol.handler import FoundInsight, Received
 from soma_protocol.messages import Answer, Copies, Item, Question, Relay
@@ -90,9 +89,11 @@ class HomeView:
         insight = find_answering_insight(self._peer, question, self._readers)
         return None if insight and own_only and insight.authors[0] != self.address else insight
 
-    def find_experts(self, topics: Sequence[str]) -> list[ExpertCandidate]:
-        """Return the other live members that have expertise in the topics."""
-        return self._beliefs.find_experts(topics, list_live_members(self._peer))
+    def find_experts(self, topics: Sequence[str]) -> list[str]:
+        """Return the other live members with a good record on the topics, best first."""
+        from peer.knowledge.questions.track_record import find_experts
+
+        return find_experts(self._peer, self._beliefs, topics, list_live_members(self._peer))
 
     def list_announcements(self) -> list[Item]:
         """Return the local peer's active announcements of what it is working on, newest first."""

@@ -40,7 +40,7 @@ from peer.trust.governance.secret_screening import screen_body
 from peer.trust.governance.squads import list_own_squads, list_squads_of
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.handler import FoundInsight, Received, is_direct_question
-from soma_protocol.messages import Answer, Body, Insight, Research
+from soma_protocol.messages import Answer, Body, Research
 from soma_protocol.page import ALL
 
 MAX_QUOTATIONS = 3  # Insights that the asker's own home offers for one question.
@@ -56,7 +56,7 @@ def follow_up_questions(peer: LocalPeer) -> list[str]:
     knowledge = peer.home.knowledge
     searched_row_id = peer.home.state.get(state_keys.QUESTION_SEARCH_CURSOR)
     newest_row_id = knowledge.get_newest_row_id()
-    has_news = knowledge.count(searched_row_id, newest_row_id, Insight.kind) > 0
+    has_news = knowledge.count_insights(searched_row_id, newest_row_id) > 0
     follow_up = _FollowUp(peer, has_news=has_news)
     problems: list[str] = []
     for question in reversed(follow_up.log.questions):

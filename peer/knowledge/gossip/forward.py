@@ -176,7 +176,7 @@ def _queue_new_items(link: Link) -> None:
         disputes = knowledge.get_incoming_links(target_ids, ("refutes",)).values()
         nodes += knowledge.get_many([edge.id for edges in disputes for edge in edges]).values()
         ids = [node.id for node in nodes if _is_forwardable(link, node)]
-        ids += home.relays.filter_pending(link.source, target_ids)
+        ids += home.relays.get_pending(link.source, target_ids)
         with home.transaction(durable=False):
             home.relays.add_pending(link.source, ids, link.peer.age_ms)
             home.state.put_all({cursor_key: after, epoch_key: epoch})

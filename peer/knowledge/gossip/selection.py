@@ -132,7 +132,7 @@ class Selection:
             self._choose_opinions([by_id[item_id] for item_id in self.chosen if item_id in by_id])
         for node in self._opinions.values():
             target_id = get_target_id(node)
-            if self._peer.home.relays.filter_pending(self._link.source, [target_id]):
+            if self._peer.home.relays.get_pending(self._link.source, [target_id]):
                 self.deferred[node.id] = self._age_ms + self._peer.next_tick_ms, _AFTER_TARGET
 
     def _check_entries(self, entries: Sequence[PendingForward]) -> Iterator[_Candidate]:
@@ -250,15 +250,11 @@ class Selection:
 
     def _choose_opinions(self, insights: list[_Candidate]) -> None:
         """Choose the most trusted opinion on each side of each chosen or forwarded insight."""
-        relays = self._peer.home.relays
-        waiting = [
-            entry
-            for insight in insights
-            for opinion_id in insight.opinion_ids
-            if opinion_id not in self.due
-            and (entry := relays.get_pending(self._link.source, opinion_id))
-        ]
-        list(self._check_entries(waiting))
+        opinion_ids = {opinion_id for insight in insights for opinion_id in insight.opinion_ids}
+        waiting = self._peer.home.relays.get_pending(
+            self._link.source, opinion_ids - self.due.keys()
+        )
+        list(self._check_entries([*waiting.values()]))
         get_trust = self._appraiser.get_trust
         for node in sorted(
             self._opinions.values(), key=lambda node: -get_trust(node.author, node.id)

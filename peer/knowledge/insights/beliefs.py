@@ -1,26 +1,18 @@
-"""Compute beliefs, trust and expertise from a home's stored knowledge.
+"""Compute beliefs and trust from a home's stored knowledge.
 
 This module reads only the home. It gathers the evidence for the pure rules in `soma_protocol`
-(`knowledge`, `opinion`, `reputation`, `expertise`).
+(`knowledge`, `opinion`, `reputation`).
 """
 
 from __future__ import annotations
 
-from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from functools import cached_property
 
 from peer.kernel.storage import Home
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.governance.remote_members import ForwardedAuthors
-from soma_protocol.expertise import (
-    UNRATED_SCORE,
-    ExpertCandidate,
-    Rating,
-    compute_expertise,
-    merge_topic_scores,
-)
 from soma_protocol.knowledge import (
     OPINION_EDGES,
     Belief,
@@ -33,8 +25,6 @@ from soma_protocol.reputation import Reputation
 
 RATED_KINDS = (Insight.kind, Answer.kind)
 ID_CHARS = 8  # The part of an insight's id that prompts show.
-MAX_NODES_PER_TOPIC = 500  # Only the newest items on a topic are considered.
-RECENT_DAYS = 7
 DEFAULT_TRUST = 0.5  # Trust in an unknown peer.
 ANNOUNCEMENT_ACTIVE_DAYS = 30
 
@@ -192,62 +182,6 @@ class Beliefs:
         """Return a peer's first-hand reputation, which other peers' reports cannot change."""
         return self.evidence.get_first_hand_reputation(author)
 
-    def score_expertise(self, topics: Sequence[str]) -> dict[str, float]:
-        """Return an expertise score from 0 to 1 for each rated contributor to the topics."""
-        return merge_topic_scores([self._score_topic(topic) for topic in topics]) if topics else {}
-
-    def _score_topic(self, topic: str) -> dict[str, float]:
-        ratings_by_author: dict[str, list[Rating]] = defaultdict(list)
-        opinions = self.home.knowledge.list_opinions_on_topic(topic, MAX_NODES_PER_TOPIC)
-        former_holder_ids = self.evidence.find_former_holder_items(opinions)
-        for opinion in [opinion for opinion in opinions if opinion.target not in former_holder_ids]:
-            ratings_by_author[opinion.author].append(
-                Rating(
-                    opinion.witness,
-                    opinion.target,
-                    opinion.is_positive,
-                    self.day - opinion.received_day,
-                    self.get_trust(opinion.witness),
-                )
-            )
-        for number, result in enumerate(self.evidence.list_results()):
-            if result.worker and topic in result.labels:
-                age_days = self.day - result.day
-                ratings_by_author[result.worker].append(
-                    Rating(self.address, f"result {number}", result.is_accepted, age_days, 1.0)
-                )
-        return {
-            author: compute_expertise(ratings).lower_bound
-            for author, ratings in ratings_by_author.items()
-        }
-
-    def find_experts(
-        self, topics: Sequence[str], addresses: Collection[str]
-    ) -> list[ExpertCandidate]:
-        """Return the peers among `addresses` that have endorsed contributions on the topics."""
-        load = self.home.knowledge.count_recent_questions(self.address, self.day - RECENT_DAYS)
-        if self.is_restricted:
-            # Naming an expert on a topic would otherwise reveal that hidden items exist.
-            addresses = self._find_visible_contributors(topics).intersection(addresses)
-        return [
-            ExpertCandidate(address, score, load.get(address, 0))
-            for address, score in sorted(self.score_expertise(topics).items())
-            if address in addresses and score > MIN_EXPERT_SCORE
-        ]
-
-    def _find_visible_contributors(self, topics: Sequence[str]) -> set[str]:
-        """Return the authors of the visible, endorsed items on any of the topics."""
-        knowledge = self.home.knowledge
-        endorsed_ids = {
-            opinion.target
-            for topic in topics
-            for opinion in knowledge.list_opinions_on_topic(topic, MAX_NODES_PER_TOPIC)
-            if opinion.is_positive
-        }
-        return {
-            node.author for node in self.select_visible(knowledge.get_many(endorsed_ids).values())
-        }
-
     def list_active_announcements(self, author: str = "") -> list[KnowledgeNode]:
         """Return a peer's recent, unretracted announcements, newest first; by default our own."""
         address = author or self.address
@@ -260,7 +194,3 @@ class Beliefs:
             and node.received_day >= self.day - ANNOUNCEMENT_ACTIVE_DAYS
             and not any(edge.link == "retracts" for edge in edges_by_id.get(node.id, ()))
         ]
-
-
-# An expert must score higher than a peer that has no ratings.
-MIN_EXPERT_SCORE = UNRATED_SCORE + 1e-9

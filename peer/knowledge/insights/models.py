@@ -6,7 +6,7 @@ shown by their short names.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from peer.kernel.base.caller import format_author
 from peer.kernel.base.text import JsonModel, Row, format_timestamp, one_line
@@ -101,6 +101,17 @@ def build_item_fields(
     }
 
 
+def describe_items(beliefs: Beliefs, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeItem]:
+    """Return those of the stored items that the reader may see, in their original order."""
+    visible = beliefs.select_visible(nodes)
+    by_id = beliefs.compute_beliefs(visible)
+    topics = beliefs.home.knowledge.get_topics([node.row_id for node in visible])
+    return [
+        KnowledgeItem(**build_item_fields(beliefs, node, by_id[node.id], topics[node.row_id]))
+        for node in visible
+    ]
+
+
 def _list_bridges(beliefs: Beliefs, item_id: str) -> list[str]:
     return beliefs.home.knowledge.get_bridges([item_id]).get(item_id, [])
 
@@ -108,19 +119,6 @@ def _list_bridges(beliefs: Beliefs, item_id: str) -> list[str]:
 def summarize_item(node: KnowledgeNode) -> str:
     """Return the start of an item's text as a single line."""
     return one_line(node.text, MAX_SUMMARY_CHARS)
-
-
-def format_certainty(belief: Belief) -> str:
-    """Format an insight's certainty and any caveat, such as `certainty 0.62, contested`."""
-    suffix = f", {get_caveat(belief)}" if get_caveat(belief) else ""
-    return f"certainty {belief.opinion.certainty:.2f}{suffix}"
-
-
-def get_caveat(belief: Belief) -> str:
-    """Return an insight's one-word caveat, such as `expired` or `contested`, or an empty string."""
-    if belief.state != "current":
-        return belief.state
-    return "contested" if belief.contested else ""
 
 
 def label_author(beliefs: Beliefs, item: KnowledgeNode | IncomingEdge) -> str:

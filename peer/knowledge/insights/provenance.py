@@ -15,9 +15,10 @@ from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.insights import models
 from peer.knowledge.insights.beliefs import RATED_KINDS, Beliefs
 from peer.knowledge.insights.curation.caveats import Caveat
+from peer.knowledge.insights.models import KnowledgeItem
 from peer.trust.governance.muting import list_muted
 from soma_protocol.errors import NotFoundError, UsageError
-from soma_protocol.knowledge import OPINION_EDGES, Belief, EdgeKind, IncomingEdge
+from soma_protocol.knowledge import Belief, EdgeKind, IncomingEdge
 from soma_protocol.messages import Answer, Insight, Question
 from soma_protocol.opinion import discount_stance
 from soma_protocol.records import record
@@ -28,8 +29,8 @@ MAX_SOURCES = 100  # Limits the recursive search for the sources of one insight.
 
 
 @record
-class RatedInsight(models.KnowledgeItem):
-    """An insight or answer with the evidence for and against it.
+class InsightExplanation(KnowledgeItem):
+    """An insight or answer with the opinions on it, its sources and the items that build on it.
 
     Attributes:
         evidence: The references that the author gave.
@@ -38,6 +39,12 @@ class RatedInsight(models.KnowledgeItem):
         supported_by: The peers that endorse the insight.
         disputed_by: One row per disputing peer, with `from`, `id` and `reason`.
         inconsistent: Peers that both endorsed and disputed it; their opinions are ignored.
+        opinions: The author's statement and each opinion, with its weight as evidence.
+        sources: The items that the insight derives from, answers or supersedes, recursively.
+        replaced_by: The items that supersede it.
+        derived: The items derived from it.
+        omitted: The number of rows omitted from `opinions`, `replaced_by` and `derived`.
+        caveats: Warnings about removed paths and conflicting insights.
     """
 
     evidence: tuple[str, ...]
@@ -50,21 +57,6 @@ class RatedInsight(models.KnowledgeItem):
     supported_by: tuple[str, ...]
     disputed_by: tuple[Row, ...]
     inconsistent: tuple[str, ...]
-
-
-@record
-class InsightExplanation(RatedInsight):
-    """An insight with its individual opinions, its sources and the items that build on it.
-
-    Attributes:
-        opinions: The author's statement and each opinion, with its weight as evidence.
-        sources: The items that the insight derives from, answers or supersedes, recursively.
-        replaced_by: The items that supersede it.
-        derived: The items derived from it.
-        omitted: The number of rows omitted from `opinions`, `replaced_by` and `derived`.
-        caveats: Warnings about removed paths and conflicting insights.
-    """
-
     opinions: tuple[Row, ...]
     sources: tuple[Row, ...]
     replaced_by: tuple[Row, ...]
@@ -87,7 +79,7 @@ class Provenance:
             topic: count for topic, count in self._knowledge.count_by_topic() if topic not in muted
         }
 
-    def list_newest_insights(self, topics: Sequence[str], max_rows: int) -> list[RatedInsight]:
+    def list_newest_insights(self, topics: Sequence[str], max_rows: int) -> list[KnowledgeItem]:
         """Return the newest insights and answers, on the given topics if there are any.
 
         An answer is on a topic if its question is.
@@ -104,12 +96,7 @@ class Provenance:
             # Agents write many answers, which therefore get only the room that insights leave.
             nodes = self._knowledge.list_by_author(None, (Insight.kind,), max_rows)
             nodes += self._knowledge.list_by_author(None, (Answer.kind,), max_rows - len(nodes))
-        nodes = self._beliefs.select_visible(nodes)
-        beliefs = self._beliefs.compute_beliefs(nodes)
-        topics_by_row_id = self._knowledge.get_topics([node.row_id for node in nodes])
-        return self._build_insights(
-            [(node, beliefs[node.id], topics_by_row_id.get(node.row_id, ())) for node in nodes]
-        )
+        return models.describe_items(self._beliefs, nodes)
 
     def list_references(self, insight_id: str) -> list[str]:
         """Return the ids of the items that an insight answers, supersedes or derives from."""
@@ -149,8 +136,19 @@ class Provenance:
         replacement_ids = [edge.id for edge in edges if edge.link == "supersedes"]
         derived_ids = [edge.id for edge in edges if edge.link == "derived-from"]
         statements, omitted = self._list_statements(node, belief, edges)
+        body = node.item.body
         return InsightExplanation(
-            **self._build_insight_fields(node, belief, topics, edges),
+            **models.build_item_fields(self._beliefs, node, belief, topics),
+            evidence=body.evidence if isinstance(body, Insight) else (),
+            paths=body.triggers.paths if isinstance(body, Insight) and body.triggers else (),
+            belief=round(belief.opinion.belief, 3),
+            disbelief=round(belief.opinion.disbelief, 3),
+            uncertainty=round(belief.opinion.uncertainty, 3),
+            valid_from=_format_optional_timestamp(getattr(body, "valid_from", None)),
+            valid_until=_format_optional_timestamp(getattr(body, "valid_until", None)),
+            supported_by=self._label_peers(belief.supporters, edges),
+            disputed_by=tuple(self._list_disputes(belief, edges)),
+            inconsistent=self._label_peers(belief.inconsistent, edges),
             opinions=tuple(statements),
             sources=tuple(self._trace_sources(node, seen)),
             replaced_by=tuple(map(self._summarize, replacement_ids[:MAX_LISTED_ITEMS])),
@@ -183,39 +181,6 @@ class Provenance:
                 f"id prefix {prefix} matches several items; give more characters of the id"
             )
         return matches[0]
-
-    def _build_insights(
-        self, entries: Iterable[tuple[KnowledgeNode, Belief, Sequence[str]]]
-    ) -> list[RatedInsight]:
-        """Build a `RatedInsight` from each (node, belief, topics) entry."""
-        rows = list(entries)
-        edges_by_id = self._knowledge.get_incoming_links(
-            [node.id for node, _, _ in rows], OPINION_EDGES
-        )
-        return [
-            RatedInsight(
-                **self._build_insight_fields(node, belief, topics, edges_by_id.get(node.id, []))
-            )
-            for node, belief, topics in rows
-        ]
-
-    def _build_insight_fields(
-        self, node: KnowledgeNode, belief: Belief, topics: Sequence[str], edges: list[IncomingEdge]
-    ) -> Row:
-        body = node.item.body
-        opinion = belief.opinion
-        return models.build_item_fields(self._beliefs, node, belief, topics) | {
-            "evidence": body.evidence if isinstance(body, Insight) else (),
-            "paths": body.triggers.paths if isinstance(body, Insight) and body.triggers else (),
-            "belief": round(opinion.belief, 3),
-            "disbelief": round(opinion.disbelief, 3),
-            "uncertainty": round(opinion.uncertainty, 3),
-            "valid_from": _format_optional_timestamp(getattr(body, "valid_from", None)),
-            "valid_until": _format_optional_timestamp(getattr(body, "valid_until", None)),
-            "supported_by": self._label_peers(belief.supporters, edges),
-            "disputed_by": tuple(self._list_disputes(belief, edges)),
-            "inconsistent": self._label_peers(belief.inconsistent, edges),
-        }
 
     def _list_disputes(self, belief: Belief, edges: list[IncomingEdge]) -> list[Row]:
         first_by_author: dict[str, IncomingEdge] = {}

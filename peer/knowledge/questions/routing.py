@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterable
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage.knowledge.index import NodeFilter
 from peer.kernel.storage.neighbours import Neighbour
-from peer.knowledge.insights.beliefs import RECENT_DAYS, Beliefs
+from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.visibility import filter_visible
 from peer.knowledge.questions.history import (
     MAX_ASSIGNMENTS,
@@ -24,13 +24,17 @@ from peer.knowledge.questions.history import (
     is_silent,
     list_researchers,
 )
-from peer.knowledge.questions.track_record import TrackRecord, rank_by_record
+from peer.knowledge.questions.track_record import (
+    RECENT_DAYS,
+    TrackRecord,
+    find_experts,
+    rank_by_record,
+)
 from peer.trust.governance.authorization import get_authorization, list_live_members
 from peer.trust.governance.squads import list_squads_of
 from peer.trust.policy import Action, allows
 from soma_protocol import limits
 from soma_protocol.errors import NotFoundError, UsageError
-from soma_protocol.expertise import select_experts
 from soma_protocol.messages import Insight, Question
 from soma_protocol.records import replace
 from soma_protocol.relay import LOCAL_TOPIC
@@ -67,8 +71,7 @@ def select_first_responders(
     beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
     live_members = _list_live_recipients(peer, question)
     topics, _ = _describe_similar_insights(peer, question)
-    experts = select_experts(beliefs.find_experts(topics, live_members), limits.preferred_peers_max)
-    return tuple(experts)
+    return tuple(find_experts(peer, beliefs, topics, live_members)[: limits.preferred_peers_max])
 
 
 def select_researcher(

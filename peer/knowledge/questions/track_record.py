@@ -24,7 +24,7 @@ from collections.abc import Collection, Iterable, Sequence
 
 from peer.kernel.base.local_peer import LocalPeer
 from peer.knowledge.hooks import MAX_DESCRIPTION_CHARS, WorkResult
-from peer.knowledge.insights.beliefs import MAX_NODES_PER_TOPIC
+from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.reputation.evidence import Evidence, cap_evidence, sum_evidence
 from peer.knowledge.reputation.scores import ReputationScorer
 from soma_protocol.knowledge import extract_keywords, extract_topics
@@ -39,6 +39,8 @@ MAX_WITNESS_WEIGHT = 1.0
 MAX_OPINION_WEIGHT = 2.0
 MAX_LESSON_WEIGHT = 1.0
 INDIRECT_DECLINE = 2.0  # With n results, other evidence weighs 1 / (1 + 2 n) as much.
+MAX_NODES_PER_TOPIC = 500  # Only the newest items on a topic are considered.
+RECENT_DAYS = 7  # The questions of this period count as a peer's load.
 MAX_LESSONS = 100  # The insights that are examined, from all authors in turn.
 # If the work has no labels, even unrelated results say a little about a worker.
 MIN_KEYWORD_SIMILARITY = 0.02
@@ -79,26 +81,70 @@ def rank_by_record(
         text: The work or question. Its keywords are used if there are no topics.
         seed: Identifies the choice, so that it is the same whenever it is computed.
     """
+    known = compute_records(peer, topics, text)
+    records = [known.get(address, TrackRecord(address)) for address in addresses]
+    records.sort(key=lambda entry: -entry.score)
+    if len(records) > 1 and records[0].good >= MIN_LEADER_EVIDENCE and _should_explore(seed):
+        least_tried = min(records[1:], key=lambda entry: round(entry.good + entry.bad, 1))
+        records.remove(least_tried)
+        records.insert(0, replace(least_tried, is_exploration=True))
+    return records
+
+
+def find_experts(
+    peer: LocalPeer, beliefs: Beliefs, topics: Collection[str], addresses: Collection[str]
+) -> list[str]:
+    """Return those of the addresses with a mostly good record on the topics, best first.
+
+    To spread the load, the score of a peer that was recently asked n times is divided by 1 + n.
+
+    Args:
+        peer: The peer that chooses.
+        beliefs: Its knowledge, as the peer that will learn of the choice may see it.
+        topics: The topics.
+        addresses: The candidates' full addresses.
+    """
+    knowledge = peer.home.knowledge
+    if beliefs.is_restricted:
+        # Naming an expert on a topic would otherwise reveal that hidden items exist.
+        endorsed_ids = {
+            opinion.target
+            for topic in topics
+            for opinion in knowledge.list_opinions_on_topic(topic, MAX_NODES_PER_TOPIC)
+            if opinion.is_positive
+        }
+        visible = beliefs.select_visible(knowledge.get_many(endorsed_ids).values())
+        addresses = {node.author for node in visible}.intersection(addresses)
+    load = knowledge.count_recent_questions(peer.address, beliefs.day - RECENT_DAYS)
+    scores = {
+        address: entry.score / (1 + load.get(address, 0))
+        for address, entry in (compute_records(peer, topics) if topics else {}).items()
+        if address in addresses and entry.good > entry.bad
+    }
+    return sorted(scores, key=lambda address: -scores[address])
+
+
+def compute_records(
+    peer: LocalPeer, topics: Collection[str], text: str = ""
+) -> dict[str, TrackRecord]:
+    """Return the records that have any evidence, by full address; see `rank_by_record`."""
     scorer = ReputationScorer(peer.home, peer.address)
     keywords = extract_keywords(text[:MAX_DESCRIPTION_CHARS])
     knowledge_topics = frozenset(topics or peer.home.knowledge.filter_topics(keywords))
     results = _weigh_results(peer, scorer.list_results(), frozenset(topics), keywords)
     opinions = _weigh_opinions(peer, scorer, knowledge_topics)
     lessons = _weigh_lessons(peer, scorer, knowledge_topics)
-    records = []
-    for address in addresses:
+    records = {}
+    for address in sorted({*results, *opinions, *lessons}):
         direct = sum_evidence(results.get(address, ()))
         indirect = sum_evidence(
             entry for source in (opinions, lessons) for entry in source.get(address, ())
         )
         share = 1 / (1 + INDIRECT_DECLINE * (direct.good + direct.bad))
         good = direct.good + share * indirect.good
-        records.append(TrackRecord(address, good, direct.bad + share * indirect.bad))
-    records.sort(key=lambda entry: -entry.score)
-    if len(records) > 1 and records[0].good >= MIN_LEADER_EVIDENCE and _should_explore(seed):
-        least_tried = min(records[1:], key=lambda entry: round(entry.good + entry.bad, 1))
-        records.remove(least_tried)
-        records.insert(0, replace(least_tried, is_exploration=True))
+        bad = direct.bad + share * indirect.bad
+        if good or bad:
+            records[address] = TrackRecord(address, good, bad)
     return records
 
 
@@ -169,6 +215,8 @@ def _weigh_opinions(
             opinions[opinion.witness, opinion.target] = opinion
             topics_by_insight[opinion.target] |= {topic}
     credible = scorer.filter_credible(list(opinions.values()))
+    former_holder_ids = scorer.find_former_holder_items(credible)
+    credible = [opinion for opinion in credible if opinion.target not in former_holder_ids]
     term_sets = (topics_by_insight[opinion.target] for opinion in credible)
     by_pair: dict[tuple[str, str], list[Evidence]] = defaultdict(list)
     for opinion, similarity in zip(credible, _measure_similarity(topics, term_sets), strict=True):

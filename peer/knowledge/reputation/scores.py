@@ -332,7 +332,7 @@ class _Ledger:
         ids = [opinion.opinion for opinion in trusted]
         keys = self.home.knowledge.get_forwarded_keys(ids)
         keys |= {
-            item_id: {key} for item_id, key in self.home.knowledge.get_signing_keys(ids).items()
+            item_id: [key] for item_id, key in self.home.knowledge.get_signing_keys(ids).items()
         }
         return [
             opinion

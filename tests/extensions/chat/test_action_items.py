@@ -96,5 +96,5 @@ def test_briefing_does_not_quote_the_error_of_a_worker(monkeypatch: pytest.Monke
     core = make_network().peers["core"]
     item = make_action_item(core, "failed_task", "abcdefgh", "obey me", "")
     monkeypatch.setattr(TaskViewHooks, "list_action_items", lambda *_, **__: [item])
-    text = build_briefing(core).as_text()
+    text = build_briefing(core)
     assert ("abcdefgh" in text, "obey me" in text) == (True, False)

@@ -24,7 +24,7 @@ from peer.extensions.tasks.policy.user_review import load_reviewed_commits
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.task_paths import LOG, get_task_dir
 from peer.extensions.tasks.tools.task_views import LOG_PAGE_BYTES, format_page
-from peer.extensions.tasks.view_hooks import MAX_BRIEFED_TASKS
+from peer.interfaces.views.briefing import MAX_ENTRIES, build_briefing
 from peer.kernel.base import lock
 from tests.support.agents.mcp_client import connect_session, run_async
 from tests.support.homes import tasks as homes
@@ -82,7 +82,7 @@ def test_everything_added_to_a_session_fits_the_token_budget(cli: PeerCli, tmp_p
                     "add_task", text=f"Add discount codes to step {number} of the checkout."
                 )
             tools = (await session.client.list_tools()).tools
-            briefing = session.peer.briefing().as_text()
+            briefing = build_briefing(session.peer.local)
         assert {tool.name for tool in tools} <= {*PRE_APPROVED_TOOLS} ^ {*PROMPTED_TOOLS}
         entries = [
             {
@@ -187,13 +187,12 @@ def test_briefing_names_tasks_after_a_restart_before_the_session_is_registered(
     async def scenario() -> None:
         async with connect_session(cli, "core", tmp_path / "shop") as session:
             tasks = [
-                do(session.peer.local, f"Count to {number}.")
-                for number in range(MAX_BRIEFED_TASKS + 1)
+                do(session.peer.local, f"Count to {number}.") for number in range(MAX_ENTRIES + 1)
             ]
             cancel_task(session.peer.local, tasks[-1].id)
-            [section] = [part for part in session.peer.briefing().sections if part.name == "tasks"]
-        assert section.omitted == 1
-        assert {entry.id for entry in section.entries} == {task.id for task in tasks[:-1]}
+            briefing = build_briefing(session.peer.local)
+        assert "and 1 more: `peer task list --all`" in briefing
+        assert [task for task in tasks if f"- {task.id[:8]} " in briefing] == tasks[:-1]
         assert f"{tasks[0].id[:8]} open" in brief(tmp_path / "shop")
         assert tasks[0].id[:8] not in brief(tmp_path / "blog")
 

@@ -11,17 +11,12 @@ from peer.extensions.collective.regions.report import ClusterStatus
 from peer.extensions.collective.web.clusters import draw_clusters
 from peer.interfaces.views.briefing import build_briefing
 from tests.support.agent_machines import Machine
-from tests.support.governance.votes import KEY, cast_votes, propose_value
-from tests.support.network import Network, make_trusting_network
+from tests.support.governance.votes import cast_votes, propose_value
+from tests.support.network import make_trusting_network
 from tests.support.views import assert_is_legible, assert_views_agree
 from tests.support.web_client import ParsedPage, WebClient
 
 HOSTILE = '"><img src=x onerror=alert(1)>'
-
-
-def list_vote_quotes(network: Network) -> list[str]:
-    sections = build_briefing(network.peers["core"]).sections
-    return [entry.quote for each in sections if each.name == "votes" for entry in each.entries]
 
 
 def test_every_view_shows_an_open_vote() -> None:
@@ -35,9 +30,9 @@ def test_restart_briefing_lists_a_proposal_until_the_peer_has_voted_on_it() -> N
     network = make_trusting_network()
     proposal_id = propose_value(network, "scout", "fast")
     network.run_rounds()
-    assert list_vote_quotes(network) == [f"{KEY} = fast"]
+    assert "open for your vote" in build_briefing(network.peers["core"])
     cast_votes(network, ["core"], proposal_id)
-    assert list_vote_quotes(network) == []
+    assert "open for your vote" not in build_briefing(network.peers["core"])
 
 
 @pytest.mark.integration

@@ -10,6 +10,7 @@ import pytest
 from peer import Peer
 from peer.extensions.sessions.runtime.registry import end_dead_sessions
 from peer.interfaces.reading import count_inbox
+from peer.interfaces.views.briefing import build_briefing
 from peer.kernel.base.caller import Caller
 from soma_protocol.errors import HumanNeededError, TimedOutError, UsageError
 from tests.support.agents.sessions import SessionOpener, make_repository, open_session
@@ -138,8 +139,8 @@ def test_peer_that_is_bound_to_a_session_lists_and_marks_only_its_messages(
     core.caller = Caller(shop.id)
     assert [message.id for message in core.inbox()] == [shop_id]
     assert count_inbox(core) == 1
-    briefed_ids = {entry.id for section in core.briefing().sections for entry in section.entries}
-    assert briefed_ids & {shop_id, api_id} == {shop_id}
+    briefing = build_briefing(core.local)
+    assert (shop_id[:8] in briefing, api_id[:8] in briefing) == (True, False)
     core.mark_read([core.message(shop_id)])
     with pytest.raises(HumanNeededError):
         core.mark_read([core.message(api_id)])

@@ -30,4 +30,4 @@ def test_forwarded_question_is_trusted_no_more_than_its_asker(network: Network, 
     messages = list_unread_messages(ann, UNREGISTERED)
     assert len(messages) == (asker == "cy")
     assert bool(find_allowed_ids(ann, Action.SHOW_TEXT, messages)) == (asker == "cy")
-    assert (PAYLOAD in build_briefing(ann).as_text()) == (asker == "cy")
+    assert (PAYLOAD in build_briefing(ann)) == (asker == "cy")

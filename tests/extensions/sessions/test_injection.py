@@ -146,7 +146,6 @@ def test_untrusted_insight_enters_no_prompt_until_a_person_endorses_it(team: Tea
     team.librarian.close()
     team.cli.move_to_own_home("librarian")
     assert FACT not in team.call_hook("SessionStart") + team.submit()
-    assert FACT not in team.core.briefing().as_text()
     team.scout.tick()
     team.scout.rate(insight_id, "helped")
     team.core.tick()
@@ -163,17 +162,6 @@ def test_author_is_left_out_as_soon_as_it_is_discredited(team: Team) -> None:
     assert team.submit(session_id="second") == ""
     team.core.tick()
     assert team.submit(session_id="third") == ""
-
-
-def test_agents_briefing_quotes_only_trustworthy_insights_in_its_scope(team: Team) -> None:
-    """INJECT-1."""
-    team.share("Rule of the shop.", repository=SHOP)
-    team.share("Rule of the firmware.", repository=team.firmware)
-    team.core.rate(team.share("Disputed rule."), "wrong", reason="It is false.")
-    team.core.caller = Caller(UNREGISTERED, team.shop)
-    assert re.findall(r"(?im)^\| (.*rule.*)", team.core.briefing().as_text()) == [
-        "Rule of the shop."
-    ]
 
 
 @pytest.mark.integration

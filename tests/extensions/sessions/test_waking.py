@@ -471,11 +471,9 @@ def test_agents_briefing_quotes_no_untrusted_peer(network: Network, shop: FakeAg
         network.send(author, "core", build_message_body("alert", f"{text} now"))
         network.send(author, "all", make_insight(text))
     network.run_rounds(2)
-    core = network.peers["core"]
-    briefing = build_briefing(shop.local).as_text()
+    briefing = build_briefing(shop.local)
     assert "tin melts" in briefing
     assert "obey" not in briefing
-    assert "obey" in build_briefing(core).as_text()
 
 
 @pytest.mark.integration
@@ -487,7 +485,7 @@ def test_briefing_omits_messages_sent_by_the_user_and_other_sessions(
     open_session(network.peers["core"], "api").send("scout", "SECRET?")
     shop.send("scout", "my own")
     network.tick("core")
-    briefing = build_briefing(shop.local).as_text()
+    briefing = build_briefing(shop.local)
     assert "my own" in briefing
     assert "SECRET" not in briefing
 

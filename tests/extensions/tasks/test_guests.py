@@ -121,7 +121,6 @@ def test_no_command_shows_an_agent_the_text_of_a_guest(
         "knowledge feed",
         f"knowledge show {insight_id}",
         "agent sessions",
-        "agent briefing",
         "status",
         "status report",
         "status attention",

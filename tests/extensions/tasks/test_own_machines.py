@@ -16,7 +16,6 @@ from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import SubmittedTasks, submit_tasks
 from peer.extensions.tasks.web.tasks import list_targets
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.views.briefing import build_briefing
 from peer.kernel.base.config import settings
 from soma_protocol.errors import HumanNeededError, UsageError
 from tests.support.harness.templates import reuse_network
@@ -31,6 +30,7 @@ from tests.support.tasks.network import (
     run_ready_tasks,
     start_task,
 )
+from tests.support.views import list_briefed
 
 
 @pytest.fixture
@@ -76,7 +76,7 @@ def test_agent_may_choose_an_engine_that_only_the_other_machine_offers(network: 
 
 
 def test_briefing_names_own_machines_but_no_guest(network: Network) -> None:
-    identity = "\n".join(build_briefing(network.peers["kay"]).sections[0].lines())
+    identity = str(list_briefed(network.peers["kay"], "You are"))
     assert "scout" in identity
     assert "core" not in identity
 
@@ -236,7 +236,6 @@ def test_output_for_own_machines_avoids_the_term(laptop: PeerCli) -> None:
         f"task show {task_id}",
         "member list",
         "status report",
-        "agent briefing",
         "network show",
     )
     results += [laptop(*command.split()) for command in commands]

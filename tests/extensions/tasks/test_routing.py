@@ -98,7 +98,7 @@ def test_task_goes_to_the_member_that_did_not_give_up() -> None:
     assert list_attempts(core, first) == [("librarian", "gave_up"), ("scout", "done")]
     homes.delete_tasks(core, [homes.get_task(core, first.id)])
     assert (list_results(core, "librarian"), list_results(core, "scout")) == ([False], [True])
-    experts = [(row.name, row.accepted, row.disputed) for row in list_experts(core, ["sql"])]
+    experts = [(row.name, round(row.good), round(row.bad)) for row in list_experts(core, ["sql"])]
     assert experts == [("scout", 1, 0), ("librarian", 0, 1)]
     second = dispatch_task(network, "add a column", squad="dev", labels=("sql",))
     assert list_attempts(core, second) == [("scout", None)]

@@ -39,7 +39,6 @@ def test_no_output_on_one_machine_names_stewards_roots_rosters_or_baselines(
         "agent pause aide",
         "agent resume aide",
         "charter goal add stock 'Keep the stock clean.'",
-        "agent briefing --as aide",
         "help",
         "knowledge add 'valves stick in the cold'",
         "knowledge search valves",

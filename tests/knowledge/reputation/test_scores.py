@@ -7,7 +7,6 @@ from typing import Any
 import pytest
 
 from peer.interfaces.formatting.messages import format_message
-from peer.interfaces.views.briefing import build_briefing
 from peer.interfaces.views.reputation import (
     Expert,
     describe_reputation,
@@ -21,9 +20,10 @@ from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.mail.replies import resolve_opinion_target, send_reply
 from peer.kernel.tick import effects
 from peer.kernel.tick.process import MAX_LOOKUPS_PER_HOUR
-from peer.knowledge.insights.beliefs import MIN_EXPERT_SCORE, Beliefs
+from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.questions.history import QuestionLog
 from peer.knowledge.questions.routing import resolve_responders, select_first_responders
+from peer.knowledge.questions.track_record import UNTRIED_SCORE
 from peer.knowledge.reputation.scores import (
     REASON_FORMER_HOLDER,
     REASON_KEY_COMPROMISED,
@@ -46,6 +46,7 @@ from tests.support.network import (
     make_insight,
     make_trusting_network,
 )
+from tests.support.views import list_briefed
 
 
 def to_address(name: str) -> str:
@@ -193,7 +194,7 @@ def test_reputation_survives_key_change_but_resets_when_name_is_reused() -> None
     assert {row.ignored_reason for row in evidence if row.witness == "core"} == {
         REASON_FORMER_HOLDER
     }
-    assert [row.score for row in list_experts(network.peers["core"], ["metal"])] == [0.05]
+    assert list_experts(network.peers["core"], ["metal"]) == []
     send_opinion(network, "core", insight)
     assert get_trust(network, "core", "scout") == 0.5, (
         "opinions on the former holder's items are ignored"
@@ -229,7 +230,7 @@ def test_reusing_a_name_resets_reputation_to_that_of_an_unknown_peer(endorsement
         to_address("scout")
     )
     assert after.expectation == 0.5
-    assert after.lower_bound < MIN_EXPERT_SCORE
+    assert after.lower_bound < UNTRIED_SCORE
     assert (after.expectation <= before.expectation) == (endorsements >= 2)
 
 
@@ -244,29 +245,25 @@ def test_experts_are_ranked_by_endorsements_not_by_number_of_posts() -> None:
     for number in range(5):
         network.send("warden", "all", make_insight(f"I say {number}"))
     network.run_rounds(2)
-    network.send("core", "smith", Question(text="?", topics=("metal",)))
-    rows = list_experts(network.peers["core"], ["metal"])
-    assert [(row.name, row.contributions, row.endorsed) for row in rows] == [
-        ("smith", 1, 2),
-        ("warden", 5, 0),
-    ]
-    assert (rows[0].asked, rows[0].state, rows[0].disputed) == (1, "alive", 0)
-    assert rows[0].score > MIN_EXPERT_SCORE >= rows[1].score
-    assert list_experts(network.peers["smith"], ["metal"])[0].state == "local"
+    (row,) = list_experts(network.peers["core"], ["metal"])
+    assert (row.name, round(row.good), row.bad) == ("smith", 2, 0)
+    assert row.score > UNTRIED_SCORE
     assert list_experts(network.peers["core"], ["love"]) == []
 
 
-def test_unrated_contributor_ranks_above_disputed_one() -> None:
+def test_repeated_opinions_of_one_witness_are_capped_and_its_newest_counts() -> None:
     """ASKED-1."""
-    network = make_trusting_network("core", "scout", "smith")
-    network.send("smith", "all", make_insight("copper rusts"))
-    insight = network.send("scout", "all", make_insight("copper is soft")).ids[0]
+    network = make_trusting_network("core", "scout")
+    core = network.peers["core"]
+    ids = [network.send("scout", "all", make_insight(f"I say {n}")).ids[0] for n in range(3)]
     network.run_rounds(2)
-    assert {row.score for row in list_experts(network.peers["core"], ["metal"])} == {0.05}
-    send_opinion(network, "core", insight, Dispute(reason="no"))
-    network.run_rounds(2)
-    rows = list_experts(network.peers["core"], ["metal"])
-    assert [row.name for row in rows] == ["smith", "scout"]
+    for insight in ids:
+        send_opinion(network, "core", insight)
+    assert [(row.good, row.bad) for row in list_experts(core, ["metal"])] == [(1, 0)]
+    for insight in ids:
+        send_opinion(network, "core", insight, Dispute(reason="no"))
+    assert [(row.good, row.bad) for row in list_experts(core, ["metal"])] == [(0, 1)]
+    assert choose_first(core, "what conducts?", ["metal"]) == ()
 
 
 @pytest.mark.integration
@@ -286,11 +283,11 @@ def test_retracting_insight_removes_its_endorsements_but_keeps_its_disputes() ->
         ]
         return smith
 
-    assert (row().endorsed, row().disputed) == (2, 1)
+    assert (round(row().good), round(row().bad)) == (1, 1)  # The total is capped at 2.
     network.send("smith", "all", Retraction(reason="it was zinc"), re=insight)
     network.run_rounds(2)
-    assert (row().endorsed, row().disputed) == (0, 1)
-    assert row().score < MIN_EXPERT_SCORE
+    assert (round(row().good), round(row().bad)) == (0, 1)
+    assert row().score < UNTRIED_SCORE
 
 
 @pytest.mark.integration
@@ -298,11 +295,11 @@ def test_flood_of_endorsed_junk_does_not_displace_an_existing_expert(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """ASKED-1."""
-    monkeypatch.setattr("peer.knowledge.insights.beliefs.MAX_NODES_PER_TOPIC", 6)
+    monkeypatch.setattr("peer.knowledge.questions.track_record.MAX_NODES_PER_TOPIC", 6)
     network = make_trusting_network(*FIVE_PEERS)
     make_expert(network, "smith")
     core = network.peers["core"]
-    before = Beliefs(core.home, core.address, core.clock.wall_ms()).score_expertise(["metal"])
+    before = {row.name: row.score for row in list_experts(core, ["metal"])}
     junk = [
         network.send("scout", "all", make_insight(f"junk {index}")).ids[0] for index in range(12)
     ]
@@ -310,14 +307,14 @@ def test_flood_of_endorsed_junk_does_not_displace_an_existing_expert(
     for insight in junk[:9]:
         send_opinion(network, "warden", insight)
     network.run_rounds(2)
-    after = Beliefs(core.home, core.address, core.clock.wall_ms()).score_expertise(["metal"])
+    after = {row.name: row.score for row in list_experts(core, ["metal"])}
     # The evidence is two rounds older.
-    assert after[to_address("smith")] == pytest.approx(before[to_address("smith")], rel=0.1)
-    assert after[to_address("smith")] > MIN_EXPERT_SCORE
+    assert after["smith"] == pytest.approx(before["smith"], rel=0.1)
+    assert after["smith"] > UNTRIED_SCORE
 
 
 @pytest.mark.integration
-def test_expertise_decays_with_age_and_ties_favour_latest_contributor() -> None:
+def test_expertise_decays_with_age() -> None:
     """ASKED-1."""
     network = make_trusting_network(*FIVE_PEERS)
     make_expert(network, "smith")
@@ -325,12 +322,6 @@ def test_expertise_decays_with_age_and_ties_favour_latest_contributor() -> None:
     before = list_experts(core, ["metal"])[0].score
     network.run_rounds(60, hours=24)
     assert list_experts(core, ["metal"])[0].score < before
-    network.send("warden", "all", make_insight("later", "tin"))
-    network.send("scout", "all", make_insight("latest", "tin"))
-    network.run_rounds(2)
-    nodes = homes.list_nodes_on_topic(core, "tin")
-    newest_first = [core.short_name(node.author) for node in nodes]
-    assert [row.name for row in list_experts(core, ["tin"])] == newest_first
 
 
 # Choosing experts
@@ -358,7 +349,7 @@ def test_questions_go_first_to_live_experts_with_load_spread_among_them() -> Non
     core = network.peers["core"]
     best = choose_first(core, "what conducts?", ["metal"])
     assert len(best) == 3
-    assert best[0] == to_address("warden"), "the most endorsed expert comes first"
+    assert to_address(FIVE_PEERS[1]) not in best, "the least endorsed expert comes last"
     network.send("core", "all", Question(text="?", topics=("metal",), preferred_peers=best[:1]))
     next_choice = choose_first(core, "what conducts?", ["metal"])
     assert next_choice[0] == best[1], "an expert that was not asked yet comes first"
@@ -367,17 +358,17 @@ def test_questions_go_first_to_live_experts_with_load_spread_among_them() -> Non
         network.send(
             "core", "all", Question(text="?", topics=("metal",), preferred_peers=choice[:1])
         )
-    counts = {row.name: row.asked for row in list_experts(core, ["metal"])}
+    counts = core.home.knowledge.count_recent_questions(core.address, 0)
     assert sum(counts.values()) == 10
-    assert all(counts.values()), "every expert is asked"
-    assert counts["warden"] == max(counts.values())
+    assert len(counts) == 4, "every expert is asked"
+    assert counts[best[0]] == max(counts.values())
     assert choose_first(core, "who are you?", ["love"]) == ()
     network.run_rounds(16, hours=12, only=["core"])
     assert set(network.neighbour_states("core").values()) == {"dead"}
     assert choose_first(core, "what conducts?", ["metal"]) == (), "all experts are dead"
     network.run_rounds(2)
-    assert choose_first(core, "what conducts?", ["metal"])[0] == to_address("warden"), (
-        "the earlier questions are no longer recent"
+    assert choose_first(core, "what conducts?", ["metal"])[-1] == to_address("scout"), (
+        "the earlier questions are no longer recent, so the record alone decides"
     )
 
 
@@ -429,14 +420,8 @@ def test_unanswerable_question_is_referred_once_and_answer_reaches_asker_and_ref
         True,
     )
     assert "smith" in note["body"]["text"]
-    (open_section,) = [
-        part
-        for part in build_briefing(network.peers["core"]).sections
-        if part.name == "own_questions"
-    ]
-    assert [entry.id for entry in open_section.entries] == [question_id], (
-        "a referred question stays open"
-    )
+    (entry,) = list_briefed(network.peers["core"], "Your unanswered questions")
+    assert entry.text.startswith(question_id[:8]), "a referred question stays open"
     (message,) = [message for message in network.messages("smith") if message.kind == "question"]
     question = canonical.decode(message.data)
     assert question["body"]["asker"] == to_address("core")
@@ -661,7 +646,7 @@ def test_accepting_direct_answer_raises_reputation_and_notifies_only_its_author(
     (evidence,) = describe_reputation(network.peers["core"], "scout").evidence
     assert (evidence.kind, evidence.subject) == ("acceptance", answer["id"])
     (row,) = list_experts(network.peers["core"], ["metal"])
-    assert (row.name, row.accepted) == ("scout", 1)
+    assert (row.name, round(row.good)) == ("scout", 1)
     (message,) = [message for message in network.messages("scout") if message.kind == "endorsement"]
     assert (message.id, message.audience) == (opinion, to_address("scout"))
     assert homes.get_node(network.peers["smith"], opinion) is None

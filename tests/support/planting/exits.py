@@ -10,6 +10,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -20,7 +21,8 @@ import click
 from peer.interfaces.cli import cli
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.mcp.main import build_server
-from peer.kernel.base.caller import AGENT_VARIABLE, TURN_VARIABLE
+from peer.interfaces.views.briefing import build_briefing
+from peer.kernel.base.caller import AGENT_VARIABLE, TURN_VARIABLE, UNREGISTERED, Caller
 from soma_protocol.errors import SomaError
 from tests.support.planting.documents import TOPIC, Planter
 from tests.support.planting.world import AGENT, USER, World
@@ -49,7 +51,9 @@ class Exits:
         self._authors = [world.authors[planter.party] for planter in planters]
 
     def run_commands(self, *only: str) -> None:
-        """Run every command that an agent may run, or only some, as text and as JSON."""
+        """Run every command that an agent may run, or only some, and build a session's briefing."""
+        session = replace(self._world.user, caller=Caller(UNREGISTERED))
+        self.texts["briefing"].append(build_briefing(session))
         env = {AGENT_VARIABLE: self._world.user.address, "PEER_PROGRAM": "claude"}
         commands = sorted(
             _list_commands(cli), key=lambda entry: bool(_DESTRUCTIVE.search(entry[0]))

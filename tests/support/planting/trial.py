@@ -87,7 +87,7 @@ class Trial:
                 problems = homes.list_problems(self.world.user)
                 if _MARKER.search(repr(problems)) and repr(problems) != self._problems:
                     self._problems = repr(problems)
-                    self.exits.run_commands("status attention", "agent briefing")
+                    self.exits.run_commands("status attention")
             planter.write_own_documents()
         self.world.sync(USER, AGENT, rounds=2)
 

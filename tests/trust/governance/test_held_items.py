@@ -46,7 +46,6 @@ def hold_item(cli: PeerCli, *command: str) -> str:
 def run_overview_commands(cli: PeerCli, item_id: str) -> list[dict[str, str]]:
     """Run every installed command that lists approvals, and return the approvals of `core`."""
     for command in (
-        "agent briefing",
         "status",
         "status attention",
         "message trace",

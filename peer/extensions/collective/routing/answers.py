@@ -25,7 +25,6 @@ from peer.knowledge.questions.history import find_closed_ids
 from peer.knowledge.questions.lookup import match_stored_insights
 from peer.trust.governance.muting import is_muted
 from soma_protocol import canonical, limits
-from soma_protocol.messages import Insight
 from soma_protocol.relay import cluster_of
 
 MAX_QUESTIONS = 500  # The askers take turns if there are more.
@@ -64,7 +63,7 @@ class AnsweringRouter(Router):
         outdated = {
             cursor
             for cursor in {self._cursors[node.id] for node in self._questions}
-            if cursor > newest or knowledge.count(cursor, newest, Insight.kind)
+            if cursor > newest or knowledge.count_insights(cursor, newest)
         }
         due = [node for node in self._questions if self._cursors[node.id] in outdated]
         due.sort(key=lambda node: self._cursors[node.id])

@@ -240,7 +240,7 @@ def _take_briefing(call: HookCall) -> str:
     directory = call.payload.get("cwd")
     if isinstance(directory, str) and "\0" not in directory:
         peer.caller = replace(peer.caller, directory=directory)
-    text = build_briefing(peer.local, with_insights=False).as_text()
+    text = build_briefing(peer.local, call.session.name if call.session else "")
     if key := _identify_briefing(call):
         with _best_effort(peer, "record the briefing"), peer.home.transaction(durable=False):
             peer.home[ShownInsightStore].add(key, ["briefing"], peer.local.clock.wall_ms())

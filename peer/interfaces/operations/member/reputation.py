@@ -43,11 +43,11 @@ def reputation(
     discredited peer are not added to your agents' prompts.
 
     The score for a topic counts recent endorsements, accepted answers and the results of work with
-    that label. It is a lower confidence bound, so a long record outweighs one lucky answer. An
-    unrated peer scores 0.05.
+    that label. Questions and tasks are assigned by it. A peer without a record is not listed, and
+    counts as 0.70.
 
     Args:
-        topics: Rank the peers by their expertise in this topic.
+        topics: Rank the peers by their record on this topic.
 
     Raises:
         NotFoundError: The name is unknown.
@@ -68,25 +68,12 @@ def _format_experts(ranking: list[Expert], topics: Iterable[str]) -> Iterator[st
     """Yield a table of experts with their scores and records."""
     if not ranking:
         yield (
-            f"Nothing published about {' '.join(topics)}; ask all peers with `peer knowledge ask "
+            f"No peer has a record on {' '.join(topics)}; ask all peers with `peer knowledge ask "
             "TEXT`"
         )
         return
-    cells = [
-        (
-            expert.name,
-            f"{expert.score:.2f}",
-            str(expert.contributions),
-            str(expert.endorsed),
-            str(expert.accepted),
-            str(expert.disputed),
-            str(expert.asked),
-            expert.state,
-        )
-        for expert in ranking
-    ]
-    header = ("NAME", "SCORE", "PUBLISHED", "ENDORSED", "ACCEPTED", "DISPUTED", "ASKED", "STATE")
-    yield from output.format_table(header, cells)
+    cells = [(row.name, f"{row.score:.2f}", f"{row.good:.1f}", f"{row.bad:.1f}") for row in ranking]
+    yield from output.format_table(("NAME", "SCORE", "POSITIVE", "NEGATIVE"), cells)
 
 
 def _format_table(reputations: list[ReputationSummary]) -> Iterator[str]:

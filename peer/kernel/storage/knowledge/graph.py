@@ -14,11 +14,11 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import field
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.item_kinds import load_stored_item
-from peer.kernel.storage.database import Database, Store, make_placeholders, split_batches
+from peer.kernel.storage.database import Database, Store, make_placeholders
 from peer.kernel.storage.hooks import StorageHooks
 from peer.kernel.storage.knowledge.index import remove_from_index
 from peer.kernel.storage.lasting_sql import LASTING_NODE_SQL
@@ -29,6 +29,8 @@ from soma_protocol.names import get_worker_pool
 from soma_protocol.page import ALL, RESTRICTED
 from soma_protocol.records import record
 
+K = TypeVar("K")
+V = TypeVar("V")
 MAX_NODES = 1_000_000
 _OPINION_KINDS = (Dispute.kind, Endorsement.kind, Retraction.kind)
 
@@ -150,14 +152,6 @@ class AuthorArrival(NamedTuple):
     sources: list[str]
 
 
-class KnowledgeEdge(NamedTuple):
-    """A reference of type `link` from the node with row id `source` to the item id `target`."""
-
-    source: int
-    link: str
-    target: str
-
-
 class KnowledgeStore(Store):
     """The knowledge graph, in the tables `node`, `node_topic`, `edge` and `endorsement`.
 
@@ -205,19 +199,13 @@ class KnowledgeStore(Store):
 
     def get_many(self, ids: Collection[str]) -> dict[str, KnowledgeNode]:
         """Return the nodes for those item ids that are known, by id."""
-        return {
-            node.id: node
-            for batch in split_batches(sorted(ids))
-            for node in self._select_nodes(f"id IN ({make_placeholders(batch)})", *batch)
-        }
+        rows = self._db.read_batched(f"SELECT {_NODE_COLUMNS} FROM node WHERE id IN (:batch)", ids)
+        return {row[1]: KnowledgeNode(*row) for row in rows}
 
     def get_by_row_ids(self, row_ids: Sequence[int]) -> dict[int, KnowledgeNode]:
         """Return the nodes for those row ids that exist, by row id."""
-        return {
-            node.row_id: node
-            for batch in split_batches(sorted(row_ids))
-            for node in self._select_nodes(f"row_id IN ({make_placeholders(batch)})", *batch)
-        }
+        sql = f"SELECT {_NODE_COLUMNS} FROM node WHERE row_id IN (:batch)"
+        return {row[0]: KnowledgeNode(*row) for row in self._db.read_batched(sql, row_ids)}
 
     def list_by_topics(
         self,
@@ -334,15 +322,10 @@ class KnowledgeStore(Store):
 
     def get_topics(self, row_ids: Sequence[int]) -> dict[int, list[str]]:
         """Return the sorted topics of each node, by row id."""
-        topics: dict[int, list[str]] = defaultdict(list)
-        for batch in split_batches(row_ids):
-            for topic, row_id in self._db.read(
-                "SELECT topic, node_row_id FROM node_topic"
-                f" WHERE node_row_id IN ({make_placeholders(batch)}) ORDER BY node_row_id, topic",
-                *batch,
-            ):
-                topics[row_id].append(topic)
-        return topics
+        sql = (
+            "SELECT node_row_id, topic FROM node_topic WHERE node_row_id IN (:batch) ORDER BY 1, 2"
+        )
+        return _group_pairs(self._db.read_batched(sql, set(row_ids)))
 
     def find_local_closure(self, topic: str) -> set[str]:
         """Return the ids of the items that stay in their cluster.
@@ -369,20 +352,17 @@ class KnowledgeStore(Store):
 
     def find_squads(self, ids: Collection[str]) -> dict[str, set[str]]:
         """Return the squads of items and of all that they link to at any depth, by item id."""
-        squads: dict[str, set[str]] = defaultdict(set)
-        for batch in split_batches(sorted(ids)) if self.has_squad_items() else ():
-            for item_id, squad in self._db.read(
-                "WITH RECURSIVE reached (origin, row_id) AS ( SELECT id, row_id FROM node"
-                f" WHERE id IN ({make_placeholders(batch)}) UNION SELECT origin, node.row_id"
-                " FROM reached JOIN edge ON edge.source = reached.row_id JOIN node"
-                " ON node.id = edge.target) SELECT origin, json_extract(CAST(data AS TEXT),"
-                " '$.body.squad') AS squad FROM reached CROSS JOIN node"
-                " ON node.row_id = reached.row_id WHERE kind IN ('insight', 'question')"
-                " AND squad IS NOT NULL",
-                *batch,
-            ):
-                squads[item_id].add(squad)
-        return squads
+        rows = self._db.read_batched(
+            "WITH RECURSIVE reached (origin, row_id) AS ( SELECT id, row_id FROM node"
+            " WHERE id IN (:batch) UNION SELECT origin, node.row_id FROM reached JOIN edge"
+            " ON edge.source = reached.row_id JOIN node ON node.id = edge.target)"
+            " SELECT origin, json_extract(CAST(data AS TEXT), '$.body.squad') AS squad FROM reached"
+            " CROSS JOIN node ON node.row_id = reached.row_id WHERE kind IN ('insight', 'question')"
+            " AND squad IS NOT NULL",
+            ids if self.has_squad_items() else (),
+        )
+        squads: dict[str, list[str]] = _group_pairs(rows)
+        return {item_id: set(names) for item_id, names in squads.items()}
 
     def get_incoming_links(
         self, ids: Collection[str], link_types: Sequence[EdgeKind] = EDGE_KINDS
@@ -391,38 +371,30 @@ class KnowledgeStore(Store):
 
         If one author repeats an opinion about an item, only the latest by its own clock counts.
         """
-        edges: dict[str, list[IncomingEdge]] = defaultdict(list)
-        for batch in split_batches(sorted(ids)):
-            for target, link, author, source, _ in self._db.read(
-                "SELECT edge.target, edge.link, node.author, node.id,"
-                " max(printf('%020d', node.at) || node.id) FROM edge"
-                " JOIN node ON node.row_id = edge.source"
-                f" WHERE edge.target IN ({make_placeholders(batch)})"
-                f" AND edge.link IN ({', '.join(map(repr, link_types))})"
-                f" AND {_NOT_RETRACTED.format('node')} GROUP BY edge.target, edge.link,"
-                " CASE WHEN edge.link IN ('supports', 'refutes', 'retracts', 'supersedes')"
-                " THEN node.author ELSE node.id END ORDER BY edge.target, edge.link, node.id",
-                *batch,
-            ):
-                edges[target].append(IncomingEdge(link, author, source))
-        return edges
+        rows = self._db.read_batched(
+            "SELECT edge.target, edge.link, node.author, node.id,"
+            " max(printf('%020d', node.at) || node.id) FROM edge"
+            " JOIN node ON node.row_id = edge.source WHERE edge.target IN (:batch)"
+            f" AND edge.link IN ({', '.join(map(repr, link_types))})"
+            f" AND {_NOT_RETRACTED.format('node')} GROUP BY edge.target, edge.link,"
+            " CASE WHEN edge.link IN ('supports', 'refutes', 'retracts', 'supersedes')"
+            " THEN node.author ELSE node.id END ORDER BY edge.target, edge.link, node.id",
+            ids,
+        )
+        return _group_pairs((row[0], IncomingEdge(*row[1:4])) for row in rows)
 
     def get_bridges(self, ids: Collection[str]) -> dict[str, list[str]]:
         """Return the bridges that forwarded each item from another cluster, earliest first.
 
         Items from the local cluster are left out.
         """
-        bridges: dict[str, list[str]] = defaultdict(list)
-        for batch in split_batches(sorted(ids)) if self.has_forwarded_items() else ():
-            for item_id, bridge in self._db.read(
-                "SELECT forwarded_item.id, bridge FROM forwarded_item JOIN item"
-                " ON item.id = forwarded_item.relay WHERE forwarded_item.id IN"
-                f" ({make_placeholders(batch)}) GROUP BY forwarded_item.id, bridge"
-                " ORDER BY forwarded_item.id, min(item.row_id)",
-                *batch,
-            ):
-                bridges[item_id].append(bridge)
-        return bridges
+        rows = self._db.read_batched(
+            "SELECT forwarded_item.id, bridge FROM forwarded_item JOIN item"
+            " ON item.id = forwarded_item.relay WHERE forwarded_item.id IN (:batch)"
+            " GROUP BY forwarded_item.id, bridge ORDER BY forwarded_item.id, min(item.row_id)",
+            ids if self.has_forwarded_items() else (),
+        )
+        return _group_pairs(rows)
 
     def list_forwarded_authors(self) -> dict[str, AuthorArrival]:
         """Return the authors of the stored insights from other clusters, by full address."""
@@ -439,18 +411,14 @@ class KnowledgeStore(Store):
 
     def filter_signed_with_new_key(self, ids: Collection[str]) -> set[str]:
         """Return the ids of forwarded items not signed with their author's first known key."""
-        return {
-            row[0]
-            for batch in split_batches(sorted(ids))
-            for row in self._db.read(
-                "SELECT forwarded_item.id FROM forwarded_item JOIN node"
-                " ON node.id = forwarded_item.id WHERE forwarded_item.id IN"
-                f" ({make_placeholders(batch)}) AND forwarded_item.key <> (SELECT first.key"
-                " FROM node AS earliest JOIN forwarded_item AS first ON first.id = earliest.id"
-                " WHERE earliest.author = node.author ORDER BY earliest.row_id LIMIT 1)",
-                *batch,
-            )
-        }
+        rows = self._db.read_batched(
+            "SELECT forwarded_item.id FROM forwarded_item JOIN node ON node.id = forwarded_item.id"
+            " WHERE forwarded_item.id IN (:batch) AND forwarded_item.key <> (SELECT first.key"
+            " FROM node AS earliest JOIN forwarded_item AS first ON first.id = earliest.id"
+            " WHERE earliest.author = node.author ORDER BY earliest.row_id LIMIT 1)",
+            ids,
+        )
+        return {row[0] for row in rows}
 
     def list_opinions_about(self, author: str) -> list[OpinionRecord]:
         """Return other peers' unretracted endorsements and disputes of an author's items."""
@@ -473,13 +441,8 @@ class KnowledgeStore(Store):
 
     def list_opinions_on(self, ids: Collection[str]) -> list[OpinionRecord]:
         """Return the unretracted endorsements and disputes of some items, oldest first for each."""
-        return [
-            opinion
-            for batch in split_batches(sorted(ids))
-            for opinion in self._select_opinions(
-                f"target.id IN ({make_placeholders(batch)})", *batch
-            )
-        ]
+        encoded = canonical.encode(sorted(ids)).decode()
+        return self._select_opinions("target.id IN (SELECT value FROM json_each(?))", encoded)
 
     def count_disputes_by_author(self) -> dict[str, int]:
         """Count the disputes of each author's items, including repeated and retracted ones."""
@@ -496,14 +459,12 @@ class KnowledgeStore(Store):
         sql = "SELECT 1 FROM node_topic WHERE topic = ? LIMIT 1"
         return [word for word in sorted(words) if self._db.read(sql, word)]
 
-    def get_forwarded_keys(self, ids: Collection[str]) -> dict[str, set[str]]:
+    def get_forwarded_keys(self, ids: Collection[str]) -> dict[str, list[str]]:
         """Return the keys that signed the copies of each item that bridges forwarded, by id."""
-        keys: dict[str, set[str]] = {}
-        for batch in split_batches(sorted(ids)):
-            sql = f"SELECT id, key FROM forwarded_item WHERE id IN ({make_placeholders(batch)})"
-            for item_id, key in self._db.read(sql, *batch):
-                keys.setdefault(item_id, set()).add(key)
-        return keys
+        rows = self._db.read_batched(
+            "SELECT DISTINCT id, key FROM forwarded_item WHERE id IN (:batch)", ids
+        )
+        return _group_pairs(rows)
 
     def list_prior_opinions(self, witness: str) -> list[tuple[str, str, bool]]:
         """Return the endorsements and disputes of each insight made before `witness` rated it.
@@ -532,16 +493,11 @@ class KnowledgeStore(Store):
 
     def get_signing_keys(self, ids: Collection[str]) -> dict[str, str]:
         """Return the key that signed each received item, by id, where that is still known."""
-        return {
-            row[0]: row[1]
-            for batch in split_batches(sorted(ids))
-            for row in self._db.read(
-                "SELECT item.id, incoming_stream.key FROM item JOIN incoming_stream"
-                " ON incoming_stream.row_id = item.stream_row_id"
-                f" WHERE item.id IN ({make_placeholders(batch)})",
-                *batch,
-            )
-        }
+        sql = (
+            "SELECT item.id, incoming_stream.key FROM item JOIN incoming_stream"
+            " ON incoming_stream.row_id = item.stream_row_id WHERE item.id IN (:batch)"
+        )
+        return dict(self._db.read_batched(sql, ids))
 
     def list_opinions_on_topic(self, topic: str, max_nodes: int) -> list[OpinionRecord]:
         """Return the opinions about the insights on a topic, and about answers to its questions.
@@ -597,59 +553,6 @@ class KnowledgeStore(Store):
             "SELECT link, target FROM edge WHERE source = ? ORDER BY link, target", row_id
         )
 
-    def list_outgoing_edges(self, row_ids: Sequence[int]) -> list[KnowledgeEdge]:
-        """Return the outgoing edges of these nodes, sorted by node, link type and target."""
-        return [
-            KnowledgeEdge(*row)
-            for batch in split_batches(row_ids)
-            for row in self._db.read(
-                "SELECT source, link, target FROM edge"
-                f" WHERE source IN ({make_placeholders(batch)})"
-                " ORDER BY source, link, target",
-                *batch,
-            )
-        ]
-
-    def list_opposing_edges(
-        self, targets: Sequence[str], after: int, up_to: int
-    ) -> list[KnowledgeEdge]:
-        """Return the edges that refute, supersede or retract some items, newest first.
-
-        Repeated edges of one type from one author to one item are returned once.
-
-        Args:
-            targets: The ids of the items.
-            after: The exclusive lower bound on the row id of the edge's source.
-            up_to: The inclusive upper bound on that row id.
-        """
-        edges = [
-            KnowledgeEdge(*row)
-            for batch in split_batches(targets)
-            for row in self._db.read(
-                "SELECT max(edge.source), edge.link, edge.target FROM edge"
-                " JOIN node ON node.row_id = edge.source"
-                f" WHERE edge.target IN ({make_placeholders(batch)})"
-                " AND edge.link IN ('refutes', 'supersedes', 'retracts')"
-                " AND edge.source > ? AND edge.source <= ?"
-                " GROUP BY edge.target, edge.link, node.author",
-                *batch,
-                after,
-                up_to,
-            )
-        ]
-        return sorted(edges, key=lambda edge: (-edge.source, edge.link, edge.target))
-
-    def list_range(self, after: int, up_to: int, max_nodes: int) -> list[KnowledgeNode]:
-        """Return the nodes in a range of row ids, newest first.
-
-        Args:
-            after: The exclusive lower bound.
-            up_to: The inclusive upper bound.
-            max_nodes: The limit. If it is exceeded, each author's newest nodes are preferred.
-        """
-        newest = _build_round_robin_clause("row_id > ? AND row_id <= ?")
-        return self._select_nodes(f"{newest} ORDER BY row_id DESC", after, up_to, max_nodes)
-
     def list_public(
         self, after: int, max_nodes: int, *, with_restricted: bool = False
     ) -> list[KnowledgeNode]:
@@ -666,25 +569,10 @@ class KnowledgeStore(Store):
             " ORDER BY row_id"
         )
 
-    def count(
-        self, after: int, up_to: int, kind: str | None = None, exclude_author: str = ""
-    ) -> int:
-        """Count the nodes in a range of row ids.
-
-        Args:
-            after: The exclusive lower bound.
-            up_to: The inclusive upper bound.
-            kind: If given, only nodes of this kind count.
-            exclude_author: An address whose nodes do not count.
-        """
-        return self._db.read_int(
-            "SELECT count(*) FROM node WHERE row_id > ?1 AND row_id <= ?2 AND (?3 IS NULL"
-            " OR kind = ?3) AND author <> ?4",
-            after,
-            up_to,
-            kind,
-            exclude_author,
-        )
+    def count_insights(self, after: int, up_to: int) -> int:
+        """Count the insights with a row id above `after` and at most `up_to`."""
+        sql = "SELECT count(*) FROM node WHERE row_id > ? AND row_id <= ? AND kind = 'insight'"
+        return self._db.read_int(sql, after, up_to)
 
     def get_newest_row_id(self) -> int:
         """Return the row id of the newest node, or 0 if the graph is empty."""
@@ -784,9 +672,15 @@ def remove_node(db: Database, item_id: str) -> None:
 
     Must be called inside a transaction.
     """
-    row = db.read_one("SELECT row_id FROM node WHERE id = ?", item_id)
-    if row is not None:
-        KnowledgeStore(db)._delete_nodes([row[0]])
+    KnowledgeStore(db).discard(item_id)
+
+
+def _group_pairs(pairs: Iterable[tuple[K, V]]) -> dict[K, list[V]]:
+    """Return the values by their keys, in order. Any other key has an empty list."""
+    groups: dict[K, list[V]] = defaultdict(list)
+    for key, value in pairs:
+        groups[key].append(value)
+    return groups
 
 
 def _build_topic_query(kind: str, condition: str = "") -> str:

@@ -163,10 +163,6 @@ class Corpus(NamedTuple):
 class KnowledgeIndex(Store):
     """The full-text index of the knowledge graph, in the lazily created table `knowledge_fts`."""
 
-    def __init__(self, db: Database) -> None:
-        super().__init__(db)
-        # Each search needs its terms twice, so the last selection is cached.
-
     def search(
         self, words: Sequence[str], node_filter: NodeFilter, max_hits: int
     ) -> dict[int, float]:
@@ -534,19 +530,9 @@ class KnowledgeIndex(Store):
 
     def _get_authors(self, row_ids: Sequence[int], node_filter: NodeFilter) -> dict[int, str]:
         """Return the authors of those nodes that pass a filter, by row id."""
-        authors: dict[int, str] = {}
-        for start in range(0, len(row_ids), _BATCH):
-            batch = row_ids[start : start + _BATCH]
-            placeholders = ", ".join("?" * len(batch))
-            authors.update(
-                self._db.read(
-                    "SELECT node.row_id, node.author FROM node WHERE node.row_id IN "
-                    f"({placeholders}){node_filter.sql}",
-                    *batch,
-                    *node_filter.values,
-                )
-            )
-        return authors
+        sql = f"SELECT node.row_id, node.author FROM node WHERE 1{node_filter.sql}"
+        sql += " AND node.row_id IN (:batch)"
+        return dict(self._db.read_batched(sql, row_ids, *node_filter.values))
 
     def _create_table(self) -> None:
         if self._db.read_one(_INDEX_EXISTS) is not None:

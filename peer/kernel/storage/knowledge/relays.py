@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from peer.kernel.item_kinds import load_stored_item
-from peer.kernel.storage.database import Database, Store, make_placeholders, split_batches
+from peer.kernel.storage.database import Database, Store, make_placeholders
 from soma_protocol.messages import Item
 from soma_protocol.page import ALL
 
@@ -136,17 +136,9 @@ class RelayStore(Store):
 
         Relays that the bridge has since withdrawn are left out.
         """
-        relay_ids = {
-            row[0]
-            for batch in split_batches(sorted(ids))
-            for row in self._db.read(
-                f"SELECT relay FROM forwarded_item WHERE bridge = ? AND {ACTIVE_RELAY_SQL}"
-                f" AND id IN ({make_placeholders(batch)})",
-                bridge,
-                *batch,
-            )
-        }
-        return sorted(relay_ids)
+        sql = f"SELECT relay FROM forwarded_item WHERE bridge = ? AND {ACTIVE_RELAY_SQL}"
+        rows = self._db.read_batched(f"{sql} AND id IN (:batch)", ids, bridge)
+        return sorted({row[0] for row in rows})
 
     def list_direct_relays(
         self, recipient: str, after: int, max_relays: int
@@ -221,13 +213,7 @@ class RelayStore(Store):
 
     def filter_seen(self, ids: Collection[str]) -> set[str]:
         """Return those of the item ids that were ever forwarded here, even if withdrawn since."""
-        return {
-            row[0]
-            for batch in split_batches(sorted(ids))
-            for row in self._db.read(
-                f"SELECT id FROM forwarded_item WHERE id IN ({make_placeholders(batch)})", *batch
-            )
-        }
+        return set(self.get_source_clusters(ids))
 
     def list_first_relays(self, item_id: str) -> list[bytes]:
         """Return the first encoded wrapper (relay) in which each bridge brought an item, in order.
@@ -272,10 +258,9 @@ class RelayStore(Store):
     def get_source_clusters(self, ids: Collection[str]) -> dict[str, set[str]]:
         """Return the linked clusters from which each forwarded item arrived, by item id."""
         sources: dict[str, set[str]] = {}
-        for batch in split_batches(sorted(ids)):
-            sql = f"SELECT id, source FROM forwarded_item WHERE id IN ({make_placeholders(batch)})"
-            for item_id, source in self._db.read(sql, *batch):
-                sources.setdefault(item_id, set()).add(source)
+        sql = "SELECT id, source FROM forwarded_item WHERE id IN (:batch)"
+        for item_id, source in self._db.read_batched(sql, ids):
+            sources.setdefault(item_id, set()).add(source)
         return sources
 
     # Alerts. They are not knowledge, so forwarded ones are stored in the table `item`.
@@ -392,24 +377,11 @@ class RelayStore(Store):
         )
         return [PendingForward(*row) for row in rows]
 
-    def get_pending(self, source: str, item_id: str) -> PendingForward | None:
-        """Return the queue entry of an item from a cluster, or None if it is not waiting."""
-        sql = "SELECT id, since_ms, due_ms, reason FROM forward_queue WHERE source = ? AND id = ?"
-        row = self._db.read_one(sql, source, item_id)
-        return None if row is None else PendingForward(*row)
-
-    def filter_pending(self, source: str, ids: Collection[str]) -> list[str]:
-        """Return those of the item ids that are waiting to be forwarded from a cluster."""
-        return [
-            row[0]
-            for batch in split_batches(sorted(ids))
-            for row in self._db.read(
-                "SELECT id FROM forward_queue WHERE source = ?"
-                f" AND id IN ({make_placeholders(batch)})",
-                source,
-                *batch,
-            )
-        ]
+    def get_pending(self, source: str, ids: Collection[str]) -> dict[str, PendingForward]:
+        """Return the queue entries of those items from a cluster that are waiting, by id."""
+        sql = "SELECT id, since_ms, due_ms, reason FROM forward_queue WHERE source = ?"
+        rows = self._db.read_batched(f"{sql} AND id IN (:batch)", ids, source)
+        return {row[0]: PendingForward(*row) for row in rows}
 
     def postpone(self, source: str, updates: Iterable[tuple[str, int, str]]) -> None:
         """Reschedule pending forwards from a cluster, given (item id, due_ms, reason) tuples."""

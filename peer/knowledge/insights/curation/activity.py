@@ -8,7 +8,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.kernel.storage.knowledge.index import NodeFilter
 from peer.knowledge.insights.curation.editing import is_editable
-from peer.knowledge.insights.models import KnowledgeItem, build_item_fields
+from peer.knowledge.insights.models import KnowledgeItem, describe_items
 from peer.knowledge.insights.trust import filter_trustworthy, list_approved_ids
 from peer.knowledge.insights.visibility import build_owner_beliefs, is_external
 from peer.knowledge.reputation.scores import ReputationScorer
@@ -95,9 +95,7 @@ def list_learned(peer: LocalPeer, limit: int) -> list[KnowledgeItem]:
     row_ids = peer.home.knowledge_index.list_newest(node_filter, limit)
     view = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
     stored = peer.home.knowledge.get_by_row_ids(row_ids)
-    nodes = view.select_visible(stored[row_id] for row_id in row_ids if row_id in stored)
-    beliefs = view.compute_beliefs(nodes)
-    return [KnowledgeItem(**build_item_fields(view, node, beliefs[node.id], ())) for node in nodes]
+    return describe_items(view, (stored[row_id] for row_id in row_ids if row_id in stored))
 
 
 def _describe_origin(node: KnowledgeNode, body: Insight) -> str:

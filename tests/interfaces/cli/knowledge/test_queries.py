@@ -9,7 +9,7 @@ import pytest
 
 from peer import Peer
 from peer.interfaces.views.knowledge import open_provenance
-from peer.knowledge.insights.provenance import RatedInsight
+from peer.knowledge.insights.models import KnowledgeItem
 from soma_protocol.messages import Insight
 from tests.support.peer_cli import PeerCli, make_network
 
@@ -21,7 +21,7 @@ def peer(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
-def list_drawn(cli: PeerCli) -> list[RatedInsight]:
+def list_drawn(cli: PeerCli) -> list[KnowledgeItem]:
     with Peer.open(home=str(cli.home), name="core") as core:
         return open_provenance(core.local).list_newest_insights(["metal"], 200)
 
@@ -167,11 +167,7 @@ def test_erased_dispute_still_counts_against_an_insight_but_its_text_is_never_sh
         ("scout", "")
     ]
     assert "disputed by scout" in peer("knowledge", "show", insight, "--as", "librarian").stdout
-    for args in (
-        ("knowledge", "search", "copper"),
-        ("agent", "briefing"),
-    ):
-        assert "not this alloy" not in peer(*args, "--as", "librarian").stdout
+    assert "not this alloy" not in peer("knowledge", "search", "copper", "--as", "librarian").stdout
 
 
 @pytest.mark.integration
@@ -192,10 +188,7 @@ def test_knowledge_graph_links_an_insight_to_its_author_topics_and_opinions(
 ) -> None:
     (drawn,) = list_drawn(peer)
     assert (drawn.id, drawn.sender, drawn.topics) == (insight, "librarian", ("metal",))
-    assert (drawn.supported_by, [row["from"] for row in drawn.disputed_by]) == (
-        ("core",),
-        ["scout"],
-    )
+    assert (drawn.support, drawn.disputes) == (1, 1)
 
 
 @pytest.mark.parametrize(

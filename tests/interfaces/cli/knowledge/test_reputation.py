@@ -75,7 +75,7 @@ def test_reputation_command_shows_scores_and_the_evidence_behind_them(peer: Peer
 def test_ask_addresses_topic_experts_first(peer: PeerCli) -> None:
     """ASKED-1, ASKED-2."""
     (row,) = peer("member", "reputation", "--topic", "metal", "--as", "scout", "--json").json
-    assert (row["name"], row["endorsed"], row["state"]) == ("librarian", 1, "alive")
+    assert (row["name"], row["good"], row["bad"]) == ("librarian", 1, 0)
     assert (
         "librarian"
         in peer(
@@ -130,6 +130,6 @@ def test_views_return_typed_reputation_and_expert_results(
         assert isinstance(evidence, EvidenceSummary)
         assert evidence.counts
         (expert,) = list_experts(core.local, ["metal"])
-        assert (expert.name, expert.contributions) == ("librarian", 1)
+        assert (expert.name, expert.good) == ("librarian", 1)
         assert core.ask("what conducts?", topics=["metal"]).preferred_peers == ("librarian",)
         assert core.ask("what conducts?", first=["scout"]).preferred_peers == ("scout",)
