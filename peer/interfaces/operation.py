@@ -7,8 +7,8 @@
 The function is the Python API: `mute(peer, "payroll")` checks the caller, and returns the value of
 the result. The command line, MCP, the dashboard and a chat derive their arguments from its
 signature, and their help from its docstring. Keyword-only parameters become options, whose help
-is in the section `Args`. The adapters are `cli.operation_commands`, `mcp.operation_tools` and
-`web.operation_forms`.
+is in the section `Args`; see `parameters`. The adapters are `cli.operation_commands`,
+`mcp.operation_tools` and `web.operation_forms`.
 
 An operation is found by its place. Its module is `operations/NOUN.py`, or any module of the package
 `operations/NOUN/`, in `peer.interfaces` or in an extension. NOUN is its first word.
@@ -22,10 +22,8 @@ import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property, update_wrapper
-from types import NoneType, UnionType
 from typing import (
     TYPE_CHECKING,
-    Annotated,
     Any,
     Concatenate,
     Generic,
@@ -34,14 +32,10 @@ from typing import (
     ParamSpec,
     Self,
     TypeVar,
-    Union,
-    get_args,
-    get_origin,
     overload,
 )
 
-import click
-
+from peer.interfaces.parameters import Parameter, list_parameters
 from peer.kernel.base.caller import Caller, get_agent_name
 from peer.kernel.extension_points import list_manifests
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
@@ -124,90 +118,6 @@ class Tool(NamedTuple):
     description: str = ""
     parameters: str = ""
     defaults: Mapping[str, object] = {}
-
-
-class Param(NamedTuple):
-    """The details of a parameter that its type and name do not give, for use in `Annotated`.
-
-    Attributes:
-        option: The name of the option, such as `--from`.
-        metavar: The placeholder for its value in the help.
-        parse: Validates and normalizes each given value, for every interface.
-        bounds: The lowest and the highest number allowed.
-        is_text: Whether it is free text, which a command can also read from a file.
-        is_user_only: Whether agents, tools and chats must leave it at its default.
-        is_hidden: Whether its command has no option for it.
-    """
-
-    option: str = ""
-    metavar: str | None = None
-    parse: Callable[[Any], Any] | None = None
-    bounds: tuple[float, float] | None = None
-    is_text: bool = False
-    is_user_only: bool = False
-    is_hidden: bool = False
-
-
-class Parameter(NamedTuple):
-    """One parameter of an operation, as the interfaces need it.
-
-    Attributes:
-        kind: The type of one value: `str`, `int`, `float`, `bool` or a `Literal`.
-        is_multiple: Whether it takes a sequence of such values.
-        is_option: Whether it is keyword-only.
-        default: Its default, or `inspect.Parameter.empty`.
-    """
-
-    name: str
-    kind: Any
-    is_multiple: bool
-    is_option: bool
-    default: Any
-    help: str
-    details: Param
-
-    @property
-    def is_required(self) -> bool:
-        """Whether it has no default."""
-        return self.default is inspect.Parameter.empty
-
-    @property
-    def is_flag(self) -> bool:
-        """Whether it is either on or off."""
-        return self.kind is bool
-
-    @property
-    def choices(self) -> tuple[str, ...]:
-        """The values of a `Literal`, or else none."""
-        return get_args(self.kind)
-
-    @property
-    def option(self) -> str:
-        """The name of its option on the command line."""
-        return self.details.option or f"--{self.name.replace('_', '-')}"
-
-    @property
-    def click_type(self) -> click.ParamType[Any]:
-        """The converter from text to one value."""
-        if self.kind is int and (bounds := self.details.bounds):
-            return click.IntRange(int(bounds[0]), int(bounds[1]))
-        return click.Choice(self.choices) if self.choices else click.types.convert_type(self.kind)
-
-    def validate(self, value: Any) -> Any:
-        """Return a given value in its normal form, or raise `UsageError`."""
-        if self.is_multiple:
-            values = (value,) if isinstance(value, str) else value
-            return tuple(map(self._validate_one, values))
-        return self._validate_one(value)
-
-    def _validate_one(self, value: Any) -> Any:
-        try:
-            value = self.click_type(value) if isinstance(value, str) else value
-        except click.BadParameter as error:
-            raise UsageError(f"invalid {self.name}: {error.message}") from error
-        if (bounds := self.details.bounds) and not bounds[0] <= value <= bounds[1]:
-            raise UsageError(f"{self.name} must be from {bounds[0]} to {bounds[1]}, not {value}")
-        return self.details.parse(value) if self.details.parse else value
 
 
 class Operation(Generic[S, P, T]):
@@ -323,28 +233,7 @@ class Operation(Generic[S, P, T]):
     @cached_property
     def parameters(self) -> list[Parameter]:
         """The parameters after the subject."""
-        section = (inspect.getdoc(self.function) or "").partition("\nArgs:\n")[2].split("\n\n")[0]
-        helps = dict(re.findall(r"^    (\w+): (.*(?:\n {8}.*)*)", section, re.MULTILINE))
-        _, *declared = inspect.signature(self.function).parameters.values()
-        return [
-            _describe_parameter(each, self.function.__globals__, helps.get(each.name, ""))
-            for each in declared
-        ]
-
-
-def _describe_parameter(declared: inspect.Parameter, names: dict[str, Any], help: str) -> Parameter:
-    # Unlike `get_type_hints`, this lets the subject and the result use names that are not imported.
-    kind = declared.annotation
-    kind = eval(kind, names) if isinstance(kind, str) else kind  # noqa: S307 - Our own source.
-    details, is_multiple = Param(), False
-    while (origin := get_origin(kind)) not in (None, Literal):
-        if origin is Annotated:
-            details = kind.__metadata__[-1]
-        is_multiple |= origin not in (Annotated, Union, UnionType)
-        kind = next(each for each in get_args(kind) if each is not NoneType)
-    is_option = declared.kind is declared.KEYWORD_ONLY
-    help = " ".join(help.split())
-    return Parameter(declared.name, kind, is_multiple, is_option, declared.default, help, details)
+        return list_parameters(self.function)
 
 
 def operation(

@@ -1,16 +1,129 @@
-"""The types of parameters that many operations have."""
+"""Read the parameters of an operation from its signature, and define their common types."""
 
 from __future__ import annotations
 
+import inspect
 import re
-from collections.abc import Iterable
-from typing import Annotated
+from collections.abc import Callable, Iterable
+from types import NoneType, UnionType
+from typing import Annotated, Any, Literal, NamedTuple, Union, get_args, get_origin
 
-from peer.interfaces.operation import Param
+import click
+
 from peer.kernel.base.validation import check_utf8, validate_text
 from peer.kernel.storage.paths import expand_user_path
 from soma_protocol import limits, names
 from soma_protocol.errors import RuleError, UsageError
+
+
+class Param(NamedTuple):
+    """The details of a parameter that its type and name do not give, for use in `Annotated`.
+
+    Attributes:
+        option: The name of the option, such as `--from`.
+        metavar: The placeholder for its value in the help.
+        parse: Validates and normalizes each given value, for every interface.
+        bounds: The lowest and the highest number allowed.
+        is_text: Whether it is free text, which a command can also read from a file.
+        is_user_only: Whether agents, tools and chats must leave it at its default.
+        is_hidden: Whether its command has no option for it.
+    """
+
+    option: str = ""
+    metavar: str | None = None
+    parse: Callable[[Any], Any] | None = None
+    bounds: tuple[float, float] | None = None
+    is_text: bool = False
+    is_user_only: bool = False
+    is_hidden: bool = False
+
+
+class Parameter(NamedTuple):
+    """One parameter of an operation, as the interfaces need it.
+
+    Attributes:
+        kind: The type of one value: `str`, `int`, `float`, `bool` or a `Literal`.
+        is_multiple: Whether it takes a sequence of such values.
+        is_option: Whether it is keyword-only.
+        default: Its default, or `inspect.Parameter.empty`.
+    """
+
+    name: str
+    kind: Any
+    is_multiple: bool
+    is_option: bool
+    default: Any
+    help: str
+    details: Param
+
+    @property
+    def is_required(self) -> bool:
+        """Whether it has no default."""
+        return self.default is inspect.Parameter.empty
+
+    @property
+    def is_flag(self) -> bool:
+        """Whether it is either on or off."""
+        return self.kind is bool
+
+    @property
+    def choices(self) -> tuple[str, ...]:
+        """The values of a `Literal`, or else none."""
+        return get_args(self.kind)
+
+    @property
+    def option(self) -> str:
+        """The name of its option on the command line."""
+        return self.details.option or f"--{self.name.replace('_', '-')}"
+
+    @property
+    def click_type(self) -> click.ParamType[Any]:
+        """The converter from text to one value."""
+        if self.kind is int and (bounds := self.details.bounds):
+            return click.IntRange(int(bounds[0]), int(bounds[1]))
+        return click.Choice(self.choices) if self.choices else click.types.convert_type(self.kind)
+
+    def validate(self, value: Any) -> Any:
+        """Return a given value in its normal form, or raise `UsageError`."""
+        if self.is_multiple:
+            values = (value,) if isinstance(value, str) else value
+            return tuple(map(self._validate_one, values))
+        return self._validate_one(value)
+
+    def _validate_one(self, value: Any) -> Any:
+        try:
+            value = self.click_type(value) if isinstance(value, str) else value
+        except click.BadParameter as error:
+            raise UsageError(f"invalid {self.name}: {error.message}") from error
+        if (bounds := self.details.bounds) and not bounds[0] <= value <= bounds[1]:
+            raise UsageError(f"{self.name} must be from {bounds[0]} to {bounds[1]}, not {value}")
+        return self.details.parse(value) if self.details.parse else value
+
+
+def list_parameters(function: Callable[..., Any]) -> list[Parameter]:
+    """Return a function's parameters after the first, with their help from the section `Args`."""
+    section = (inspect.getdoc(function) or "").partition("\nArgs:\n")[2].split("\n\n")[0]
+    helps = dict(re.findall(r"^    (\w+): (.*(?:\n {8}.*)*)", section, re.MULTILINE))
+    _, *declared = inspect.signature(function).parameters.values()
+    return [
+        _describe_parameter(each, function.__globals__, helps.get(each.name, ""))
+        for each in declared
+    ]
+
+
+def _describe_parameter(declared: inspect.Parameter, scope: dict[str, Any], help: str) -> Parameter:
+    # Unlike `get_type_hints`, this lets the subject and the result use names that are not imported.
+    kind = declared.annotation
+    kind = eval(kind, scope) if isinstance(kind, str) else kind  # noqa: S307 - Our own source.
+    details, is_multiple = Param(), False
+    while (origin := get_origin(kind)) not in (None, Literal):
+        if origin is Annotated:
+            details = kind.__metadata__[-1]
+        is_multiple |= origin not in (Annotated, Union, UnionType)
+        kind = next(each for each in get_args(kind) if each is not NoneType)
+    is_option = declared.kind is declared.KEYWORD_ONLY
+    help = " ".join(help.split())
+    return Parameter(declared.name, kind, is_multiple, is_option, declared.default, help, details)
 
 
 def parse_id(value: str) -> str:
@@ -28,6 +141,14 @@ def parse_line(text: str, label: str = "the text") -> str:
     if len(text) > limits.line_chars_max or re.search(r"[\x00-\x1f\x7f]", text):
         raise UsageError(f"{label} must be one line of at most {limits.line_chars_max} characters")
     return text
+
+
+def parse_name(text: str) -> str:
+    """Return `text` if it is a valid peer or steward name, or raise `UsageError`."""
+    try:
+        return names.check_name(text)
+    except RuleError as error:
+        raise UsageError(f"{error.reason}; choose another name") from error
 
 
 def parse_path(path: str) -> str:

@@ -26,8 +26,7 @@ the corresponding environment variables:
 
 You can omit `--home`, `--network` and `--as` if there is only one candidate.
 
-Without a subcommand, `peer status` runs `show`, `peer knowledge` runs `search`, and
-`peer squad` runs `list`.
+Without a subcommand, `peer status` runs `show`, and `peer knowledge` runs `search`.
 
 ## Exit codes
 

@@ -8,7 +8,6 @@ class Extension(Manifest):
 
     requires = ("tasks",)
     commands = {
-        "task allow": "commands.allow:allow_access",
         "task fetch": "commands.merge:fetch",
         "task init": "commands.init:initialize",
         "task merge": "commands.merge:merge",

@@ -1,4 +1,4 @@
-"""Show a night of coding in `peer demo`."""
+"""Show a night of coding in `peer agent demo`."""
 
 from __future__ import annotations
 

@@ -32,6 +32,5 @@ class Extension(Manifest):
     item_receivers = dict.fromkeys(item_kinds, "voting.receive:count_vote")
     heartbeat_sections = {"summaries": "heartbeat:SummariesSection"}
     item_traits = {"lasting": ("proposal", "vote"), "unscreened": ("vote",), "immediate": ("vote",)}
-    options = {"halt": "halt_options:options"}
     pages = {"collective": "web.pages:PAGES"}
     action_traits = {"needs_user": ("vote",)}

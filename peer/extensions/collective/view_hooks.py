@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import closing
 from typing import TYPE_CHECKING
 
 from peer.extensions.collective import statistics
@@ -12,8 +13,9 @@ from peer.interfaces.views.hooks import (
     ViewHooks,
 )
 from peer.interfaces.views.models import ActionItem, Status
-from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import Row, format_count
+from peer.kernel.storage.paths import Identity, list_identities
 from peer.trust.governance.authorization import get_authorization
 
 if TYPE_CHECKING:
@@ -30,6 +32,19 @@ def _list_open_proposals(peer: LocalPeer) -> list[ProposalStatus]:
 
 class VoteViewHooks(ViewHooks):
     """The votes of the team and of its regions."""
+
+    def list_clusters(self, home: str, steward: Identity) -> Iterator[str]:
+        """Yield the clusters of the steward's network that the peers in this home can reach."""
+        from peer.extensions.collective.regions.refresh import refresh_summaries
+        from peer.extensions.collective.regions.report import list_network_clusters
+
+        for folder, identity in list_identities(home, "peers", errors=[]):
+            if identity.network == steward.network:
+                peer = open_peer(folder, identity)
+                with closing(peer.home):
+                    refresh_summaries(peer)
+                    clusters = list_network_clusters(peer)
+                yield from clusters
 
     def describe_clusters(self, peer: LocalPeer) -> tuple[Row, Iterable[str]]:
         """Return the health, critical alerts and spending of every reachable cluster."""

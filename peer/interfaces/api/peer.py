@@ -23,16 +23,13 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Sequence
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Self
 
 from peer.interfaces.handle import PeerHandle
 from peer.interfaces.locator import Locator
 from peer.kernel.base.caller import UNREGISTERED, Caller, get_agent_name
-from soma_protocol.errors import ShareError
-from soma_protocol.records import replace
 
 
 class _Deferred:
@@ -58,6 +55,7 @@ if TYPE_CHECKING:
     import peer.interfaces.operations.knowledge.search
     import peer.interfaces.operations.knowledge.show
     import peer.interfaces.operations.member.list
+    import peer.interfaces.operations.message.announce
     import peer.interfaces.operations.message.reply
     import peer.interfaces.operations.message.show
     import peer.interfaces.operations.message.trace
@@ -68,7 +66,6 @@ if TYPE_CHECKING:
     from peer.kernel.base.local_peer import LocalPeer
     from peer.kernel.base.tick_report import TickReport
     from peer.kernel.mail.replies import Stage
-    from peer.kernel.mail.send import Sent
 else:
     operations, reading = _Deferred("operations"), _Deferred("reading")
 
@@ -79,6 +76,7 @@ class Peer(PeerHandle):
     send = operations.send.send
     reply = operations.message.reply.reply
     alert = operations.message.reply.alert
+    announce = operations.message.announce.announce
     erase = operations.message.reply.erase
     trace = operations.message.trace.trace_message
     save = operations.message.show.save_files
@@ -181,12 +179,11 @@ class Peer(PeerHandle):
     ) -> None:
         """Block until every given message has reached a delivery stage.
 
-        The agents of this machine are ticked meanwhile, unless its service does that.
+        The peer and its agents are ticked meanwhile, unless the service does that.
 
         Args:
             ids: The ids of sent messages.
-            stage: "received", "processed" or "answer". While waiting for an answer, the peer ticks
-                to receive it.
+            stage: "received", "processed" or "answer".
             timeout: The maximum time to wait, in seconds.
             on_poll: Called every few seconds.
 
@@ -195,40 +192,11 @@ class Peer(PeerHandle):
         """
         from peer.kernel.base.validation import validate_timeout
         from peer.kernel.mail.replies import wait_for_stage
-
-        def receive() -> None:
-            from peer.service.ticks.request import request_tick
-
-            request_tick(self.local)  # The shared folder may return before the timeout.
+        from peer.service.ticks.request import request_tick
 
         def sleep(seconds: float) -> None:
-            from peer.service.ticks.agents import tick_unattended_agents
-
-            with suppress(ShareError):
-                tick_unattended_agents(self.local)
+            request_tick(self.local)  # The shared folder may return before the timeout.
             on_poll()
             time.sleep(seconds)
 
-        wait_for_stage(self.local, ids, stage, validate_timeout(timeout), sleep, receive)
-
-    def announce(self, text: str, *, topics: Iterable[str] = (), goals: Iterable[str] = ()) -> Sent:
-        """Publish what this peer is working on.
-
-        Args:
-            text: A description of the work.
-            topics: Its topics.
-            goals: The ids of the stewards' goals that the work serves.
-
-        Returns:
-            The sent item. Its `goal_warning` is "no-goal" if goals exist and the work serves none
-            of them, or "unknown-goal" if a given goal is not in effect. The item is published in
-            both cases.
-        """
-        from peer.kernel.mail.send import build_announcement, send_items
-        from peer.trust.governance.authorization import get_authorization
-
-        body = build_announcement(text, topics, goals)
-        sent = send_items(self.local, ["all"], [body])
-        return replace(
-            sent, goal_warning=get_authorization(self.local).policy.check_goals(body.goals)
-        )
+        wait_for_stage(self.local, ids, stage, validate_timeout(timeout), sleep)

@@ -26,7 +26,6 @@ from peer.agents.turns.briefing import TurnBriefing, TurnMessage, build_briefing
 from peer.agents.turns.launcher import TURN_LOCK
 from peer.agents.turns.prompt import fit_briefing, format_briefing
 from peer.agents.turns.result import TurnResult
-from peer.agents.turns.team import list_team_work
 from peer.interfaces.api.peer import Peer
 from peer.kernel.base import lock
 from peer.kernel.base.caller import TURN_PROGRAM, UNREGISTERED, Caller
@@ -34,7 +33,6 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.safe_call import call_safely
 from peer.kernel.base.text import Row
 from peer.kernel.storage.turns import TurnRecord
-from peer.knowledge.insights.team_work import select_overlapping_work
 from peer.knowledge.reputation.scores import ReputationScorer
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
@@ -129,11 +127,7 @@ class Turn:
         Returns:
             Up to three pieces of teammates' work that overlap it, with `id`, `from` and `text`.
         """
-        self.peer.announce(text, goals=goals)
-        return [
-            {"id": work.id, "from": work.peer, "text": work.text}
-            for work in select_overlapping_work(text, list_team_work(self.peer.local))
-        ]
+        return self.peer.announce(text, goals=goals).overlaps
 
     def finish(self, summary: str, follow_up: timedelta | None = None) -> None:
         """Set the turn's summary, and optionally the time from now until a further turn.

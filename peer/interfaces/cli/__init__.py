@@ -58,7 +58,6 @@ _SECTIONS: dict[str, dict[str, str]] = {
         "squad": "Manage squads, the teams within a cluster",
     },
     "More": {
-        "demo": "Watch a scripted team work in a new folder",
         "simulate": "Run your Python agents on a simulated clock",
         "help": "Explain a command, or list them all",
     },
@@ -177,7 +176,7 @@ cli = RootGroup(
     params=[*make_common_options(), make_version_option(), make_help_option()],
     help="A peer network for agents that share nothing but a folder.",
     epilog=format_examples(
-        "peer demo",
+        "peer agent demo",
         "peer setup",
         'peer agent add research ~/agents/research --role "Tracks prices"',
         'peer send research "What does Birch charge?" --wait answer',

@@ -16,15 +16,15 @@ from typing import Any, TypeVar
 import click
 
 from peer.interfaces.cli.options import PeerCommand, context_option
-from peer.interfaces.parameters import parse_id, parse_path
+from peer.interfaces.parameters import parse_path
 from peer.kernel.base.validation import (
     check_utf8,
 )
 from peer.kernel.platform.encoding import decode_text
 from peer.kernel.platform.terminal import END_OF_INPUT_KEYS, is_terminal
 from peer.kernel.storage.paths import is_git_url, is_url
-from soma_protocol import limits, names
-from soma_protocol.errors import RuleError, UsageError
+from soma_protocol import limits
+from soma_protocol.errors import UsageError
 
 C = TypeVar("C", bound=Callable[..., Any])
 Decorated = Any  # Click's decorators return the object that they decorate.
@@ -57,27 +57,16 @@ def text_options(command: Decorated) -> Decorated:
     )
 
 
-def reason_option(
-    help: str = "The reason, visible to all members", *, required: bool = False
-) -> Callable[[C], C]:
-    """Return a decorator that adds `--reason` and `--file`, passed on as `reason`.
+def reason_option(help: str) -> Callable[[C], C]:
+    """Return a decorator that adds `--reason` with this help, and `--file`, as `reason`."""
+    option = click.option(
+        "--reason", metavar="TEXT", default="", callback=_resolve_reason, help=help
+    )
+    return lambda command: option(file_option("reason")(command))
 
-    Args:
-        help: The help text of `--reason`.
-        required: Whether omitting both options is a usage error.
-    """
 
-    def check(ctx: click.Context, param: click.Parameter, value: str | None) -> str:
-        reason = resolve_text(ctx, param, value)
-        if reason is None and required:
-            raise UsageError("a reason is required; use --reason TEXT or --file F")
-        return reason or ""
-
-    def decorate(command: C) -> C:
-        option = click.option("--reason", metavar="TEXT", callback=check, help=help)
-        return option(file_option("reason")(command))
-
-    return decorate
+def _resolve_reason(ctx: click.Context, param: click.Parameter, value: str) -> str:
+    return resolve_text(ctx, param, value or None) or ""
 
 
 def file_option(label: str) -> Callable[[C], C]:
@@ -96,34 +85,6 @@ def resolve_text(ctx: click.Context, param: click.Parameter, value: str | None) 
     if file is not None and value is not None:
         raise UsageError("both a text and --file were given; use only one")
     return _read_text_file(file or "-")
-
-
-def number_option(
-    name: str, minimum: int, maximum: int | None = None, *, default: int, help: str
-) -> Callable[[C], C]:
-    """Return a decorator that adds a bounded integer option, with its default in the help."""
-    bounds = click.IntRange(minimum, maximum)
-    return click.option(
-        name, type=bounds, default=default, metavar="N", help=f"{help}  [default: {default}]"
-    )
-
-
-def parse_item_id(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
-    """Validate an item ID or ID prefix and return it in lower case (a click callback)."""
-    return None if value is None else parse_id(value)
-
-
-def id_argument(command: Decorated) -> Decorated:
-    """Add an ID argument that accepts a full item ID or a prefix of one."""
-    return click.argument("id", callback=parse_item_id)(command)
-
-
-def parse_name(text: str) -> str:
-    """Return `text` if it is a valid peer or steward name, or raise `UsageError`."""
-    try:
-        return names.check_name(text)
-    except RuleError as error:
-        raise UsageError(f"{error.reason}; choose another name") from error
 
 
 def parse_shared_folder(path: str) -> str:

@@ -6,20 +6,13 @@ from typing import Any
 
 import click
 
-from peer.interfaces.cli.arguments import parse_name
 from peer.interfaces.cli.invocation import Invocation
-from peer.interfaces.cli.signing import obtain_new_secret, open_documents
-from peer.interfaces.cli.visitors import open_as_visitor
+from peer.interfaces.cli.signing import obtain_new_secret
 from peer.interfaces.formatting import output
-from peer.interfaces.views.network import (
-    describe_network_for_peer,
-    describe_network_for_steward,
-    describe_shared_folder,
-)
+from peer.interfaces.parameters import parse_name
 from peer.kernel.base.clock import SystemClock, SystemEntropy
 from peer.kernel.base.git_remote.access import describe_unattended_problem
 from peer.kernel.base.keys import read_protection
-from peer.kernel.base.local_peer import open_peer
 from peer.kernel.storage.paths import is_git_url
 from peer.service.environment import build_rehearsal_environment
 from peer.trust.governance.pinning import format_root_fingerprint
@@ -102,20 +95,6 @@ def network_to_json(created: CreatedNetwork, share: str) -> dict[str, Any]:
         "protection": protection,
         "key": created.folder,
     }
-
-
-def load_network_summary(invocation: Invocation) -> dict[str, Any]:
-    """Return the stewards, members, goals and halts of the selected network as JSON.
-
-    A steward's home reads the shared folder. A peer's home uses the state of its last tick.
-    """
-    if visited := open_as_visitor(invocation):
-        return describe_shared_folder(*visited)
-    role, folder, identity = invocation.find_network_identity()
-    if role == "stewards":
-        return describe_network_for_steward(open_documents(invocation))
-
-    return describe_network_for_peer(open_peer(folder, identity))
 
 
 def warn_unverified_root(joined: JoinResult) -> None:

@@ -13,7 +13,8 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import allow_secret_option
 from peer.interfaces.cli.progress import Progress
 from peer.interfaces.formatting import output
-from peer.interfaces.operation import Note, Operation, Parameter, Result
+from peer.interfaces.operation import Note, Operation, Result
+from peer.interfaces.parameters import Parameter
 
 
 def build_command(

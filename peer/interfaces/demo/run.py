@@ -1,4 +1,4 @@
-"""Run `peer demo`: a team of agents, a linked cluster with a liar in it, and extensions' acts.
+"""Run the demo: a team of agents, a linked cluster with a liar in it, and the acts of extensions.
 
 Two machines run the real commands and services, and the agents of `sample_network/`. The demo
 prints the commands with their own output, and checks each claim of its narration against that

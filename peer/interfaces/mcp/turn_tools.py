@@ -1,7 +1,7 @@
 """The MCP tools of an agent's turn, which present the methods of `Turn` to a model.
 
 The briefing already has the mail, so no tool reads it or waits for it. The operations
-`message reply`, `message alert` and `knowledge rate` declare their own tools.
+`message reply`, `alert` and `announce`, and `knowledge rate` declare their own tools.
 """
 
 from __future__ import annotations
@@ -65,14 +65,6 @@ def recall(peer: Peer, query: str) -> Iterator[str]:
         yield quote_untrusted(one_line(hit["text"], _MAX_HIT_CHARS))
 
 
-def announce_work(peer: Peer, text: str, goal: str = "") -> Iterator[str]:
-    """Announce work that spans several turns, to prevent duplicate work. goal: a goal's id."""
-    overlaps = open_turn(peer).announce(text, goals=goal.split())
-    yield "Published. Agree with these teammates who does it:" if overlaps else "Published."
-    for work in overlaps:
-        yield quote_untrusted(f"{work['from']} works on: {work['text']}")
-
-
 def finish(peer: Peer, summary: str, follow_up: str = "") -> Iterator[str]:
     """Optionally record what you did, for your next turns and your owner's log.
 
@@ -83,4 +75,4 @@ def finish(peer: Peer, summary: str, follow_up: str = "") -> Iterator[str]:
     yield "Recorded. End your turn now, with your answer if you still owe one."
 
 
-HANDLERS = (send_message, share_insight, recall, announce_work, finish)
+HANDLERS = (send_message, share_insight, recall, finish)

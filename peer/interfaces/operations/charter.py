@@ -1,4 +1,4 @@
-"""`peer charter goal` and `value`: add and retire the network's goals and values."""
+"""`peer charter`: add and retire goals and values, and sign a draft."""
 
 from __future__ import annotations
 
@@ -6,13 +6,16 @@ from collections.abc import Iterator
 from typing import Annotated
 
 from peer.interfaces.formatting import output
-from peer.interfaces.operation import Param, Result, operation
-from peer.interfaces.parameters import Line
+from peer.interfaces.operation import Result, operation
+from peer.interfaces.parameters import Line, Param, parse_path
 from peer.kernel.base.text import Row
 from peer.kernel.base.validation import validate_goal_id
+from peer.kernel.platform.encoding import decode_text
 from peer.trust.stewards import charters
+from peer.trust.stewards.charter_toml import CharterDraft, parse_draft
 from peer.trust.stewards.halts import resolve_scope
 from peer.trust.stewards.signing import SigningSession
+from soma_protocol import limits
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Charter
 
@@ -105,6 +108,45 @@ def retire_value(signing: SigningSession, id: str, *, scope: Scope = None) -> Re
         lambda: charters.set_value(signing, target, id, None)
     )
     return _report(charter, {"value": id}, "is retired", changed=changed)
+
+
+@operation("charter sign", signs=True, examples=["peer charter sign charter.toml"])
+def sign_charter(
+    signing: SigningSession, file: Annotated[str, Param(parse=parse_path)], *, scope: Scope = None
+) -> Result[Row]:
+    """Sign the TOML draft in FILE as the next charter. Its changes are shown first.
+
+    Args:
+        scope: For a peer, a cluster or a region, instead of the network.
+    """
+    draft = read_draft(file, scope)
+    target = resolve_scope(signing, scope or draft.scope)
+    charter, changed = charters.sign_draft(signing, target, draft)
+    outcome = "is now in effect" if changed else "already matches the draft"
+    lines = [f"charter {charter.version} of {'the network' if target == '*' else target} {outcome}"]
+    if changed:
+        lines.append("peers apply the new charter from their next tick")
+    return Result({"scope": target, "version": charter.version, "changed": changed}, lines)
+
+
+def read_draft(file: str, scope: str | None) -> CharterDraft:
+    """Parse a charter's draft, or raise `UsageError`, also if it names another scope."""
+    try:
+        with open(file, "rb") as stream:  # The parser rejects a file that exceeds the limit.
+            draft = parse_draft(decode_text(stream.read(limits.steward_bytes_max + 1)))
+    except OSError as error:
+        raise UsageError(f"cannot read {file} ({error.strerror}); check the path") from error
+    except UnicodeDecodeError as error:
+        raise UsageError(
+            f"{file} is not valid UTF-8 (byte {error.start}); convert it first, e.g. with iconv"
+        ) from error
+    except UsageError as error:
+        raise UsageError(f"{file}: {error}") from error
+    if scope and draft.scope not in (None, scope):
+        raise UsageError(
+            f"the draft is for {draft.scope}, but --scope is {scope}; change one of them"
+        )
+    return draft
 
 
 def _check_entry(noun: str, id: str, text: str) -> None:

@@ -12,7 +12,8 @@ from typing import Annotated, Any, Literal
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.terminal import wrap_line
 from peer.interfaces.handle import PeerHandle
-from peer.interfaces.operation import Note, Param, Result, operation
+from peer.interfaces.operation import Note, Result, operation
+from peer.interfaces.parameters import Param
 from peer.kernel.base.agent_config import find_host_folder
 from peer.kernel.base.config import settings, settings_editor
 from peer.kernel.base.config.settings import ResolvedSetting

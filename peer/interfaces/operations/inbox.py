@@ -9,7 +9,8 @@ from typing import Annotated
 from peer.interfaces import reading
 from peer.interfaces.formatting import output
 from peer.interfaces.handle import PeerHandle
-from peer.interfaces.operation import Param, Result, operation
+from peer.interfaces.operation import Result, operation
+from peer.interfaces.parameters import Param
 from peer.kernel.base.text import format_count
 from peer.kernel.mail.message import Message
 

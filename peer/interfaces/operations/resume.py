@@ -8,7 +8,7 @@ from peer.trust.stewards.halts import covers_linked_clusters, resolve_scope, sig
 from peer.trust.stewards.signing import SigningSession
 
 
-@operation("resume", signs=True, examples=["peer resume", "peer resume core"])
+@operation("resume", callers=("form",), signs=True, examples=["peer resume", "peer resume core"])
 def resume(signing: SigningSession, scope: str | None = None) -> Result[Row]:
     """Lift all halts within SCOPE, or all halts in the network if it is omitted."""
     scope = resolve_scope(signing, scope)

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Annotated
 
-from peer.interfaces.operation import Param, Result, operation
-from peer.interfaces.parameters import Id, Topics, parse_path
+from peer.interfaces.operation import Result, operation
+from peer.interfaces.parameters import Id, Param, Topics, parse_path
 from peer.interfaces.sending import report_sent
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from peer.kernel.base.sections import Section
     from peer.kernel.base.text import Row
     from peer.kernel.storage import Home
+    from peer.kernel.storage.paths import Identity
     from peer.kernel.storage.usage import Usage
 
 # The first four are among the labelled lines of the status screen. `tables` follows the members.
@@ -86,6 +87,10 @@ class ViewHooks:
 
     def extend_members(self, peer: LocalPeer, listing: MemberListing) -> None:
         """Add fields, rows and lines to the list of the other members."""
+
+    def list_clusters(self, home: str, steward: Identity) -> Iterable[str]:
+        """Return further clusters of a steward's network, which a halt may then name."""
+        return ()
 
     def describe_clusters(self, peer: LocalPeer) -> tuple[Row, Iterable[str]]:
         """Return JSON fields and lines about linked clusters, for `peer network show`."""

@@ -57,24 +57,10 @@ def decide_approval(peer: Peer, form: Form, id: str, decision: str) -> FormResul
         decided = decide(peer.local, request, approve=approve, reason=form.get("text", ""))
         command = f"peer approve {id}" if approve else f"peer approve {id} --deny"
         return FormResult("/", f"The request is {decided.state}.", command)
-    output = _run_signed(peer, form, f"steward {decision}", id)
+    options = [f"--reason={form['text']}"] if form.get("text") else []
+    words = ["steward", decision, *options, "--", id]
+    output = stewards.run_as_steward(peer, words, form.get("passphrase", ""))
     return FormResult("/", f"{output}.", f"peer steward {decision} {id[:8]}")
-
-
-def control_peer(peer: Peer, form: Form, name: str, action: str) -> FormResult:
-    """Handle the form that halts or resumes another peer.
-
-    Args:
-        peer: The local peer.
-        form: The submitted fields, with the steward's passphrase for a halt or resume.
-        name: The target peer.
-        action: "halt" or "resume".
-    """
-    if action not in ("halt", "resume"):
-        raise NotFoundError(f"unknown action {action!r}; use halt or resume")
-    # A bridge may have the same name as a cluster.
-    output = _run_signed(peer, form, action, peer.local.full_address(name))
-    return FormResult("/network", output.partition("\n")[0], f"peer {action} {name}")
 
 
 def describe_sent(subject: str, sent: Sent) -> str:
@@ -86,16 +72,9 @@ def describe_sent(subject: str, sent: Sent) -> str:
     return f"{subject} was {'published' if sent.to == ('all',) else 'sent'}."
 
 
-def _run_signed(peer: Peer, form: Form, command: str, target: str) -> str:
-    return stewards.run_steward_command(
-        peer, command, target, form.get("passphrase", ""), form.get("text", "")
-    )
-
-
 FORM_ROUTES: dict[str, FormHandler] = {
     "/knowledge/{id}/edit": edit_insight,
     "/knowledge/{id}/retract": retract_insight,
     "/knowledge/{id}/standing": make_standing,
     "/approvals/{id}/{decision}": decide_approval,
-    "/peers/{name}/{action}": control_peer,
 }

@@ -50,6 +50,7 @@ def _list_peer_rows(peer: Peer, neighbours: Sequence[Neighbour]) -> list[Row]:
     rows = [
         neighbour.to_json()
         | {
+            "address": peer.local.full_address(neighbour.name),  # A cluster may have its name.
             "history": histories.get(neighbour.name, ""),
             "liveness": filters.describe_liveness(neighbour, now_ms),
             "is_unhealthy": filters.is_silent(neighbour),

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from contextlib import suppress
 from typing import Any
 
 from click import unstyle
@@ -20,9 +19,8 @@ from peer.interfaces.operation import IdLine, Operation, list_operations
 from peer.interfaces.web import stewards
 from peer.interfaces.web.models import Form, FormResult, Page, PageRequest
 from peer.kernel.platform.shell import join_command
-from peer.service.ticks.agents import tick_unattended_agents
 from soma_protocol import limits
-from soma_protocol.errors import NotFoundError, ShareError
+from soma_protocol.errors import NotFoundError
 
 _LOCAL_PATH = re.compile(r"/(?!/)[\w/#@.-]*", re.ASCII)
 _FULL_ID = re.compile(f"[a-z2-7]{{{limits.item_id_chars},}}")
@@ -62,9 +60,6 @@ def submit_form(peer: Peer, form: Form, path: str) -> FormResult:
         result = operation.run(operation.get_subject(peer), arguments, "form")
         lines = [*result.lines, *result.list_problems()]
         result.confirm_shown()
-        if operation.publishes:
-            with suppress(ShareError):  # The item is queued then.
-                tick_unattended_agents(peer.local)  # An agent that it wakes should start at once.
     first_id = next((line for line in lines if isinstance(line, IdLine)), "")
     next_path = form.get("next", "").replace("{id}", first_id)
     return FormResult(

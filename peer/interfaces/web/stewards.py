@@ -48,27 +48,6 @@ def find_local_steward(peer: Peer) -> LocalSteward | None:
     return LocalSteward(identity.name, keys.read_protection(folder))
 
 
-def run_steward_command(
-    peer: Peer, command: str, target: str, passphrase: str, reason: str = ""
-) -> str:
-    """Run `peer COMMAND TARGET` as the local steward in a subprocess, and return its output.
-
-    Args:
-        peer: The steward's own peer.
-        command: The command's name, such as "steward approve" or "halt".
-        target: The request id or peer name that it applies to.
-        passphrase: The passphrase of the steward's key, or "".
-        reason: The value of `--reason`, or "".
-
-    Raises:
-        HumanNeededError: This home has no steward key for the peer.
-        TimedOutError: The command did not finish in time.
-        SomaError: The command failed. The message is the command's own.
-    """
-    options = [f"--reason={reason}"] if reason else []
-    return run_as_steward(peer, [*command.split(), *options, "--", target], passphrase)
-
-
 def run_as_steward(peer: Peer, words: Sequence[str], passphrase: str) -> str:
     """Run a command line, which contains `--`, as the local steward, and return its output.
 

@@ -98,7 +98,7 @@ def list_other_squad_members(peer: LocalPeer, squad: str) -> list[str]:
     members = list_squad_members(peer, squad)
     if not members:
         raise NotFoundError(
-            f"no squad named {squad[:40]!r}; list the squads with `peer squad list`"
+            f"no squad named {squad[:40]!r}; list the squads with `peer network show`"
         )
     if members == [peer.name]:
         raise NotFoundError(

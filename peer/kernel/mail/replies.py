@@ -346,7 +346,6 @@ def wait_for_stage(
     stage: Stage,
     timeout_s: float,
     sleep: Callable[[float], None],
-    receive: Callable[[], object] = lambda: None,
 ) -> None:
     """Block until every sent message has been received, processed or answered.
 
@@ -355,8 +354,8 @@ def wait_for_stage(
         ids: The ids of the messages.
         stage: The stage that all of them must reach.
         timeout_s: How long to wait.
-        sleep: Sleeps for a number of seconds between polls.
-        receive: Receives new items. Needed for answers and for recipients in another cluster.
+        sleep: Sleeps for a number of seconds between polls. It must also receive new items, for
+            answers and for recipients in another cluster.
 
     Raises:
         TimedOutError: The time ran out. Delivery continues.
@@ -378,15 +377,11 @@ def wait_for_stage(
                 f"delivery continues, and `peer message trace {short_id}` shows its progress"
             )
         sleep(min(POLL_INTERVAL_S, remaining_s))
-        recipients = {peer.short_name(message.audience): None for message in pending}
-        if all(message.is_internal for message in pending):
-            continue  # The answers appear in this home.
-        if stage == "answer" or any("@" in recipient for recipient in recipients):
-            receive()  # A receipt from another cluster also arrives as a message.
-            continue
-        for recipient in recipients:
-            with suppress(ShareError):
-                read_receipt(peer, recipient)
+        for recipient in {peer.short_name(message.audience) for message in pending}:
+            # A receipt from another cluster arrives as a message.
+            if stage != "answer" and "@" not in recipient:
+                with suppress(ShareError):
+                    read_receipt(peer, recipient)
 
 
 def _has_reached_stage(peer: LocalPeer, message: StoredMessage, stage: Stage) -> bool:

@@ -68,7 +68,6 @@ from soma_protocol.errors import (
     SomaError,
     UsageError,
 )
-from soma_protocol.governance.effective import GoalWarning
 from soma_protocol.messages import (
     RESTRICTED_KINDS,
     Alert,
@@ -295,7 +294,6 @@ class Sent:
         to: The recipients' short names.
         state: `delivered` to the shared folder, `queued` for the next tick, or `held` if any item
             awaits a steward's approval.
-        goal_warning: A warning about the goals of an announcement; see `Peer.announce`.
         waiting: The ids of the items that await approval.
         preferred_peers: The peers that a question was addressed to first; see `Peer.ask`.
         answer: The answer to a question that the asker's own home has, which is untrusted text.
@@ -311,7 +309,6 @@ class Sent:
     ids: tuple[str, ...]
     to: tuple[str, ...]
     state: Literal["queued", "delivered", "held"]
-    goal_warning: GoalWarning | None = None
     waiting: tuple[str, ...] = ()
     preferred_peers: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()

@@ -81,7 +81,7 @@ def check_own_squad(peer: LocalPeer, squad: str) -> str:
         refresh_if_reachable(peer)  # A steward may have added the peer since its last tick.
     if squad not in list_own_squads(peer):
         raise UsageError(
-            f"{peer.name} is not in the squad {squad[:40]!r}; `peer squad list` shows the squads"
+            f"{peer.name} is not in the squad {squad[:40]!r}; `peer network show` shows the squads"
         )
     return squad
 

@@ -21,7 +21,7 @@ from peer.kernel.storage.paths import (
 from peer.service import marks
 from peer.service.scheduling import service
 from peer.service.scheduling.demand import update_service_demand
-from peer.service.ticks.runner import announce_next_tick, run_monitored_tick
+from peer.service.ticks.hosts import tick_peer
 from peer.trust.governance.admissions import (
     describe_new_member,
     has_open_tickets,
@@ -77,8 +77,7 @@ def advance_joins(admitter_folders: list[str], joiner_folders: list[str]) -> lis
                 if check_join(_add_deadline(peer)) is not None:
                     continue
             with _open_local_peer(folder, watchdog=True) as peer:
-                announce_next_tick(peer)
-                run_monitored_tick(peer)
+                tick_peer(peer)
     return [describe_new_member(*joiner) for joiner in joiners]
 
 

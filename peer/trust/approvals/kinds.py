@@ -32,7 +32,10 @@ class ApprovalKind:
 
     Attributes:
         warnings: The lines that `decide` has added, to be shown with the outcome.
+        has_parts: Whether the user can approve only some parts of a subject.
     """
+
+    has_parts = False
 
     def __init__(self, peer: LocalPeer) -> None:
         self.peer = peer

@@ -149,5 +149,5 @@ def test_every_command_that_signs_or_decides_needs_the_user() -> None:
     for context in walk_commands(root_command, click.Context(root_command, info_name="peer")):
         if any("--passphrase-file" in option.opts for option in context.command.params):
             assert context.command_path.partition(" ")[2] not in allowed
-    decisions = [f"task {verb}" for verb in ("accept", "reject", "merge", "allow", "future")]
+    decisions = [f"task {verb}" for verb in ("accept", "reject", "merge", "future")]
     assert allowed.isdisjoint([*decisions, "uninstall", "join", "config set"])

@@ -42,7 +42,7 @@ def test_new_squad_accepts_tasks_before_next_tick(peer: PeerCli) -> None:
     assert "steward" not in peer("do", "--squad", "dev", "echo one", *CORE).stderr
     assert "`peer squad add dev core`" in peer("do", "--squad", "dev", "count", *CORE).stderr
     assert "steward" not in peer("do", "--on", "scout", "count", "--as", "librarian").stderr
-    assert peer("squad").stdout == "dev  librarian, scout\n"
+    assert "dev: librarian, scout\n" in peer("network", "show").stdout
 
 
 def test_remote_task_needing_approval_suggests_squad_add(peer: PeerCli) -> None:

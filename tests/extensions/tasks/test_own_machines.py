@@ -213,7 +213,7 @@ def test_first_own_machine_coordinates_and_a_guest_can_become_one(laptop: PeerCl
     laptop("join", "share", "--code", guest["code"], "--every", "never", "--home", "spare")
     laptop("squad", "add", "kay", "spare", code=2)
     laptop("member", "admit", "spare", "--mine")
-    members = laptop("squad", "list", "--json").json["kay"]["members"]
+    members = laptop("network", "show", "--json").json["squads"]["kay"]["members"]
     assert members == ["desktop", "kay", "server", "spare"]
 
 

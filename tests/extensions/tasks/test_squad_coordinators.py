@@ -33,7 +33,7 @@ def laptop(tmp_path: Path) -> PeerCli:
 
 
 def get_squad(steward: PeerCli) -> Any:
-    return steward("squad", "list", "--json").json["dev"]
+    return steward("network", "show", "--json").json["squads"]["dev"]
 
 
 def find_coordinator_as_core(steward: PeerCli) -> str:

@@ -49,8 +49,7 @@ from tests.support.tasks.network import (
 def test_squad_commands_add_remove_and_list_members(tmp_path: Path) -> None:
     """TEAM-20."""
     kay = make_network(tmp_path)
-    assert "`peer squad add" in kay("squad", "list").stdout
-    assert kay("squad", "list", "--json").json == {}
+    assert kay("network", "show", "--json").json["squads"] == {}
     assert kay("squad", "add", "dev", "core", "scout", "--json").json["changed"] == [
         "core",
         "scout",
@@ -58,7 +57,7 @@ def test_squad_commands_add_remove_and_list_members(tmp_path: Path) -> None:
     assert kay("squad", "add", "dev", "core", "--json").json == {"squad": "dev", "changed": []}
     kay("squad", "add", "ops", "core")
     kay("squad", "remove", "dev", "core")
-    assert kay("squad", "list", "--json").json == {
+    assert kay("network", "show", "--json").json["squads"] == {
         "dev": {"members": ["scout"], "coordinator": None},
         "ops": {"members": ["core"], "coordinator": None},
     }

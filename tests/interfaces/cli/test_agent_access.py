@@ -22,7 +22,7 @@ _FOR_USERS = (
 _FOR_AGENTS = (
     "send, inbox, tick, doctor, status, member list, message reply, "
     "message show, knowledge add, knowledge search, charter show, "
-    "steward approvals, squad list"
+    "steward approvals"
 )
 _REFUSED = ["refused"] * 3
 _AS_OWNER = ["agent", "owner", "owner"]
@@ -78,7 +78,7 @@ def list_access(args: list[str]) -> list[str]:
                 ("sessions", "hook", _AS_AGENT),
                 ("tasks", "task move, squad skill add", _REFUSED),
                 ("tasks", "do, status report, task list, task cancel", _AS_OWNER),
-                ("code", "task accept, task allow, task merge, task reject", _REFUSED),
+                ("code", "task accept, task merge, task reject", _REFUSED),
                 ("code", "task diff", _AS_OWNER),
             )
         ),
@@ -100,11 +100,12 @@ def test_agent_that_runs_a_command_for_humans_gets_exit_code_6(
 # Every command that an agent may run, by the extension that adds it.
 _AGENT_COMMANDS = {
     "core": (
-        "agent list, charter diff, charter show, config schedule, demo, doctor, "
+        "agent demo, agent list, charter diff, charter show, config schedule, doctor, "
         "help, inbox, knowledge add, knowledge ask, knowledge feed, knowledge rate, "
         "knowledge retract, knowledge search, knowledge show, mcp, member list, member reputation, "
-        "message alert, message erase, message reply, message show, message trace, network show, "
-        "send, simulate, squad list, status attention, status show, status spend, "
+        "message alert, message announce, "
+        "message erase, message reply, message show, message trace, network show, "
+        "send, simulate, status attention, status show, status spend, "
         "steward approvals, tick"
     ),
     "code": "task diff, task fetch",

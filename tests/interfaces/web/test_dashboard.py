@@ -385,9 +385,9 @@ def test_failed_form_shows_error_and_preserves_submitted_text(kay: WebClient) ->
 def test_dashboard_of_a_non_steward_peer_cannot_sign_with_the_stewards_key(cli: PeerCli) -> None:
     """WEB-2: the key is in the same home and has no passphrase."""
     scout = WebClient(cli, "scout").log_in()
-    for path in ("/peers/core/halt", "/peers/core/resume", "/approvals/abcd/approve"):
+    for path in ("/run/halt", "/run/resume", "/approvals/abcd/approve"):
         scout.post(path, 403, form=path)
-    assert "/peers/core/halt" not in scout.get("/network")
+    assert "/run/halt" not in scout.get("/network")
     assert cli("network", "show", "--json").json["halts"] == []
 
 
@@ -404,17 +404,32 @@ def test_steward_form_requires_passphrase_and_never_stores_it(tmp_path: Path) ->
     kay = WebClient(cli).log_in()
     assert "Passphrase of kay" in kay.get("/network")
     for wrong in ("", "wrong-horse"):
-        body = kay.post("/peers/core/halt", 409, form="1", passphrase=wrong, text="a test")
+        body = kay.post(
+            "/run/halt",
+            409,
+            form="1",
+            passphrase=wrong,
+            reason="a test",
+            scope="core",
+            next="/network",
+        )
         assert "passphrase" in body
         assert "wrong-horse" not in body
-    body = kay.post("/peers/core/halt", form="1", passphrase="right-horse", text="--for 2h")
+    body = kay.post(
+        "/run/halt",
+        form="1",
+        passphrase="right-horse",
+        reason="--for 2h",
+        scope="core",
+        next="/network",
+    )
     assert "halted" in body
     halts = cli("network", "show", "--json").json["halts"]
     assert [(halt["scope"].partition("@")[0], halt["reason"]) for halt in halts] == [
         ("core", "--for 2h")
     ]
     assert "resume" in kay.get("/network")
-    kay.post("/peers/core/resume", form="2", passphrase="right-horse")
+    kay.post("/run/resume", form="2", passphrase="right-horse", scope="core", next="/network")
     secret.unlink()
     files = [file for file in tmp_path.rglob("*") if file.is_file()]
     assert [file for file in files if b"right-horse" in file.read_bytes()] == []

@@ -32,7 +32,7 @@ def define_owner_servers(home: Path | str, **servers: object) -> None:
 
 
 def approve_servers(cli: PeerCli, *options: str) -> None:
-    """Approve all pending requests, with further options of `peer task allow`."""
-    for request in cli("task", "allow", "--json").json:
-        if request["state"] == "open":
-            cli("task", "allow", request["id"], *options)
+    """Approve all pending requests, with further options of `peer approve`."""
+    for request in cli("approve", "--json").json:
+        if request["kind"] in ("hosts", "server"):
+            cli("approve", request["id"], *options)

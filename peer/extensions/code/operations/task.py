@@ -13,8 +13,8 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.syncing import refresh_results, start_worker_for, sync_tasks
 from peer.interfaces.formatting.output import sanitize_line
-from peer.interfaces.operation import Param, Result, operation
-from peer.interfaces.parameters import Id
+from peer.interfaces.operation import Result, operation
+from peer.interfaces.parameters import Id, Param
 from peer.kernel.platform.shell import quote_argument
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.records import replace

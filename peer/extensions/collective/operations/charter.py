@@ -17,8 +17,8 @@ from peer.extensions.collective.voting.publishing import (
 )
 from peer.extensions.collective.voting.regional import ClusterTally
 from peer.interfaces.formatting import output
-from peer.interfaces.operation import Param, Result, Tool, operation
-from peer.interfaces.parameters import Id, Reason
+from peer.interfaces.operation import Result, Tool, operation
+from peer.interfaces.parameters import Id, Param, Reason
 from peer.interfaces.sending import report_sent
 from peer.kernel.base.caller import TURN_PROGRAM, get_agent_name
 from peer.kernel.base.local_peer import LocalPeer

@@ -15,7 +15,8 @@ from peer.extensions.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_us
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.terminal import wrap_line
-from peer.interfaces.operation import Param, Result, operation
+from peer.interfaces.operation import Result, operation
+from peer.interfaces.parameters import Param
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, format_count, format_minute, format_usd

@@ -10,7 +10,8 @@ from peer.extensions.memory.markdown.exporting import ExportResult, export_insig
 from peer.extensions.memory.markdown.importing import ImportResult, import_path
 from peer.extensions.memory.storage.imports import ImportOptions
 from peer.interfaces.formatting import output
-from peer.interfaces.operation import Note, Param, Result, operation
+from peer.interfaces.operation import Note, Result, operation
+from peer.interfaces.parameters import Param
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel, format_count
 from peer.kernel.base.validation import validate_topics

@@ -58,6 +58,8 @@ class HostApprovals(_AccessApprovals):
 class ServerApprovals(_AccessApprovals):
     """The MCP servers of each repository. The parts of a server are its tools."""
 
+    has_parts = True
+
     def list_requests(self) -> Iterator[Approval]:
         """Yield the requests of the unfinished tasks that may run here."""
         return (request.approval for request in list_tool_requests(self.peer))

@@ -38,7 +38,7 @@ from peer.extensions.tasks.turns.tasks import add_task
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.questions import describe_early_acceptance
 from peer.extensions.tasks.wire.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS
-from peer.interfaces.cli.arguments import TextCommand, number_option, text_options
+from peer.interfaces.cli.arguments import TextCommand, text_options
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import print_operation_result
 from peer.interfaces.cli.options import allow_secret_option
@@ -98,7 +98,13 @@ _Preparer = Callable[[LocalPeer, NewTask], PreparedTasks]
     default="normal",
     help="Difficulty, which selects the engine  [default: normal]",
 )
-@number_option("--priority", 0, 4, default=2, help="From 0 (most urgent) to 4")
+@click.option(
+    "--priority",
+    type=click.IntRange(0, 4),
+    default=2,
+    metavar="N",
+    help="From 0 (most urgent) to 4  [default: 2]",
+)
 @click.option("--after", default="", metavar="ID,ID", help="Start after these tasks are done")
 @click.option("--every", default="", metavar="SCHEDULE", help="Repeat it: 6h, or a cron expression")
 @click.option("--key", metavar="KEY", help="Unique key; repeating it adds no second task")

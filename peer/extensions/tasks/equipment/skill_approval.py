@@ -80,7 +80,9 @@ def approve_skill(signing: SigningSession, skill: SquadSkill) -> bool:
         UsageError: The cluster has too many skills.
     """
     if skill.squad not in describe_squads(load_draft_roster(signing)):
-        raise NotFoundError(f"no squad named {skill.squad}; list the squads with `peer squad list`")
+        raise NotFoundError(
+            f"no squad named {skill.squad}; list the squads with `peer network show`"
+        )
     return _replace_skill(signing, skill.squad, skill.name, skill)
 
 

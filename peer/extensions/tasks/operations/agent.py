@@ -15,7 +15,8 @@ from peer.extensions.tasks.views.engines import (
 )
 from peer.extensions.tasks.views.skills import describe_skills
 from peer.interfaces.formatting import output
-from peer.interfaces.operation import Param, Result, operation
+from peer.interfaces.operation import Result, operation
+from peer.interfaces.parameters import Param
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, format_minute, one_line
 from peer.kernel.storage.paths import make_private_folder

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Annotated
 
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.terminal import wrap_line
-from peer.interfaces.operation import Param, Result, operation
+from peer.interfaces.operation import Result, operation
+from peer.interfaces.parameters import Param
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.views.report import WorkReport

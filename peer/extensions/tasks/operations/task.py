@@ -28,8 +28,8 @@ from peer.extensions.tasks.views import tasks as views
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.interfaces.formatting.output import ID_CHARS, Verbatim, bold, sanitize_line, sanitize_text
-from peer.interfaces.operation import CallerKind, Note, Param, Result, operation
-from peer.interfaces.parameters import Id, Text
+from peer.interfaces.operation import CallerKind, Note, Result, operation
+from peer.interfaces.parameters import Id, Param, Text
 from peer.kernel.base.caller import require_user
 from peer.kernel.extension_points import list_hooks
 from soma_protocol.errors import ShareError, SomaError, UsageError

@@ -411,8 +411,8 @@ def list_access_warnings(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
             peer, task, list_possible_workers(peer, task.options)
         ):
             warnings.append(
-                f"the worker must approve the MCP servers in {CONFIG_FILE} once; run `peer task"
-                " allow` there after the task has arrived"
+                f"the worker must approve the MCP servers in {CONFIG_FILE} once; run `peer"
+                " approve` there after the task has arrived"
             )
         if not (config.hosts or config.ports):
             continue
@@ -422,6 +422,6 @@ def list_access_warnings(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
         if task.options.is_remote:
             warnings.append(
                 f"each machine must approve the hosts and ports in {CONFIG_FILE} once; run `peer"
-                " task allow` there after the task has arrived"
+                " approve` there after the task has arrived"
             )
     return list(dict.fromkeys(filter(None, warnings)))

@@ -15,6 +15,7 @@ from peer.interfaces.parameters import parse_line
 from peer.interfaces.views.approvals import describe_approvals, format_id, suggest_decision
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.approvals.decisions import decide, find_approval
+from peer.trust.approvals.kinds import load_kind
 from peer.trust.approvals.store import Approval
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.escalations import format_digest_lines
@@ -36,6 +37,13 @@ PREVIEW_LINES = 6
 @click.argument("id", required=False)
 @click.option("--all", "include_all", is_flag=True, help="Also list decided and expired requests")
 @click.option("--deny", is_flag=True, help="Deny the request, or revoke its approval")
+@click.option(
+    "--only",
+    "parts",
+    metavar="NAME",
+    multiple=True,
+    help="Approve only this tool of a server; * is a wildcard; repeatable",
+)
 @reason_option("The reason for a denial")
 @passphrase_option
 def command(
@@ -43,6 +51,7 @@ def command(
     id: str | None,
     include_all: bool,
     deny: bool,
+    parts: Sequence[str],
     reason: str,
     passphrase_file: str | None,
 ) -> None:
@@ -56,24 +65,21 @@ def command(
         if reason and not deny:
             raise UsageError("--reason explains a denial; add --deny")
         request = find_approval(peer, id.lower())
-        run_decision(invocation, peer, request, not deny, reason, passphrase_file)
-    elif deny or reason:
-        raise UsageError("--deny needs the ID of a request; `peer approve` lists them")
+        if parts and (
+            deny or request.decider != "user" or not load_kind(peer, request.kind).has_parts
+        ):
+            raise UsageError("--only is for approving some tools of a server; remove it")
+        run_decision(invocation, peer, request, not deny, reason, passphrase_file, parts=parts)
+    elif deny or reason or parts:
+        raise UsageError("--deny and --only need the ID of a request; `peer approve` lists them")
     else:
         list_requests(invocation, peer, include_all=include_all)
 
 
 def list_requests(invocation: Invocation, peer: LocalPeer, *, include_all: bool) -> None:
     """Print the open and invalid requests or all, and the next summary for stewards."""
-    approvals = describe_approvals(peer)
-    shown = [each for each in approvals if include_all or each.state in ("open", "invalid")]
-    print_approvals(invocation, shown, format_digest_lines(peer))
-
-
-def print_approvals(
-    invocation: Invocation, approvals: list[Approval], digest_lines: Sequence[str] = ()
-) -> None:
-    """Print approvals, each open one with its command, and the lines of the stewards' summary."""
+    states = ("open", "invalid")
+    approvals = [each for each in describe_approvals(peer) if include_all or each.state in states]
 
     def format_lines() -> Iterator[str]:
         if not approvals:
@@ -83,7 +89,7 @@ def print_approvals(
             yield from format_approval(approval, is_preview=approval.decider == "steward")
             if approval.state == "open":
                 yield f"    {suggest_decision(approval)}"
-        for line in digest_lines:
+        for line in format_digest_lines(peer):
             yield f"in the next summary sent to stewards: {output.sanitize_line(line)}"
 
     output.print_result(invocation, approvals, format_lines)

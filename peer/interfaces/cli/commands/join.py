@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import click
 
-from peer.interfaces.cli.arguments import parse_name, parse_shared_folder
+from peer.interfaces.cli.arguments import parse_shared_folder
 from peer.interfaces.cli.invitation_code import CODE_OPTION, can_ask_for_code, read_code
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.networks import print_git_notes, warn_unverified_root
@@ -21,6 +21,7 @@ from peer.interfaces.cli.scheduling import (
     select_identity,
 )
 from peer.interfaces.formatting import output
+from peer.interfaces.parameters import parse_name
 from peer.kernel.base.clock import SystemClock, SystemEntropy
 from peer.kernel.base.schedule import describe_schedule
 from peer.trust.governance.ticket_codes import is_code

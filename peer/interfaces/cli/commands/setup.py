@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import click
 
-from peer.interfaces.cli.arguments import parse_name, parse_shared_folder
+from peer.interfaces.cli.arguments import parse_shared_folder
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.invitation_code import CODE_OPTION, can_ask_for_code, read_code
 from peer.interfaces.cli.invocation import Invocation
@@ -25,6 +25,7 @@ from peer.interfaces.cli.signing import (
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.hints import complete_hints
 from peer.interfaces.formatting.terminal import wrap_advice
+from peer.interfaces.parameters import parse_name
 from peer.kernel.base.clock import SystemEntropy
 from peer.kernel.base.keys import is_key_encrypted
 from peer.kernel.base.schedule import describe_schedule

@@ -11,7 +11,8 @@ from peer.agents.turns import launcher
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
-from peer.interfaces.operation import Param, Result, operation
+from peer.interfaces.operation import Result, operation
+from peer.interfaces.parameters import Param
 from peer.interfaces.views.agents import TurnSummary, list_agent_turns, list_agents, read_turn_files
 from peer.kernel.base.agent_config import list_agent_folders
 from peer.kernel.base.clock import sleep_ms

@@ -8,8 +8,8 @@ from typing import Annotated
 
 from peer.interfaces.formatting.messages import format_quoted_text, format_similar_insights
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
-from peer.interfaces.operation import Param, Result, Tool, operation
-from peer.interfaces.parameters import Id, Reason, Text, Topics
+from peer.interfaces.operation import Result, Tool, operation
+from peer.interfaces.parameters import Id, Param, Reason, Text, Topics
 from peer.interfaces.sending import check_may_withdraw, report_cancelled, report_sent
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer

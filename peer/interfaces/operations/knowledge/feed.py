@@ -8,8 +8,8 @@ from typing import Annotated
 from peer.interfaces import reading
 from peer.interfaces.formatting.messages import PREVIEW_LINES, format_message
 from peer.interfaces.handle import PeerHandle
-from peer.interfaces.operation import Param, Result, operation
-from peer.interfaces.parameters import parse_peer
+from peer.interfaces.operation import Result, operation
+from peer.interfaces.parameters import Param, parse_peer
 from peer.kernel.mail.message import Message
 
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from peer.interfaces.operation import Param, Result, operation
+from peer.interfaces.operation import Result, operation
+from peer.interfaces.parameters import Param
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.validation import validate_topics
 from peer.trust.governance.authorization import get_authorization

@@ -8,7 +8,8 @@ from typing import Annotated
 
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_search_hit
-from peer.interfaces.operation import Note, Param, Result, operation
+from peer.interfaces.operation import Note, Result, operation
+from peer.interfaces.parameters import Param
 from peer.interfaces.views.knowledge import search_knowledge
 from peer.kernel.base.caller import TASK_VARIABLE, get_agent_name
 from peer.kernel.base.local_peer import LocalPeer

@@ -18,8 +18,9 @@ from soma_protocol.errors import SomaError
 
 @operation("member leave", examples=["peer member leave --as core"])
 def leave(peer: LocalPeer) -> Result[Row]:
-    """Leave the network, and tell the other peers so that they do not report you as dead.
+    """Leave the network.
 
+    The other peers are told, so that they do not report you as dead.
     Unfinished work goes back to the other machines, with what was done so far.
     This home keeps all its data; run `peer join` to return. It can read published items until a
     steward runs `peer member revoke`.

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from typing import Annotated
 
 from peer.interfaces.formatting import output
-from peer.interfaces.operation import Param, Result, operation
-from peer.interfaces.parameters import parse_line
+from peer.interfaces.operation import Result, operation
+from peer.interfaces.parameters import Param, parse_line
 from peer.interfaces.views.revocation import (
     build_revocation_report,
     list_names_to_review,

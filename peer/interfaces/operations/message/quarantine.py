@@ -7,7 +7,8 @@ from typing import Annotated
 
 from peer.interfaces.formatting import output
 from peer.interfaces.handle import PeerHandle
-from peer.interfaces.operation import Param, Result, operation
+from peer.interfaces.operation import Result, operation
+from peer.interfaces.parameters import Param
 from peer.kernel.base.text import Row, format_minute, format_timestamp
 from peer.kernel.mail import quarantine
 from peer.kernel.storage.mail.quarantine import QuarantineEntry

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from peer.interfaces.operation import Note, Param, Result, Tool, operation
-from peer.interfaces.parameters import Id, Text
+from peer.interfaces.operation import Note, Result, Tool, operation
+from peer.interfaces.parameters import Id, Param, Text
 from peer.interfaces.sending import check_may_withdraw, report_cancelled, report_sent
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery.history import HISTORY_KEPT_PROBLEM, HISTORY_KEPT_REMEDY

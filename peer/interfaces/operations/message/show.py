@@ -10,8 +10,8 @@ from peer.interfaces import reading
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import PREVIEW_LINES, format_message
 from peer.interfaces.handle import PeerHandle
-from peer.interfaces.operation import Param, Result, operation
-from peer.interfaces.parameters import Id, parse_path
+from peer.interfaces.operation import Result, operation
+from peer.interfaces.parameters import Id, Param, parse_path
 from peer.kernel.base.text import format_count
 from peer.kernel.mail.message import Message
 

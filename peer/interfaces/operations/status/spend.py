@@ -5,7 +5,8 @@ from __future__ import annotations
 from typing import Annotated
 
 from peer.interfaces.formatting.spending import format_spending
-from peer.interfaces.operation import Param, Result, operation
+from peer.interfaces.operation import Result, operation
+from peer.interfaces.parameters import Param
 from peer.interfaces.views.spending import Grouping, collect_usage, summarize_spending
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row

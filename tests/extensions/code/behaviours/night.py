@@ -45,8 +45,8 @@ def run_behaviour(account: Account, behaviour: Behaviour) -> str:
         submit = ["do", "--plan", str(plan), "--json"]
         task_id = account(*submit).json["tasks"][-1]["id"]
         if ports:
-            [request] = account.wait_for_rows("task", "allow")
-            account("task", "allow", request["id"])
+            [request] = account.wait_for_rows("approve")
+            account("approve", request["id"])
         # The same plan returns the same tasks. `PeerCli` limits the duration of a single command.
         while account.show_task(task_id)["state"] not in ("done", "failed", "needs_input"):
             account.run([*submit, "--wait", "--timeout", "60"])

@@ -266,7 +266,7 @@ def test_engine_gets_only_its_task_tools_and_approved_mcp_tools_and_reports_its_
         task_id = rig.submit("Fix the price.", "--repo", str(shop), *options.split())
         rig.wait_for(task_id, lambda task: "peer approve" in (task["reason"] or ""))
         assert not requests
-        approve_servers(rig.account, "--tool", "run", "--tool", "Get-*")
+        approve_servers(rig.account, "--only", "run", "--only", "Get-*")
         task = rig.wait_for(task_id)
     log = rig.read_log(task_id)
     assert (task["state"], task["result"]) == ("done", "Fixed."), log

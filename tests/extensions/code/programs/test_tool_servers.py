@@ -95,8 +95,8 @@ def test_task_on_another_machine_uses_its_equipment_and_cannot_steal_a_servers_t
         task_id = laptop("do", *options, "Migrate the prices.").json["id"]
         wait_for(lambda task: "peer approve" in (task["reason"] or ""))
         assert not model.requests
-        assert TOKEN not in desktop("task", "allow").stdout + desktop("status").stdout
-        approve_servers(desktop, "--tool", "[!e]*")
+        assert TOKEN not in desktop("approve").stdout + desktop("status").stdout
+        approve_servers(desktop, "--only", "[!e]*")
         wait_for(lambda task: task["state"] == "done")
     request = model.requests[-1]
     results = "\n".join(request.tool_results)

@@ -89,7 +89,7 @@ def test_only_an_approved_port_is_reachable(project: CheckedRepository) -> None:
         project.submit(setup=query_port(port), check=check, ports=[port])
         with pytest.raises(CheckBlockedError):
             project.check()
-        [request] = project.cli("task", "allow", "--json").json
+        [request] = project.cli("approve", "--json").json
         assert (request["details"]["ports"], request["state"]) == ([port], "open")
         assert request["id"] in project.cli("status").stdout
         store_decision(
@@ -155,12 +155,12 @@ def approve_when_waiting(account: PeerCli, task_id: str, name: str) -> None:
     def find_request() -> str:
         account("tick", "--all", env={"PEER_NAME": ""})
         task = account("task", "show", task_id, "--json").json
-        requests = account("task", "allow", "--json", "--as", name).json
+        requests = account("approve", "--json", "--as", name).json
         is_named = requests and requests[0]["id"] in (task["reason"] or "")
         return requests[0]["id"] if is_named and task["state"] == "waiting" else ""
 
     assert any(find_request() for _ in poll_after_workers(account))
-    account("task", "allow", find_request(), "--as", name)
+    account("approve", find_request(), "--as", name)
 
 
 def wait_for_result(account: PeerCli, task_id: str) -> None:
@@ -191,7 +191,7 @@ def test_waiting_for_a_task_ends_with_the_command_that_approves_it(account: Peer
     account("config", "set", "engines.stub", "echo")
     arguments = ("--wait", "--engine", "stub", "--repo", str(repository), "Work.")
     errors = account("do", *arguments, code=6).stderr
-    [request] = account("task", "allow", "--json").json
+    [request] = account("approve", "--json").json
     assert f"peer approve {request['id']}" in errors
 
 

@@ -22,6 +22,7 @@ def test_hosts_are_approved_only_by_an_explicit_yes(account: PeerCli) -> None:
     command = ("do", "--as", "core", "--engine", "idle", "--repo", str(repo), "--key", "a", "work")
     for answer, expected_code in (("", 6), ("y", 0)):
         exit_code, screen = run_in_terminal(account, command, [("[y/N]", answer)])
-        [request] = account("task", "allow", "--json", "--as", "core").json
+        requests = account("approve", "--all", "--json", "--as", "core").json
+        [request] = [each for each in requests if each["kind"] == "hosts"]
         assert (exit_code, request["state"] == "approved") == (expected_code, bool(answer)), screen
         assert "may sleep" not in screen

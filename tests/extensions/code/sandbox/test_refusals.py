@@ -101,8 +101,8 @@ def append_suggested_lines(shop: Path, hints: list[str]) -> None:
 
 
 def approve_request(account: PeerCli) -> None:
-    [request] = account("task", "allow", "--json").json
-    account("task", "allow", request["id"])
+    [request] = account("approve", "--json").json
+    account("approve", request["id"])
 
 
 def test_host_of_a_silent_setup_is_named_in_every_view(online: PeerCli) -> None:

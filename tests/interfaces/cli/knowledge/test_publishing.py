@@ -124,3 +124,13 @@ def test_invalid_arguments_exit_with_usage_error_and_publish_nothing(
 ) -> None:
     peer(*args, "--as", "core", code=2)
     assert peer("knowledge", "feed", "--as", "core", "--json").json == []
+
+
+def test_announcement_reports_its_goals_and_refuses_an_invalid_one(peer: PeerCli) -> None:
+    peer("charter", "goal", "add", "sort", "Know the alloys.")
+    peer.tick_all()
+    announce = ("message", "announce", "I sort the alloys", "--as", "core", "--json")
+    served = peer(*announce, "--goal", "sort", env={"PEER_AGENT": "core"}).json
+    assert (served["to"], served["goal_warning"]) == (["all"], None)
+    assert peer(*announce).json["goal_warning"] == "no-goal"
+    peer(*announce, "--goal", "Sort", code=2)

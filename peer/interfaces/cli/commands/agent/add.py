@@ -7,14 +7,14 @@ from typing import Any
 
 import click
 
-from peer.interfaces.cli.arguments import parse_directory, parse_name
+from peer.interfaces.cli.arguments import parse_directory
 from peer.interfaces.cli.commands.agent import group
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.scheduling import select_identity
 from peer.interfaces.cli.signing import open_signing, passphrase_option
 from peer.interfaces.formatting import output
-from peer.interfaces.parameters import parse_line
+from peer.interfaces.parameters import parse_line, parse_name
 from peer.kernel.base.agent_config import AgentConfig
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer

@@ -9,11 +9,11 @@ from functools import cache
 
 import click
 
-from peer.interfaces.cli.arguments import parse_name
 from peer.interfaces.cli.commands.member import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.signing import open_signing, passphrase_option
 from peer.interfaces.formatting import output
+from peer.interfaces.parameters import parse_name
 from peer.kernel.base.keys import list_public_keys
 from peer.kernel.platform.terminal import is_terminal
 from peer.kernel.storage.paths import get_identity_dir

@@ -11,12 +11,13 @@ from typing import Any, NamedTuple
 import click
 
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.cli.arguments import parse_name, parse_shared_folder
+from peer.interfaces.cli.arguments import parse_shared_folder
 from peer.interfaces.cli.commands.member import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.networks import print_git_notes
 from peer.interfaces.cli.signing import open_documents, open_signing, passphrase_option
 from peer.interfaces.formatting import output
+from peer.interfaces.parameters import parse_name
 from peer.kernel.base.text import Row, format_minute, format_timestamp
 from peer.kernel.base.validation import parse_duration_ms
 from peer.kernel.extension_points import list_hooks

@@ -15,20 +15,27 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.networks import (
     NO_ENCRYPTION_OPTION,
     create_and_describe_network,
-    load_network_summary,
     network_to_json,
     print_git_notes,
 )
 from peer.interfaces.cli.signing import (
     new_passphrase_options,
+    open_documents,
     open_signing,
     passphrase_option,
     root_key_option,
 )
+from peer.interfaces.cli.visitors import open_as_visitor
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.links import format_links, format_unused_bridges
 from peer.interfaces.formatting.stewards import format_stewards
 from peer.interfaces.views.hooks import ViewHooks
+from peer.interfaces.views.network import (
+    describe_network_for_peer,
+    describe_network_for_steward,
+    describe_shared_folder,
+)
+from peer.kernel.base.local_peer import open_peer
 from peer.kernel.base.text import format_count, format_minute
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.shell import quote_argument
@@ -44,6 +51,7 @@ from soma_protocol.governance.documents import describe_halt
 
 @group.command(
     "create",
+    short_help="Create a network or another cluster in DIR.",
     examples=[
         "peer network create DIR --cluster lab --steward kay",
         "peer network create DIR --cluster lab.eu --steward kay --passphrase-file F",
@@ -153,12 +161,12 @@ def _format_next_steps(summary: dict[str, Any]) -> Iterator[str]:
     "show", callers=("agent",), examples=["peer network show", "peer network show --json"]
 )
 def show_network(invocation: Invocation) -> None:
-    """Show the members, goals, halts and links of a network.
+    """Show the members, squads, goals, halts and links of a network.
 
     The machine that admits members reads the shared folder. Any other shows the state of its last
     tick. With --network, anyone who can read the folder can view it without joining.
     """
-    summary = load_network_summary(invocation)
+    summary = _load_summary(invocation)
     links = [
         end
         for end in list_links_with_agents(invocation.home)
@@ -176,6 +184,20 @@ def show_network(invocation: Invocation) -> None:
             summary |= fields
             lines += own_lines
     output.print_result(invocation, summary, lines.copy)
+
+
+def _load_summary(invocation: Invocation) -> dict[str, Any]:
+    """Return the stewards, members, goals and halts of the selected network as JSON.
+
+    A steward's home reads the shared folder. A peer's home uses the state of its last tick.
+    """
+    if visited := open_as_visitor(invocation):
+        return describe_shared_folder(*visited)
+    role, folder, identity = invocation.find_network_identity()
+    if role == "stewards":
+        return describe_network_for_steward(open_documents(invocation))
+
+    return describe_network_for_peer(open_peer(folder, identity))
 
 
 def _format_network(summary: dict[str, Any], *, has_links: bool) -> Iterator[str]:
@@ -202,6 +224,12 @@ def _format_network(summary: dict[str, Any], *, has_links: bool) -> Iterator[str
     for goal in summary["goals"]:
         scope_note = "" if goal["scope"] == "*" else f" ({goal['scope']})"
         yield f"  goal     {goal['id']}{scope_note}: {output.sanitize_line(goal['text'])}"
+    for squad, details in summary["squads"].items():
+        labels = [
+            name + " (coordinator)" * (name == details["coordinator"])
+            for name in details["members"]
+        ]
+        yield f"  squad    {squad}: {', '.join(labels)}"
     members = (*summary["mailboxes"], *summary["members"])
     yield f"  {format_count(len(members), 'member')}"
     rows = [(member["name"], member["fingerprint"] or "no active key") for member in members]

@@ -4,7 +4,7 @@ Work within a squad does not need a steward's approval. If the squad has a coord
 continues while the submitter's machine is off.
 
 A squad also has an address (`peer send squad:dev TEXT`) and its own insights
-(`peer knowledge add --squad dev TEXT`).
+(`peer knowledge add --squad dev TEXT`). `peer network show` lists the squads.
 """
 
 from peer.interfaces.cli.groups import PackageGroup
@@ -15,7 +15,5 @@ group = PackageGroup(
     examples=[
         "peer squad add dev core scout",
         "peer squad coordinator dev scout",
-        "peer squad list",
     ],
-    default="list",
 )

@@ -5,11 +5,12 @@ from __future__ import annotations
 import click
 
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.cli.arguments import id_argument, reason_option
+from peer.interfaces.cli.arguments import reason_option
 from peer.interfaces.cli.commands.approve import list_requests, run_decision
 from peer.interfaces.cli.commands.steward import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.signing import passphrase_option
+from peer.interfaces.parameters import parse_id
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.shell import quote_argument
 from peer.trust.approvals.decisions import find_approval
@@ -18,6 +19,7 @@ from soma_protocol.errors import NotFoundError
 
 @group.command(
     "approvals",
+    short_help="List the requests that wait for a decision.",
     callers=("agent",),
     examples=["peer steward approvals", "peer steward approvals --all"],
 )
@@ -36,7 +38,7 @@ def list_approvals(invocation: Invocation, include_all: bool) -> None:
     short_help="As a steward, approve one request.",
     examples=["peer steward approve k3vab2c7", "peer steward approve k3va --passphrase-file F"],
 )
-@id_argument
+@click.argument("id", type=parse_id)
 @passphrase_option
 def approve_request(invocation: Invocation, id: str, passphrase_file: str | None) -> None:
     """Run `peer approve ID` as the steward's peer, whichever peer is the default.
@@ -49,8 +51,8 @@ def approve_request(invocation: Invocation, id: str, passphrase_file: str | None
 
 
 @group.command("deny", examples=['peer steward deny k3vab2c7 --reason "not before the review"'])
-@id_argument
-@reason_option()
+@click.argument("id", type=parse_id)
+@reason_option("The reason, visible to all members")
 @passphrase_option
 def deny_request(invocation: Invocation, id: str, reason: str, passphrase_file: str | None) -> None:
     """Deny a request, or veto an item.

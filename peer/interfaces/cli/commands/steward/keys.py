@@ -1,10 +1,10 @@
-"""`peer steward`: create, back up, rotate and delegate steward keys."""
+"""`peer steward`: create, protect, back up and rotate steward keys."""
 
 from __future__ import annotations
 
 import click
 
-from peer.interfaces.cli.arguments import parse_directory, parse_name, parse_shared_folder
+from peer.interfaces.cli.arguments import parse_directory, parse_shared_folder
 from peer.interfaces.cli.commands.steward import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.signing import (
@@ -22,13 +22,13 @@ from peer.interfaces.cli.signing import (
     root_key_option,
 )
 from peer.interfaces.formatting import output
-from peer.interfaces.parameters import parse_path
+from peer.interfaces.operations.steward import parse_steward_keys
+from peer.interfaces.parameters import parse_name, parse_path
 from peer.kernel.base import keys
 from peer.kernel.base.clock import SystemClock, SystemEntropy
-from peer.kernel.base.validation import parse_duration_ms, parse_scope
+from peer.kernel.base.validation import parse_duration_ms
 from peer.kernel.platform.shell import quote_argument
 from peer.kernel.storage.paths import list_identities
-from peer.trust.stewards import delegation
 from peer.trust.stewards.delegation import RootChange
 from peer.trust.stewards.key_rotation import rotate_cluster_key
 from peer.trust.stewards.steward_keys import (
@@ -37,11 +37,7 @@ from peer.trust.stewards.steward_keys import (
     restore_steward,
     rotate_root,
 )
-from soma_protocol import canonical, limits
-from soma_protocol.errors import RuleError, UsageError
-from soma_protocol.signing import is_valid_public_key
-
-DEFAULT_DELEGATED_ROLES = ("roster", "order", "approval")
+from soma_protocol.errors import UsageError
 
 
 @group.command(
@@ -258,7 +254,7 @@ def rotate_stewards(
     if not changes_root:
         raise UsageError("no change to the stewards was given; see `peer steward rotate --help`")
     change = RootChange(
-        add=_parse_steward_keys(added),
+        add=parse_steward_keys(added),
         remove=[parse_name(name) for name in removed],
         until=None if until is None else _parse_expiry(until),
     )
@@ -275,105 +271,8 @@ def rotate_stewards(
     output.print_committed(invocation, value, lambda: [summary])
 
 
-@group.command(
-    "delegate",
-    short_help="Let other stewards sign for a region or a cluster.",
-    examples=[
-        "peer steward delegate '*.eu' --to ann:KEY",
-        "peer steward delegate lab.eu --to ann:KEY --role roster --until 90d",
-        "peer steward delegate lab.eu --revoke",
-    ],
-)
-@click.argument("scope_", metavar="SCOPE")
-@click.option(
-    "--to",
-    "stewards",
-    multiple=True,
-    metavar="NAME:KEY",
-    help="The delegate, as printed by `peer steward create`; repeatable",
-)
-@click.option(
-    "--role",
-    "roles",
-    multiple=True,
-    metavar="ROLE",
-    help=f"Role to delegate; {', '.join(DEFAULT_DELEGATED_ROLES)} if none is named; repeatable",
-)
-@click.option("--until", metavar="TIME", help="Lifetime of the delegation, such as 90d")
-@click.option("--revoke", is_flag=True, help="End the delegation for SCOPE")
-@passphrase_option
-def delegate_scope(
-    invocation: Invocation,
-    *,
-    scope_: str,
-    stewards: tuple[str, ...],
-    roles: tuple[str, ...],
-    until: str | None,
-    revoke: bool,
-    passphrase_file: str | None,
-) -> None:
-    """Let other stewards sign for SCOPE, which is a region or a cluster.
-
-    Write a region as '*.eu' and a cluster as lab.eu. Delegates cannot delegate further.
-    A new delegation for SCOPE replaces the previous one. You sign the former delegates' documents
-    again, except their approvals.
-    """
-    if revoke == bool(stewards):
-        raise UsageError(
-            "specify either --to NAME:KEY to delegate, or --revoke to end the delegation"
-        )
-    if revoke and (roles or until):
-        raise UsageError("--revoke ends the whole delegation; remove the other options")
-    scope = parse_scope(scope_)
-    delegates = _parse_steward_keys(stewards)
-    expires_ms = SystemClock().wall_ms() + parse_duration_ms(until, "--until") if until else None
-    signing = open_signing(invocation, passphrase_file)
-    document = delegation.delegate_roles(
-        signing,
-        scope,
-        delegates,
-        () if revoke else roles or DEFAULT_DELEGATED_ROLES,
-        until=expires_ms,
-    )
-    value = {
-        "scope": scope,
-        "version": document.number,
-        "digest": document.hash,
-        "stewards": sorted(delegates),
-        "revoked": revoke,
-    }
-    names = ", ".join(sorted(delegates))
-    summary = "the delegation has ended" if revoke else f"{names} may now sign for this scope"
-    output.print_committed(
-        invocation,
-        value,
-        lambda: [f"{output.bold(scope)}: {summary}"],
-    )
-
-
 def _parse_expiry(text: str) -> int:
     """Convert a lifetime to an expiry time in Unix milliseconds, or to 0 for "never"."""
     if text == "never":
         return 0
     return SystemClock().wall_ms() + parse_duration_ms(text, "--until")
-
-
-def _parse_steward_keys(arguments: tuple[str, ...]) -> dict[str, str]:
-    """Parse `NAME:KEY` arguments into a mapping of unique names to unique public keys."""
-    keys: dict[str, str] = {}
-    for argument in arguments:
-        name, colon, key = argument.partition(":")
-        try:
-            point = canonical.decode_base64(key, limits.key_bytes)
-        except RuleError:
-            point = b""
-        if not colon or not point or not is_valid_public_key(point):
-            raise UsageError(
-                f"invalid steward key {argument[:80]!r}; use the NAME:KEY printed by `peer "
-                "steward create`"
-            )
-        if keys.setdefault(parse_name(name), key) != key:
-            raise UsageError(f"steward {name} is given with two different keys; choose one")
-    if len(set(keys.values())) != len(keys):
-        raise UsageError("the same key is given for two stewards; choose one")
-    return keys

@@ -1,0 +1,68 @@
+"""`peer halt`: stop a peer, a cluster or the whole network as a steward."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Annotated
+
+from peer.interfaces.operation import Result, operation
+from peer.interfaces.parameters import Line, Param
+from peer.interfaces.views.hooks import ViewHooks
+from peer.kernel.base.text import Row
+from peer.kernel.base.validation import parse_duration_ms
+from peer.kernel.extension_points import list_hooks
+from peer.kernel.platform.shell import quote_argument
+from peer.trust.stewards.halts import covers_linked_clusters, resolve_scope, sign_halt
+from peer.trust.stewards.signing import SigningSession
+from soma_protocol.names import describe_scope
+
+
+@operation(
+    "halt",
+    callers=("form",),
+    signs=True,
+    examples=['peer halt --reason "wrong data"', "peer halt core", "peer halt '*.eu' --for 2h"],
+)
+def halt(
+    signing: SigningSession,
+    scope: str | None = None,
+    *,
+    reason: Line = "",
+    duration: Annotated[str | None, Param("--for", "TIME")] = None,
+) -> Result[Row]:
+    """Halt SCOPE (a peer, a cluster or a region), or the whole network if it is omitted.
+
+    Halted peers still receive messages, but process and send nothing until `peer resume`. With
+    --for, each peer resumes that long after the tick in which it saw the order.
+
+    Args:
+        reason: The reason, visible to all members.
+        duration: Length of the halt, such as 90m or 12h.
+    """
+    duration_ms = None if duration is None else parse_duration_ms(duration, "the pause")
+    target = resolve_scope(signing, scope, _iter_clusters(signing))
+    order = sign_halt(signing, target, reason, duration_ms)
+    state = "halted" if duration is None else f"paused for {duration}"
+    outcome = f"{describe_scope(target)} is {state}"
+    lines = [f"{outcome}; peers apply the order at their next tick"]
+    if signing.is_offline:
+        lines = [
+            f"{outcome} for the peers of this machine",
+            "the shared folder is unavailable or damaged; local peers publish the halt once it is "
+            "back",
+        ]
+    elif covers_linked_clusters(signing, target):
+        lines = [
+            f"{outcome} as soon as the bridges deliver the order",
+            "clusters with another root keep running; only their stewards can halt them",
+        ]
+    lines.append("to see which peers have confirmed the halt: peer network show")
+    lines.append("to lift it: peer resume" + (f" {quote_argument(scope)}" if scope else ""))
+    kind = "halt" if duration is None else "pause"
+    return Result({"order": kind, "scope": target, "reason": reason, "digest": order.hash}, lines)
+
+
+def _iter_clusters(signing: SigningSession) -> Iterator[str]:
+    """Yield the clusters that only extensions know. Most scopes are resolved without them."""
+    for hooks in list_hooks(ViewHooks):
+        yield from hooks.list_clusters(signing.home, signing.identity)
