@@ -55,7 +55,7 @@ help:  ## List the targets
 venv: $(DEV)  ## Install the development dependencies in .venv
 
 demo: $(RUNTIME)  ## Show a team of agents, a linked cluster and a night of coding
-	$(BIN)/peer agent demo
+	$(BIN)/peer demo
 
 test: $(DEV)  ## Run the unit tests and the journeys; needs only Python and git
 	$(PYTEST) -n $(WORKERS) $(FAST) $(TESTS)

@@ -2,7 +2,7 @@
 # Run this checkout on the real CPython for Windows, under Wine, with Windows builds of git and Node.js.
 #
 #   tests/windows/lab.sh build            build the lab, or bring it up to date
-#   tests/windows/lab.sh run peer agent demo    run a Windows program: peer, python, cmd, git or node
+#   tests/windows/lab.sh run peer demo    run a Windows program: peer, python, cmd, git or node
 #   tests/windows/lab.sh stop             stop every process in the lab
 #
 # It needs Debian 12 on x86-64, pip and micromamba. The lab is kept in $WINDOWS_LAB (default:

@@ -100,7 +100,7 @@ def prompt(tmp_path: Path) -> Iterator[CommandPrompt]:
 def test_demo_merges_its_tasks_without_a_sandbox(prompt: CommandPrompt) -> None:
     # Below `tmp_path`, refs would exceed 260 characters, and the lab's git has no `core.longpaths`.
     folder = tempfile.mkdtemp()
-    prompt.run_command(f'peer agent demo "{folder}" --json >summary.json')
+    prompt.run_command(f'peer demo "{folder}" --json >summary.json')
     shutil.rmtree(folder, ignore_errors=True)  # Git's objects are read-only.
     summary = json.loads((prompt.directory / "summary.json").read_bytes())
     assert len(summary["merged"]) == 2

@@ -1,4 +1,4 @@
-"""Show a night of coding in `peer agent demo`."""
+"""Show a night of coding in `peer demo`."""
 
 from __future__ import annotations
 

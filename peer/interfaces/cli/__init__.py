@@ -58,8 +58,8 @@ _SECTIONS: dict[str, dict[str, str]] = {
         "squad": "Manage squads, the teams within a cluster",
     },
     "More": {
+        "demo": "Watch a scripted team work in a new folder",
         "simulate": "Run your Python agents on a simulated clock",
-        "help": "Explain a command, or list them all",
     },
 }
 # The commands that `peer --help` lists before and after those of extensions.
@@ -77,9 +77,9 @@ def list_help_sections() -> dict[str, dict[str, str]]:
 
 
 def list_hidden_commands() -> list[str]:
-    """Return the commands that other programs start, and that no help lists."""
+    """Return the commands that `peer help --all` omits: itself, and those that programs start."""
     names = [name for name in EXTENSION_COMMANDS.list_names() if " " not in name]
-    return sorted({"mcp", *names} - _get_summaries().keys())
+    return sorted({"help", "mcp", *names} - _get_summaries().keys())
 
 
 def _get_summaries() -> dict[str, str]:
@@ -176,7 +176,7 @@ cli = RootGroup(
     params=[*make_common_options(), make_version_option(), make_help_option()],
     help="A peer network for agents that share nothing but a folder.",
     epilog=format_examples(
-        "peer agent demo",
+        "peer demo",
         "peer setup",
         'peer agent add research ~/agents/research --role "Tracks prices"',
         'peer send research "What does Birch charge?" --wait answer',

@@ -35,7 +35,7 @@ _NAMING_COMMANDS = ("init", "join", "network create", "setup")
 # These commands do not advance unfinished joins first. They do so themselves, must not be delayed,
 # or may be meant to keep a joiner out.
 _COMMANDS_THAT_SKIP_JOINS = (
-    *("join", "setup", "tick", "run", "uninstall", "config", "help", "agent demo"),
+    *("join", "setup", "tick", "run", "uninstall", "config", "help", "demo"),
     *("mcp", "member revoke", "simulate", "steward reset"),
 )
 

@@ -1,1 +1,1 @@
-"""`peer agent demo`. The directory `agents` is the source of `sample_network/agents`."""
+"""`peer demo`. The directory `agents` is the source of `sample_network/agents`."""

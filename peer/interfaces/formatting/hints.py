@@ -46,7 +46,7 @@ _SETUP_COMMANDS = ("join", "network create", "init")
 _PEERLESS_COMMANDS = (
     *_SETUP_COMMANDS,
     "help",
-    "agent demo",
+    "demo",
     "simulate",
 )
 

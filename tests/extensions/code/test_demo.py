@@ -1,4 +1,4 @@
-"""Tests of the act that this extension adds to `peer agent demo`."""
+"""Tests of the act that this extension adds to `peer demo`."""
 
 from __future__ import annotations
 
@@ -8,5 +8,5 @@ from tests.support.peer_cli import PeerCli
 
 
 def test_demo_without_git_creates_nothing(tmp_path: Path) -> None:
-    PeerCli(tmp_path)("agent", "demo", str(tmp_path / "demo"), env={"PATH": str(tmp_path)}, code=1)
+    PeerCli(tmp_path)("demo", str(tmp_path / "demo"), env={"PATH": str(tmp_path)}, code=1)
     assert not (tmp_path / "demo").exists()

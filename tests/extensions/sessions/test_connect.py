@@ -299,7 +299,7 @@ def test_connect_print_option_outputs_mcp_server_config(cli: PeerCli) -> None:
 
 # Plausible arguments, and the commands that run indefinitely or for long.
 ARGUMENTS: dict[str, Any] = {"dir": "share", "file": "x", "name": "core", "agent": "codex"}
-LONG_RUNNING = {"agent demo", "mcp", "run"}
+LONG_RUNNING = {"demo", "mcp", "run"}
 
 
 @pytest.mark.integration

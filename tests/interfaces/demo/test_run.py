@@ -1,4 +1,4 @@
-"""Tests that `peer agent demo` reports real events, and leaves only its folder behind."""
+"""Tests that `peer demo` reports real events, and leaves only its folder behind."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def test_demo_shows_the_team_ignores_the_liar_and_merges(tmp_path: Path) -> None
 
     # On a busy machine, the demo can exceed the time limit of a `PeerCli` call.
     result = subprocess.run(
-        peer.build_argv("agent", "demo", str(folder), "--json"),
+        peer.build_argv("demo", str(folder), "--json"),
         env=peer.environment | {"PEER_NAME": "other", "CLAUDECODE": "1"},
         capture_output=True,
         encoding="utf-8",
@@ -89,7 +89,7 @@ def test_demo_that_is_stopped_during_a_turn_leaves_no_process(
 ) -> None:
     peer = PeerCli(tmp_path)
     folder = tmp_path / "demo"
-    command = peer.build_argv("agent", "demo", str(folder))
+    command = peer.build_argv("demo", str(folder))
     with subprocess.Popen(command, env=peer.environment, stdout=subprocess.PIPE, text=True) as demo:
         assert any("peer send lead" in line for line in demo.stdout or ())
         wait_until(lambda: any(folder.glob("shop/home/peers/*/turns/1")))

@@ -28,7 +28,7 @@ from tests.support.planting.documents import TOPIC, Planter
 from tests.support.planting.world import AGENT, USER, World
 
 _SKIPPED_COMMANDS = {
-    "agent demo": "It uses a network of its own.",
+    "demo": "It uses a network of its own.",
     "simulate": "It uses a network of its own.",
     "help": "It opens no home.",
     "mcp": "Its tools are called directly.",

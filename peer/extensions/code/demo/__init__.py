@@ -1,1 +1,1 @@
-"""The second act of `peer agent demo`."""
+"""The second act of `peer demo`."""
