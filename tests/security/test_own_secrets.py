@@ -9,6 +9,10 @@ from pathlib import Path
 import pytest
 
 from peer.kernel.base import keys
+from peer.kernel.base.agent_access import SECRET_FILES, is_closed_in_any_home
+from peer.service.environment import RECORD_FILE
+from peer.service.installation.network import JOURNAL_FILE
+from peer.service.scheduling.service import LOG_FILE, STATUS_FILE
 from soma_protocol.errors import SecretError
 from tests.support.peer_cli import PeerCli, make_network
 
@@ -60,3 +64,13 @@ def test_commands_do_not_open_the_home_for_an_agent(cli: PeerCli, command: str) 
 def test_agent_reads_the_status_although_its_sandbox_hides_the_key(cli: PeerCli) -> None:
     (cli.get_peer_dir("core") / "key").unlink()
     cli("status", env=AGENT)
+
+
+@pytest.mark.parametrize("name", [RECORD_FILE, STATUS_FILE, LOG_FILE, JOURNAL_FILE])
+def test_files_of_the_service_are_closed_to_an_agent(cli: PeerCli, name: str) -> None:
+    """AGENT-21, SERVICE-8: the record has passwords, and names programs that the service runs."""
+    (cli.home / name).write_text("[]")
+    assert is_closed_in_any_home(str(cli.home / name))  # The hook applies this to writes too.
+    result = cli("send", "scout", "text", "--attach", str(cli.home / name), env=AGENT, code=6)
+    assert "private home" in result.stderr
+    assert RECORD_FILE in SECRET_FILES

@@ -1,8 +1,8 @@
 """Decide which paths in a home are closed to agents (AGENT-21).
 
-Keys, databases and settings are closed. The files of tasks are open, because agents work there and
-read their results. The hook that runs before every tool call imports this module, so it uses only
-`os`.
+Everything that this program keeps there is closed, except the files of tasks, because agents work
+there and read their results. The hook that runs before every tool call imports this module, so it
+uses only `os`.
 """
 
 from __future__ import annotations
@@ -12,11 +12,18 @@ import os
 FORMER_HOME = "former"  # In a home: the home of a local network that an invitation has replaced.
 # Globs relative to a home, for the agent programs' own rules. A program may apply these to its
 # shell too, so they omit the files that `peer` needs there in order to show messages and tasks.
-SECRET_FILES = ("stewards/*/key*", "peers/*/key*", "connections/**")
+SECRET_FILES = ("stewards/*/key*", "peers/*/key*", "connections/**", "environment.json")
 # These files decide which commands run outside any sandbox.
 CONFIGURATION_FILES = ("stewards/**", "peers/*/settings.toml", "plugins/**")
 
-_CLOSED_FOLDERS = ("peers", "stewards", "connections", "plugins", "git", "nats", FORMER_HOME)
+# All names that this program creates in a home. The user may keep other files there.
+HOME_ENTRIES = frozenset(
+    (
+        *("peers", "stewards", "connections", "plugins", "git", "nats", FORMER_HOME, "linger"),
+        *("environment.json", "schedule.log", "service.lock", "service.status"),
+        *("setup.json", "setup.lock"),
+    )
+)
 # In a peer's directory, a task's agent also uses these. Version 0.4 kept skills in `brain`.
 _TASK_FOLDERS = ("brain", "checks", "mirrors", "repositories", "skills")
 
@@ -32,8 +39,8 @@ def is_closed_path(path: str, home: str) -> bool:
             return False
         case ["peers", _, folder, *_] if folder in _TASK_FOLDERS:
             return "PEER_TASK" not in os.environ
-        case [folder, *_]:
-            return folder in _CLOSED_FOLDERS
+        case [name, *_]:  # A file is written as `NAME.PID.new` first.
+            return (name.rsplit(".", 2)[0] if name.endswith(".new") else name) in HOME_ENTRIES
     return True
 
 

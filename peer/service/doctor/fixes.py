@@ -14,8 +14,8 @@ from collections.abc import Iterator
 from functools import partial
 
 from peer.kernel.base import keys
+from peer.kernel.base.agent_access import HOME_ENTRIES
 from peer.kernel.base.clock import Clock
-from peer.kernel.base.lock import SERVICE_LOCK
 from peer.kernel.delivery.card import publish_card
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.files import HAS_PERMISSION_BITS
@@ -23,10 +23,8 @@ from peer.kernel.platform.shell import quote_argument
 from peer.kernel.platform.system import get_user_id
 from peer.kernel.storage import Home, state_keys
 from peer.kernel.storage.paths import Identity, is_url
-from peer.service.environment import RECORD_FILE
 from peer.service.findings import Findings, finding_critical, finding_ok, finding_warn
 from peer.service.hooks import ServiceHooks
-from peer.service.scheduling.service import LOG_FILE, STATUS_FILE
 from soma_protocol import limits
 from soma_protocol.errors import (
     HomeError,
@@ -43,8 +41,6 @@ MAX_SCANNED_PATHS = 20_000
 MIN_LEFTOVER_AGE_NS = 3600 * 10**9  # Younger files may still be in use.
 _HOME_LEFTOVER = re.compile(r".*\.[0-9]+\.new\Z").match
 _ROLE_FOLDERS = ("peers", "stewards")
-_HOME_FOLDERS = {*_ROLE_FOLDERS, "connections", "former", "git", "linger", "nats", "plugins"}
-_HOME_FILES = {RECORD_FILE, LOG_FILE, STATUS_FILE, SERVICE_LOCK}
 
 
 def check_home_permissions(home: str) -> Findings:
@@ -64,7 +60,7 @@ def check_home_permissions(home: str) -> Findings:
             )
             continue
         # Do not change the mode of a directory that the user also keeps other files in.
-        is_dedicated = path != home or set(os.listdir(home)) <= _HOME_FOLDERS | _HOME_FILES
+        is_dedicated = path != home or set(os.listdir(home)) <= HOME_ENTRIES
         fix = partial(os.chmod, path, 0o700) if is_dedicated else None
         make_finding = finding_critical if mode & 0o022 else finding_warn
         text = f"other users can {'write to' if mode & 0o022 else 'access'} {path}"
