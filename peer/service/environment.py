@@ -3,7 +3,8 @@
 A home has one record, in a file that only its owner can read. It has four kinds of variables:
 
 - *Connection* variables, such as proxies, certificates and the SSH agent. Every command of the user
-  refreshes them. They are stored with any password that the URL of a proxy has.
+  refreshes them, except in a directory for which direnv has changed the shell: they apply to the
+  whole home, and some name programs. They are stored with any password that the URL of a proxy has.
 - Other *general* ones, such as PATH and the locale. The commands that set up or submit work refresh
   these and the following kinds.
 - The *account*: the variables that select an agent's configuration, provider and endpoint. Work
@@ -63,6 +64,8 @@ PROXY_VARIABLES = (
     "all_proxy",
     "no_proxy",
 )
+# These are never made absolute, even if the current directory has a file with that name.
+_NON_PATH_NAMES = (*PROXY_VARIABLES, "GIT_SSH", "GIT_SSH_COMMAND")
 # These name sockets that end with the user's login session.
 _LOGIN_SESSION_NAMES = ("SSH_AUTH_SOCK", "DBUS_SESSION_BUS_ADDRESS", "XDG_RUNTIME_DIR")
 # Each list is explicit, so that no variable with a secret in it is stored by accident.
@@ -322,7 +325,7 @@ def _read_connection() -> dict[str, str]:
     values = {name: os.environ[name] for name in _CONNECTION_NAMES if os.environ.get(name)}
     return {
         name: value
-        if name in PROXY_VARIABLES or not os.path.exists(value)
+        if name in _NON_PATH_NAMES or not os.path.exists(value)
         else os.path.abspath(value)
         for name, value in values.items()
     }
@@ -403,6 +406,8 @@ def _save_record(home: str, record: _Record, previous: _Record, names: Sequence[
     """Store a record with this process's connection variables, and remember the named values."""
     connection = _read_connection()
     current = [_hash_value(name, os.environ[name]) for name in sorted({*names, *connection})]
+    if previous.general and "DIRENV_DIR" in os.environ:
+        connection = previous.connection
     seen = [*(value for value in previous.seen if value not in current), *current]
     record = record._replace(connection=connection, seen=tuple(seen[-_MAX_SEEN_VALUES:]))
     if record != previous:

@@ -15,6 +15,7 @@ from peer.service import environment, marks
 from peer.service.scheduling import service
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
+from tests.support.scheduler_tools import FakeSchedulerTools
 
 pytestmark = [pytest.mark.integration, pytest.mark.posix]
 
@@ -120,6 +121,33 @@ def test_process_that_an_agent_starts_gets_the_record_instead_of_the_agents_valu
     environment.start_user_process(str(peer.home), ["true"], "/")
     assert SHELL.items() <= started.items()
     assert "planted" not in started.values()
+
+
+@pytest.mark.parametrize("name", ["GIT_SSH", "GIT_SSH_COMMAND"])
+def test_program_in_the_current_directory_is_not_recorded(
+    name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """SERVICE-8."""
+    (tmp_path / "ssh").touch(0o755)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv(name, "ssh")
+    monkeypatch.setenv("GIT_SSL_CAINFO", "ssh")
+    recorded = environment.build_rehearsal_environment()
+    assert (recorded[name], recorded["GIT_SSL_CAINFO"]) == ("ssh", os.path.abspath("ssh"))
+
+
+@pytest.mark.parametrize("command", ["config show", "config schedule 5m"])
+def test_variables_of_a_project_do_not_replace_the_recorded_connection(
+    command: str, tmp_path: Path
+) -> None:
+    """SERVICE-8."""
+    cli = PeerCli(tmp_path, SHELL | FakeSchedulerTools(tmp_path / "tools").environment)
+    cli("init", str(tmp_path / "net"), "--as", "kay", "--no-passphrase", "--every", "never")
+    before = environment.load_connection(str(cli.home))
+    project = {"DIRENV_DIR": f"-{tmp_path}", "GIT_SSH_COMMAND": "/shop/ssh", "https_proxy": "shop"}
+    cli(*command.split(), env=project)
+    assert SHELL.items() <= before.items()
+    assert environment.load_connection(str(cli.home)) == before
 
 
 def test_settings_of_a_section_that_is_not_installed_reach_no_program() -> None:
