@@ -215,6 +215,8 @@ class Operation(Generic[S, P, T]):
                 continue
             if parameter.details.is_user_only and (is_agent or via not in (None, "form")):
                 raise HumanNeededError(f"only the user can set {parameter.name}; ask your user")
+            if parameter.details.is_path and via:
+                raise UsageError(f"to name a file, run `peer {self.words}` in a terminal")
             values[parameter.name] = parameter.validate(value)
         function: Callable[..., Result[T]] = self.function
         return function(subject, **values)

@@ -25,6 +25,8 @@ class Param(NamedTuple):
         parse: Validates and normalizes each given value, for every interface.
         bounds: The lowest and the highest number allowed.
         is_text: Whether it is free text, which a command can also read from a file.
+        is_path: Whether it names a local file. Only a command or Python may then give it, because
+            other callers need not have access to this machine's files.
         is_user_only: Whether agents, tools and chats must leave it at its default.
         is_hidden: Whether its command has no option for it.
     """
@@ -34,6 +36,7 @@ class Param(NamedTuple):
     parse: Callable[[Any], Any] | None = None
     bounds: tuple[float, float] | None = None
     is_text: bool = False
+    is_path: bool = False
     is_user_only: bool = False
     is_hidden: bool = False
 

@@ -82,3 +82,11 @@ def test_operation_that_allows_no_form_has_no_route(cli: PeerCli) -> None:
 def test_form_leads_only_to_a_page_of_the_dashboard(cli: PeerCli, target: str) -> None:
     client = WebClient(cli, "core").log_in()
     assert "<h1>Commands</h1>" in client.post("/run/message/greet", name="ada", next=target)
+
+
+def test_form_cannot_name_a_file(cli: PeerCli) -> None:
+    client = WebClient(cli, "core").log_in()
+    key = next(cli.home.glob("stewards/*/key"))
+    client.post("/run/send", 400, to="scout", text="a file", attach=str(key))
+    assert cli("message", "trace", "--as", "core", "--json").json == []
+    assert 'name="attach"' not in client.get("/run")

@@ -25,7 +25,11 @@ def build_handler(
     A parameter with several values becomes one text, in which spaces or commas separate them.
     """
     tool = tool or next((each for each in operation.tools if kind in each.servers), Tool(()))
-    by_name = {each.name: each for each in operation.parameters if not each.details.is_user_only}
+    by_name = {
+        each.name: each
+        for each in operation.parameters
+        if not (each.details.is_user_only or each.details.is_path)
+    }
     parameters = [by_name[name] for name in tool.parameters.split() or by_name]
 
     def handler(peer: Peer, **given: Any) -> Iterator[str]:

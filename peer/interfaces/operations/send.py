@@ -40,7 +40,7 @@ def send(
     reply_to: Id | None = None,
     priority: Annotated[int, Param(bounds=(0, 4))] = 2,
     expires: Annotated[str | None, Param(metavar="TIME")] = None,
-    attach: Annotated[Sequence[str], Param(metavar="FILE", parse=parse_path)] = (),
+    attach: Annotated[Sequence[str], Param(metavar="FILE", parse=parse_path, is_path=True)] = (),
     encrypt: bool = False,
 ) -> Result[Sent]:
     """Send TEXT to the comma-separated peers TO, or to `all`.

@@ -32,7 +32,7 @@ def show(
     peer: PeerHandle,
     id: Id,
     *,
-    save: Annotated[str | None, Param(metavar="DIR", parse=parse_path)] = None,
+    save: Annotated[str | None, Param(metavar="DIR", parse=parse_path, is_path=True)] = None,
 ) -> Result[Message]:
     """Show a message in its conversation, and mark it as read.
 
