@@ -23,6 +23,7 @@ def check_schedule(home: str, identities: Sequence[tuple[str, Identity]]) -> Fin
     jobs = list(install.list_jobs())
     own_jobs = [job for job in jobs if job.belongs_to(home)]
     folders = install.list_scheduled_folders(home) if identities else []
+    folders += [folder for job in own_jobs for folder in job.list_own_folders()]
     if folders:
         yield _check_job(folders[0], own_jobs)
     for job in jobs:

@@ -131,3 +131,11 @@ def test_agent_may_not_let_the_doctor_fix_anything(
 ) -> None:
     monkeypatch.setenv("PEER_AGENT", "core")
     assert main(["--home", str(tmp_path), "doctor", "--fix"]) == 6
+
+
+def test_agent_may_not_run_the_job_that_starts_the_service(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The service of the whole home would inherit the agent's sandbox and variables."""
+    monkeypatch.setenv("PEER_AGENT", "core")
+    assert main(["--home", str(tmp_path), "tick", "--scheduled"]) == 6

@@ -20,6 +20,7 @@ from peer.interfaces.formatting.ticks import (
     label_identities,
 )
 from peer.kernel.base.agent_config import find_host_folder
+from peer.kernel.base.caller import Caller, require_user
 from peer.kernel.base.clock import SystemClock, sleep_ms
 from peer.kernel.storage import open_home_in, state_keys
 from peer.service.environment import apply_user_environment
@@ -40,6 +41,8 @@ EXIT_HUMAN_NEEDED = 6
 )
 @click.option("--all", "all_peers", is_flag=True, help="Sync every peer of this home in turn")
 @click.option("--scheduled", "is_background", is_flag=True, hidden=True)
+# The jobs that version 0.4 has installed pass this until they are replaced.
+@click.option("--spread", is_flag=True, hidden=True, expose_value=False)
 def command(invocation: Invocation, *, all_peers: bool, is_background: bool) -> None:
     """Sync with the shared folder once: receive, process, deliver and publish a heartbeat.
 
@@ -48,6 +51,8 @@ def command(invocation: Invocation, *, all_peers: bool, is_background: bool) -> 
     field for each peer that failed. It also syncs your agents on this machine, and starts their
     turns. A bridge also syncs its identity in each linked cluster.
     """
+    if is_background:  # The service of the whole home must not inherit an agent's sandbox.
+        require_user(Caller(), "run the scheduled job")
     apply_user_environment(invocation.home, keep_own=not is_background)
     if all_peers or is_background:
         _tick_all(invocation, is_job=is_background)
