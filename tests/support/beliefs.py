@@ -5,11 +5,17 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.knowledge.insights.beliefs import Beliefs, SearchHit
+from tests.support import homes
 
 
 def rank_by_belief(beliefs: Beliefs, topics: Sequence[str]) -> list[SearchHit]:
     """Return the insights on any of the topics: current ones first, then the best supported."""
-    nodes = beliefs.select_visible(beliefs.home.knowledge.list_by_topics(topics, 500))
+    stored = {
+        node.id: node
+        for topic in topics
+        for node in homes.list_nodes_on_topic(beliefs.home, topic, 500)
+    }
+    nodes = beliefs.select_visible([*stored.values()])
     by_id = beliefs.compute_beliefs(nodes)
     hits = [SearchHit(node, by_id[node.id], (), 0) for node in nodes]
     return sorted(hits, key=lambda hit: (*hit.belief.rank, -hit.node.at, hit.node.id))

@@ -217,4 +217,4 @@ def test_free_word_in_a_heartbeat_is_not_kept(network: Network) -> None:
     eve.share.write(path, sign_peer_document(forged, eve.signer))
     network.clock.advance(60_000)
     network.tick("ann")
-    assert ann.home.neighbours.all()["eve"].lifecycle == "other"
+    assert homes.get_neighbours(ann)["eve"].lifecycle == "other"

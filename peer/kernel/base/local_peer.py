@@ -7,7 +7,7 @@ backend.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import field
 from functools import partial
 from typing import TYPE_CHECKING, Any
@@ -88,6 +88,7 @@ class LocalPeer:
         checks: Custom health checks that run at each tick, by name.
         last_check_ms: The monotonic time at which the health checks last ran.
         last_polled_ms: The monotonic time of the last poll of each shared-folder resource.
+        environment_files: By directory, the period and the result of the last search for them.
         lookup_times_ms: The monotonic times of the last hour's knowledge searches for each remote
             address, for rate limiting.
         progress: Receives (done, total, label) during long operations.
@@ -116,6 +117,7 @@ class LocalPeer:
     checks: Mapping[str, HealthCheck] = field(default_factory=dict)
     last_check_ms: int | None = None
     last_polled_ms: dict[str, int] = field(default_factory=dict)
+    environment_files: dict[str, tuple[int, Sequence[str]]] = field(default_factory=dict)
     lookup_times_ms: dict[str, list[int]] = field(default_factory=dict)
     progress: Callable[[int, int, str], None] = _ignore_progress
     should_continue: Callable[[], bool] = _always_continue

@@ -22,9 +22,9 @@ import binascii
 import json
 import os
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from functools import cached_property, lru_cache, partial
+from functools import cached_property
 from typing import TYPE_CHECKING
 
 from peer.kernel.base import keys
@@ -201,12 +201,19 @@ class SecretDetector:
             roots[parent] = (limit if trees else 1, True)
             while parent != (parent := os.path.dirname(parent)):
                 roots.setdefault(parent, (0, True))
-        search: Callable[[str, int], Sequence[str]] = _search_directory
-        if self._peer and (self._peer.is_ticking or self._peer.is_resident):
-            search = partial(_search_once, self._peer.clock.monotonic_ms() // _SEARCH_INTERVAL_MS)
         for root, (limit, is_trusted) in roots.items():
-            paths = search(root, limit) if limit else [os.path.join(root, ".env")]
+            paths = self._search(root, limit) if limit else [os.path.join(root, ".env")]
             yield from ((root, path, is_trusted) for path in paths if os.path.lexists(path))
+
+    def _search(self, root: str, max_directories: int) -> Sequence[str]:
+        """Search a directory. A service may tick every second, so it does that once in a period."""
+        peer = self._peer
+        if peer is None or not (peer.is_ticking or peer.is_resident):
+            return _search_directory(root, max_directories)
+        period = peer.clock.monotonic_ms() // _SEARCH_INTERVAL_MS
+        if peer.environment_files.get(root, (None,))[0] != period:
+            peer.environment_files[root] = (period, _search_directory(root, max_directories))
+        return peer.environment_files[root][1]
 
     def _list_caller_directories(self) -> list[str]:
         peer = self._peer
@@ -308,12 +315,6 @@ def _search_directory(root: str, max_directories: int) -> Sequence[str]:
                 elif len(directories) < max_directories and entry.name not in _SKIPPED_DIRECTORIES:
                     directories.append(entry.path)
     return paths[:_MAX_FILES]
-
-
-@lru_cache(maxsize=256)
-def _search_once(period: int, root: str, max_directories: int) -> Sequence[str]:
-    """Search a directory at most once in a period, because a service may tick every second."""
-    return _search_directory(root, max_directories)
 
 
 def _read_values(root: str, path: str, follows_links: bool, includes_settings: bool) -> set[str]:

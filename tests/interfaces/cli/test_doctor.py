@@ -381,14 +381,15 @@ def test_quarantine_entry_can_be_listed_shown_retried_and_dropped(cli: PeerCli) 
     assert "\x1b" not in output
     assert "a page" in cli("message", "quarantine", "list", entry_id, "--as", "core").stdout
     assert (
-        "content" in cli("message", "quarantine", "list", entry_id, "--as", "core", "--json").json
+        "content"
+        in cli("message", "quarantine", "list", entry_id, "--as", "core", "--json").json[0]
     )
     retried = cli("message", "quarantine", "retry", entry_id, "--as", "core", "--json").json
     assert retried.items() >= {"state": "retried", "item": None}.items()
     assert cli("message", "quarantine", "list", "--as", "core", "--json").json == []
     cli("message", "quarantine", "retry", entry_id, "--as", "core", code=3)
     cli("message", "quarantine", "list", "0", "--as", "core", code=2)
-    cli("message", "quarantine", "list", str(10**30), "--as", "core", code=3)
+    cli("message", "quarantine", "list", str(10**30), "--as", "core", code=2)
     message.symlink_to("/etc/passwd")
     cli("tick", "--as", "core")
     (row,) = cli("message", "quarantine", "list", "--as", "core", "--json").json

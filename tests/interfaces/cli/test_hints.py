@@ -30,7 +30,7 @@ def test_suggested_commands_inherit_home_and_peer_options(tmp_path: Path) -> Non
     home = ("--home", str(tmp_path / "my home"))
     options = ("--cluster", "lab", "--steward", "kay", "--no-passphrase")
     create_hints = extract_hints(peer("network", "create", share, *options, *home))
-    assert [args[0] for args in create_hints] == ["inbox", "join", "member"]
+    assert [args[0] for args in create_hints] == ["join", "member"]
     for args in create_hints:
         result = peer(*args)
     peer(*extract_hints(result)[0])

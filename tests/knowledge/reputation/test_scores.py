@@ -358,7 +358,7 @@ def test_questions_go_first_to_live_experts_with_load_spread_among_them() -> Non
         network.send(
             "core", "all", Question(text="?", topics=("metal",), preferred_peers=choice[:1])
         )
-    counts = core.home.knowledge.count_recent_questions(core.address, 0)
+    counts = homes.count_asked_peers(core, core.address)
     assert sum(counts.values()) == 10
     assert len(counts) == 4, "every expert is asked"
     assert counts[best[0]] == max(counts.values())

@@ -8,7 +8,7 @@ from typing import Annotated
 
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_search_hit
-from peer.interfaces.operation import Note, Result, operation
+from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param
 from peer.interfaces.views.knowledge import search_knowledge
 from peer.kernel.base.caller import TASK_VARIABLE, get_agent_name
@@ -65,17 +65,15 @@ def recall(
     )
     is_agent = peer.caller.is_agent or get_agent_name(peer.caller)
     results = search_knowledge(peer, request, all_squads=not is_agent)
-    return Result(results, _format_results(peer, results))
+    muted = "" if results.hits or results.omitted else ", ".join(list_muted(peer.home))
+    warning = f"hidden because muted: {muted}; unmute with `peer knowledge mute WHAT --remove`"
+    return Result(results, _format_results(results), [warning] if muted else [])
 
 
-def _format_results(peer: LocalPeer, results: RecallResult) -> Iterator[str]:
+def _format_results(results: RecallResult) -> Iterator[str]:
     """Yield the hits and the cursor for later searches."""
     if not results.hits and not results.omitted:
         yield "No matching knowledge found"
-        if muted := output.sanitize_line(", ".join(list_muted(peer.home))):
-            yield Note(
-                f"hidden because muted: {muted}; unmute with `peer knowledge mute WHAT --remove`"
-            )
     for hit in results.hits:
         yield from format_search_hit(hit)
         yield ""

@@ -14,7 +14,7 @@ from peer.kernel.mail import quarantine
 from peer.kernel.storage.mail.quarantine import QuarantineEntry
 
 PREVIEW_CHARS = 4_000
-EntryId = Annotated[int, Param(metavar="N")]
+EntryId = Annotated[int, Param(metavar="N", bounds=(1, 2**63 - 1))]
 
 
 @operation(

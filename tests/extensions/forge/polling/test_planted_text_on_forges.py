@@ -11,9 +11,9 @@ from peer.extensions.forge.clients.records import Comment, Issue
 from peer.interfaces.views.action_items import list_action_items
 from peer.kernel.base.caller import UNREGISTERED, Caller
 from peer.trust.policy import Action, Party, is_allowed
-from tests.extensions.forge.polling.test_forge_poll import LABEL, Watcher
 from tests.support.canaries import Canaries
 from tests.support.forge.fake import MAINTAINER, STRANGER
+from tests.support.forge.watcher import LABEL, Watcher
 from tests.support.homes import tasks as homes
 
 RecordT = TypeVar("RecordT", Issue, Comment)
