@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import html
+
 import pytest
 
 from peer.extensions.sessions.runtime import waking, withheld
@@ -162,6 +164,38 @@ def test_hook_adds_the_text_that_a_command_line_must_not_contain(
     assert "| SECRET" in receive_notice(shop.local, shop.id, wake.notice)
     mark_shown_as_read(shop.local, shop.id)
     assert not shop.list_unread()
+
+
+@pytest.mark.integration
+def test_hook_repeats_a_quotation_that_the_program_has_shortened(
+    network: Network, shop: FakeAgent
+) -> None:
+    """SESS-8."""
+    text = f"<b> & https://example.org/{'a' * 900}/end"
+    network.send("scout", "core", text)
+    network.tick("core")
+    wake = claim_wake(shop.local, shop.id, "test")
+    assert wake is not None
+    shortened = "\n".join(line[:500] for line in wake.notice.splitlines())
+    assert "a/end" in receive_notice(shop.local, shop.id, shortened)
+    deliver(network)
+    network.send("scout", "core", text)
+    network.tick("core")
+    wake = claim_wake(shop.local, shop.id, "test")
+    assert wake is not None
+    assert not receive_notice(shop.local, shop.id, html.escape(wake.notice))
+
+
+@pytest.mark.integration
+def test_queued_notice_does_not_repeat_a_message_that_a_tool_has_shown(
+    network: Network, shop: FakeAgent
+) -> None:
+    """SESS-8."""
+    item_id = deliver(network)
+    wake = claim_wake(shop.local, shop.id, "test", may_quote=False)
+    assert wake is not None
+    mark_shown(shop.local, shop.id, [item_id])
+    assert not receive_notice(shop.local, shop.id, wake.notice)
 
 
 @pytest.mark.integration

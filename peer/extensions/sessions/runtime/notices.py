@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from peer.extensions.sessions.runtime.hooks import SessionHooks, list_updates
@@ -29,10 +29,18 @@ _PATTERN = r"peer: \d+ [a-z0-9 ]*(; call read_inbox|, quoted below)"
 
 
 class Notice(NamedTuple):
-    """The text for a session's agent, and the causes that it quotes in full."""
+    """The text for a session's agent, and the full quotations in it, by their causes."""
 
     text: str
-    quoted: Collection[str] = ()
+    quoted: Mapping[str, str]
+
+    def is_contained_in(self, prompt: str) -> bool:
+        """Return whether a prompt has all words of the quotations, however it escapes them."""
+        for quotation in self.quoted.values():
+            words = iter(re.findall(r"\w+", prompt))
+            if not all(word in words for word in re.findall(r"\w+", quotation)):
+                return False
+        return True
 
 
 def build_notice(peer: LocalPeer, session_id: int, causes: Collection[str] = ()) -> Notice:
@@ -43,7 +51,11 @@ def build_notice(peer: LocalPeer, session_id: int, causes: Collection[str] = ())
         session_id: The session.
         causes: The causes to quote, as far as they fit. The policy must allow them to wake it.
     """
-    messages = list_unread_messages(peer, session_id)
+    messages = [
+        message
+        for message in list_unread_messages(peer, session_id)
+        if not causes or message.shown_to != session_id
+    ]
     updates = list_updates(peer.home, session_id)
     texts = {each.id: _quote_message(peer, each.id) for each in messages if each.id in causes}
     for hooks in list_hooks(SessionHooks):
@@ -54,9 +66,7 @@ def build_notice(peer: LocalPeer, session_id: int, causes: Collection[str] = ())
     for cause, text in texts.items():
         if 0 < len(text) <= MAX_QUOTED_CHARS - sum(map(len, quoted.values())):
             quoted[cause] = "\n".join(_split_long_lines(text))
-    nouns = {
-        each.id: _MESSAGE_NOUN for each in messages if not causes or each.shown_to != session_id
-    }
+    nouns = {each.id: _MESSAGE_NOUN for each in messages}
     nouns |= {update.cause: update.noun for update in updates}
     lines = []
     if quoted:
@@ -66,7 +76,7 @@ def build_notice(peer: LocalPeer, session_id: int, causes: Collection[str] = ())
         lines += quoted.values()
     if others := _count(noun for cause, noun in nouns.items() if cause not in quoted):
         lines.append(f"peer: {others}; call read_inbox")
-    return Notice("\n".join(lines), quoted.keys())
+    return Notice("\n".join(lines), quoted)
 
 
 def _count(nouns: Iterable[str]) -> str:

@@ -41,7 +41,6 @@ from peer.extensions.sessions.storage.wakes import WakeStore
 from peer.kernel.base.agent_programs import PROGRAM_NAMES
 from peer.kernel.base.caller import UNREGISTERED
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.mail.wake_reasons import Reason
 from peer.kernel.storage.mail.messages import INTERNAL
@@ -129,13 +128,11 @@ def receive_notice(peer: LocalPeer, session_id: int, prompt: str) -> str:
         cause for wake in store.list_pending(session_id) for cause in store.list_causes(wake.id)
     }
     confirm_wakes(peer, session_id)
-    if UNTRUSTED_NOTICE in prompt:
-        quoted = store.list_quoted(session_id)
-        _mark_shown(peer, session_id, [cause for cause in quoted if cause[:ID_CHARS] in prompt])
-        return ""
+    # The notice can stay queued after its wake-up was confirmed, and programs may shorten it.
+    causes |= {cause for cause in store.list_quoted(session_id) if cause[:ID_CHARS] in prompt}
     notice = build_notice(peer, session_id, causes)
     _mark_shown(peer, session_id, notice.quoted)
-    return notice.text if notice.quoted else ""
+    return "" if notice.is_contained_in(prompt) else notice.text
 
 
 def _mark_shown(peer: LocalPeer, session_id: int, causes: Collection[str]) -> None:
