@@ -7,7 +7,8 @@ A secret is one of these:
 2. A credential in a format of `peer.kernel.base.secret_formats`.
 3. The value of a credential in this process's environment.
 4. The value of a credential in an environment file, such as `.env`, of the caller's repository or
-   of a directory that the exit names. A value that the file has in the last commit is public.
+   of a directory that the exit names. A value is public if the last commit has it in that file, or
+   in a template next to it, such as `.env.example`.
 
 A value counts as a credential by its variable's name, as the password of a URL, or because it looks
 random. It is also recognised in JSON, URL and base64 encoding. The detector prevents accidents; it
@@ -61,10 +62,12 @@ _ENVIRONMENT_FILE = (
     r"(\.env([._-].+)?|.+\.(env|tfvars)|\.(envrc(\..+)?|flaskenv|dev\.vars|npmrc|pypirc)"
     r"|\.?(secrets?|credentials)(\.(json|ya?ml|toml|ini|properties))?)"
 )
+_TEMPLATES = (".example", ".sample", ".template", ".dist")
 _FILE_NAME_PARTS = ("env", "vars", "rc", "secret", "credentials")  # Each such name has one.
 _SKIPPED_DIRECTORIES = (".git", ".tox", ".venv", "__pycache__", "node_modules", "site-packages")
 _CREDENTIAL_NAME = (
-    r"(?i)(?!.*(publi|[_-](file|path|dir|name|url|id)$))"
+    r"(?i)(?!.*(publi|(sort|partition|cache|routing)[_-]?key$|[_-](file|path|dir|name|url|id"
+    r"|region|host|port|length|timeout|algorithm|hasher|backend|provider|prefix)$))"
     r".*(secret|passw|(key|token|pass(phrase)?|[_-](pwd?|pin|pat)|salt|auth(orization)?"
     r"|credentials?|cookie)([_-](\d+|prod\w*|live|stag\w+|dev|test))?$)"
 )
@@ -233,8 +236,13 @@ class SecretDetector:
     def _is_committed(self, value: str, path: str) -> bool:
         if path and path not in self._committed_texts:
             directory, name = os.path.split(path)
-            arguments = ("cat-file", "blob", f"HEAD:./{name}")
-            self._committed_texts[path] = query_git(directory, arguments, timeout_s=_GIT_TIMEOUT_S)
+            names = [name, *(stem + suffix for stem in (name, ".env") for suffix in _TEMPLATES)]
+            self._committed_texts[path] = query_git(
+                directory,
+                ("cat-file", "--batch="),
+                timeout_s=_GIT_TIMEOUT_S,
+                input_text="".join(f"HEAD:./{each}\n" for each in names),
+            )
         return value in self._committed_texts.get(path, "")
 
 

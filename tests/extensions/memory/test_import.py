@@ -241,3 +241,16 @@ def test_searches_and_exports_name_the_directory_of_a_rule(
     assert core.recall("tests").hits[0].paths == ("legacy/**",)
     assert "legacy/**" in cli("knowledge", "search", "tests", "--as", "core").stdout
     assert "legacy/**" in (notes / export_files(core.local, str(notes)).files[0]).read_text()
+
+
+@pytest.mark.integration
+def test_password_of_the_named_repository_is_never_imported(
+    core: Peer, notes: Path, tmp_path: Path
+) -> None:
+    """SECRET-1."""
+    shop = make_clone(tmp_path / "shop", "shop")
+    write_file(shop / ".env", "DB_PASSWORD=plum-Tree7x29\n")
+    write_file(notes / "team.md", NOTES.replace("make", "make with plum-Tree7x29"))
+    for repository in (str(shop), None):  # The second import uses the options of the first.
+        result = import_files(core.local, str(notes), repository=repository)
+        assert [entry.section for entry in result.skipped] == ["Build"]

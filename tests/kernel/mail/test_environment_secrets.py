@@ -66,7 +66,11 @@ def test_ordinary_settings_are_not_flagged(shop: Path) -> None:
         "MODEL": "model-3-5-large-20241022",
         "API_URL": "https://api.example.org/v2",
         "DB_PASSWORD": "postgres",
-        "SORT_KEY": "name",
+        "SORT_KEY": "created_at",
+        "CACHE_KEY": "products",
+        "SECRETS_REGION": "us-east-1",
+        "PASSWORD_HASHER": "argon2id",
+        "PASSWORD_RESET_TIMEOUT": "30min",
         "API_KEY": "${OTHER_KEY}",
         "TOKEN_FILE": "secrets/token",
         "PUBLIC_KEY": "q7x29fjQq81Lm",
@@ -98,6 +102,19 @@ def test_worktrees_share_their_secrets_and_a_committed_value_is_public(tmp_path:
     for top in (main, linked):
         masked = SecretDetector(None, [str(top)]).mask("committed1 in-main-1 in-linked-1")
         assert masked == "committed1 [secret] [secret]"
+
+
+@pytest.mark.integration
+def test_value_from_a_committed_template_is_public(tmp_path: Path) -> None:
+    run_git(tmp_path, "init")
+    (tmp_path / "api").mkdir()
+    (tmp_path / "api/.env.example").write_text("POSTGRES_PASSWORD=webshop_dev\n")
+    run_git(tmp_path, "add", ".")
+    run_git(tmp_path, "commit", "-m", "Add settings")
+    for name in (".env.local", ".env.example"):
+        (tmp_path / "api" / name).write_text(f"POSTGRES_PASSWORD=webshop_dev\nKEY={PASSWORD}\n")
+    masked = SecretDetector(None, [str(tmp_path)]).mask(f"webshop_dev {PASSWORD}")
+    assert masked == "webshop_dev [secret]"
 
 
 @pytest.mark.usefixtures("without_git")

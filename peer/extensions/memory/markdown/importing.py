@@ -145,7 +145,7 @@ class _PathImport:
         self._left_out: list[SkippedText] = []
         self._exported_count = 0
         self._identify_directory = cache(_identify_directory)
-        self._open_detector = cache(lambda directory: SecretDetector(peer, [directory]))
+        self._open_detector = cache(lambda *directories: SecretDetector(peer, directories))
         self._identify_root = cache(identify_repository)
 
     def read_files(self, options: dict[str, ImportOptions]) -> None:
@@ -170,7 +170,7 @@ class _PathImport:
         repository = options.repository
         if repository is None and not options.everywhere:
             repository = self._identify_repository(file, document)
-        detector = self._open_detector(os.path.dirname(file))
+        detector = self._open_detector(os.path.dirname(file), options.directory)
         tags = document.fields.get("topics") or document.fields.get("tags", "")
         topics = [convert_to_topic(tag) for tag in tags.split(",") if not detector.find(tag)]
         topics = list(dict.fromkeys(filter(None, [*options.topics, *topics])))
@@ -178,7 +178,7 @@ class _PathImport:
         topics = sorted(topics, key=lambda topic: topic != LOCAL_TOPIC)[: limits.topics_max - 1]
         # A successor inherits the audience of the insight that it supersedes.
         audience = (repository or "", options.squad or "", LOCAL_TOPIC in topics)
-        source = self._describe_source(file, document, repository)
+        source = self._describe_source(file, document, repository, detector)
         is_export = document.fields.get("generator") == GENERATOR
         for section in sections:
             key = _hash_values(section.heading, *audience)
@@ -200,7 +200,7 @@ class _PathImport:
                 source = replace(source, position=source.position + 1)
 
     def _describe_source(
-        self, file: str, document: Document, repository: str | None
+        self, file: str, document: Document, repository: str | None, detector: SecretDetector
     ) -> InsightSource:
         """Return the source of a file's first insight.
 
@@ -215,7 +215,6 @@ class _PathImport:
         if len(path) > limits.line_chars_max or not re.fullmatch(SOURCE_PATH_PATTERN, path):
             return InsightSource()
         # With the other sections, the digest would let a reader test guesses of a withheld secret.
-        detector = self._open_detector(os.path.dirname(file))
         has_secret = any(detector.find(section.body) for section in document.sections)
         return InsightSource(path=path, digest=None if has_secret else document.digest)
 

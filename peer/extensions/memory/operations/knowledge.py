@@ -79,6 +79,7 @@ def import_files(
         everywhere,
         squad and check_own_squad(peer, squad),
         validate_topics(topics),
+        os.path.abspath(repository) if repository and os.path.isdir(repository) else "",
     )
     full_path = expand_user_path(os.fspath(path))
     result = import_path(peer, full_path, options if any(options) else None, is_dry_run=dry_run)
@@ -175,7 +176,7 @@ def share_lessons(
     Args:
         peer: A machine of the user.
         squad: One of your squads.
-        end: Stop sharing. The squad's members keep what they have received.
+        end: Stop sharing. The squad's members keep what they have received, unless you erase it.
         repository: The repository, if it is not the current one.
         everywhere: Share the lessons that apply to all repositories instead.
 

@@ -17,12 +17,14 @@ class ImportOptions(NamedTuple):
         everywhere: Whether they apply to all repositories.
         squad: The squad to which they apply, or None for all peers.
         topics: Topics in addition to those in a file's front matter.
+        directory: The clone by which the repository was named, whose secrets count too, or "".
     """
 
     repository: str | None = None
     everywhere: bool = False
     squad: str | None = None
     topics: tuple[str, ...] = ()
+    directory: str = ""
 
 
 class ImportedPart(NamedTuple):
@@ -82,6 +84,5 @@ class ImportStore(Store):
 
 def _decode_options(text: str) -> ImportOptions:
     fields = json.loads(text)
-    return ImportOptions(
-        fields["repository"], fields["everywhere"], fields["squad"], tuple(fields["topics"])
-    )
+    scope = fields["repository"], fields["everywhere"], fields["squad"]
+    return ImportOptions(*scope, tuple(fields["topics"]), fields.get("directory", ""))
