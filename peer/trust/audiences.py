@@ -13,10 +13,16 @@ from __future__ import annotations
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.squads import describe_squad, is_owner_squad, list_squads_of
+from peer.trust.governance.squads import (
+    describe_squad,
+    is_owner_squad,
+    is_pool_worker,
+    list_squads_of,
+)
 from peer.trust.policy import OWNERS, Action, Party, build_classifier, is_allowed
 from soma_protocol import canonical
 from soma_protocol.messages import Item, Restriction, Sharing
+from soma_protocol.records import replace
 
 _OWN = (*OWNERS, Party.OWN_AGENT)
 _OUTSIDERS = (Party.LINKED, Party.NON_MEMBER, Party.UNKNOWN)
@@ -34,17 +40,25 @@ def _find_machine(peer: LocalPeer, address: str) -> str:
 
 def identify_user(peer: LocalPeer, address: str) -> str:
     """Return the name of the user to whom a peer belongs, which is that of their first machine."""
-    squads = (squad for squad in list_machine_squads(peer, address) if is_owner_squad(peer, squad))
-    return next(squads, peer.short_name(_find_machine(peer, address)))
+    return _list_users(peer, address)[0]
+
+
+def _list_users(peer: LocalPeer, address: str) -> list[str]:
+    users = [squad for squad in list_machine_squads(peer, address) if is_owner_squad(peer, squad)]
+    return users or [peer.short_name(_find_machine(peer, address))]
 
 
 def _classify_for(peer: LocalPeer, address: str, owner: str) -> Party:
     """Return a peer's party for the user of `owner`, for whom the local peer may only work."""
     classifier = build_classifier(peer)
     party = classifier.classify(address)
-    if classifier.classify(owner) in _OWN or party in _OUTSIDERS:
+    # A machine that belongs to several users regards the machines of all of them as its own.
+    has_one_user = len(_list_users(peer, peer.address)) == 1
+    if party in _OUTSIDERS or (has_one_user and classifier.classify(owner) in _OWN):
         return party
-    if identify_user(peer, address) != identify_user(peer, owner):
+    if is_pool_worker(address) or {*_list_users(peer, address)}.isdisjoint(
+        _list_users(peer, owner)
+    ):
         return Party.GUEST
     return Party.OWN_AGENT if classifier.is_agent(address) else Party.OWN_MACHINE
 
@@ -78,6 +92,15 @@ def may_read_restricted(peer: LocalPeer, reader: str, restriction: Restriction) 
     is_shared = not squads.isdisjoint(list_machine_squads(peer, reader))
     party = _classify_for(peer, reader, restriction.owner)
     return is_allowed(Action.RECEIVE_LESSON, [party], is_accepted=is_shared)
+
+
+def may_have_read(peer: LocalPeer, reader: str, restriction: Restriction) -> bool:
+    """Return whether a peer is one of an item's readers, or was until the sharing ended."""
+    return may_read_restricted(peer, reader, restriction) or any(
+        peer.home.state.get(get_sharing_key(peer, replace(restriction, squad=squad)))
+        and _classify_for(peer, reader, restriction.owner) not in _OUTSIDERS
+        for squad in list_machine_squads(peer, reader)
+    )
 
 
 def list_reading_squads(peer: LocalPeer, restriction: Restriction) -> list[str]:

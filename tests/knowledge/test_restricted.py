@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import pytest
 
+from peer.agents.turns.causes import accept_question
+from peer.interfaces.views.knowledge import search_knowledge
+from peer.kernel.base.agent_config import AgentConfig, save_agent_config
 from peer.kernel.base.caller import Caller, CallingTask
 from peer.kernel.mail.erase import erase_item
 from peer.kernel.mail.publication import flush_feed, queue_publication
 from peer.kernel.mail.replies import retract_item
 from peer.knowledge.insights.feedback import send_feedback
+from peer.knowledge.insights.recall import Query
 from peer.knowledge.insights.relevance import Scope, list_best_supported_insights
 from soma_protocol import canonical
-from soma_protocol.governance.documents import OWNER_ROLE, Rule
+from soma_protocol.governance.documents import AGENT_ROLE_PREFIX, OWNER_ROLE, Rule
 from soma_protocol.messages import Copies, Endorsement, Insight, Question, Restriction, Sharing
 from soma_protocol.records import replace
 from tests.support import homes
@@ -197,3 +201,63 @@ def test_only_the_readers_own_user_declares_standing_rules(network: Network) -> 
     assert list_shown(network, "lee", "kay") == {workers_id: False, own_id: True}
     network.send("kay", "all", Endorsement(), re=workers_id)
     assert list_shown(network, "kay")[workers_id]
+
+
+def test_an_erasure_reaches_a_squad_that_no_longer_reads_the_lessons(network: Network) -> None:
+    """READER-3."""
+    lesson_id = learn(network, "kay")
+    share(network, "kay")
+    share(network, "kay", 2)
+    erase_item(network.peers["kay"], lesson_id)
+    network.run_rounds(2)
+    assert not list_holders(network)
+
+
+def test_a_new_machine_does_not_learn_of_a_share_that_has_ended(network: Network) -> None:
+    """READER-4: the machine that ended it may be switched off."""
+    share(network, "kay")
+    share(network, "desk", 2)
+    members = network.members()
+    members["laptop"] = {network.add_peer("laptop").signer.key: "active"}
+    network.roles["laptop"] = ("squad/kay",)
+    network.sign_roster(members)
+    for name in ("kay", "laptop", "lee") * 3:
+        network.tick(name)
+    network.peers["laptop"].caller = Caller(program="claude")
+    network.send("laptop", "all", LESSON)
+    network.tick("lee")
+    assert list_holders(network) == {"laptop"}
+
+
+def test_a_machine_of_two_users_keeps_their_lessons_and_rules_apart(network: Network) -> None:
+    """READER-2, READER-5."""
+    network.roles |= {"lee": (OWNER_ROLE, "squad/lee"), "desk": ("squad/kay", "squad/lee")}
+    network.sign_roster(network.members())
+    network.run_rounds(2)
+    task = CallingTask(SHOP, 0, "task", owner=network.peers["kay"].address)
+    lesson_id = learn(network, "desk", caller=Caller(program="claude", task=task))
+    assert list_holders(network) == {"kay", "desk"}
+    rule_id = learn(network, "lee", replace(LESSON, text="Always use pnpm."), Caller())
+    assert list_shown(network, "desk", "kay") == {lesson_id: False, rule_id: False}
+    assert list_shown(network, "desk", "lee") == {rule_id: True}
+
+
+@pytest.mark.parametrize(("asker", "is_found"), [("kay", True), ("lee", False)])
+def test_an_agents_search_finds_a_lesson_only_for_its_readers(
+    network: Network, asker: str, is_found: bool
+) -> None:
+    """READER-2."""
+    network.roles["desk"] = (f"{AGENT_ROLE_PREFIX}kay",)
+    network.sign_roster(network.members())
+    network.run_rounds(2)
+    lesson_id = learn(network, "kay")
+    agent = network.peers["desk"]
+    with agent.home.transaction():
+        save_agent_config(agent.home, AgentConfig(directory="notes", function="agent.py:turn"))
+    (question_id,) = network.send(asker, "desk", Question(text="Search your knowledge.")).ids
+    network.tick("desk")
+    with agent.home.transaction():
+        accept_question(agent, question_id)
+    agent.caller = Caller(program="turn")
+    hits = search_knowledge(agent, Query(text="zebra")).hits
+    assert [hit.id for hit in hits] == [lesson_id] * is_found

@@ -18,8 +18,8 @@ from peer.knowledge.insights.private_search import convert_turn
 from peer.knowledge.insights.provenance import InsightExplanation, Provenance
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallResult
 from peer.knowledge.insights.scope import describe_caller
-from peer.knowledge.insights.trust import filter_for_agent, filter_trustworthy
-from peer.knowledge.insights.visibility import build_owner_beliefs
+from peer.knowledge.insights.trust import filter_trustworthy
+from peer.knowledge.insights.visibility import build_owner_beliefs, filter_searchable
 from peer.trust.governance.squads import load_own_squads
 from soma_protocol.errors import HomeError
 from soma_protocol.records import replace
@@ -57,7 +57,7 @@ def search_knowledge(
         home,
         peer.address,
         peer.clock.wall_ms(),
-        partial(filter_for_agent, peer) if peer.caller.is_agent else None,
+        partial(filter_searchable, peer) if peer.caller.is_agent else None,
         squads=None if all_squads else squads,
         trustworthy=partial(filter_trustworthy, peer),
         semantic=next(filter(None, searches), None),

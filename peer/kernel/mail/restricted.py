@@ -108,6 +108,13 @@ def find_blocking_rule(peer: LocalPeer, kind: str, audience: str, *, by_user: bo
 def _may_copy(peer: LocalPeer, item: Item, reader: str) -> bool:
     head = item.head
     assert head.restriction is not None
+    if isinstance(item.body, Erasure):
+        return audiences.may_have_read(peer, reader, head.restriction)
+    # The reader might not get the later decision, whose author can be offline or removed.
+    if isinstance(item.body, Sharing) and item.body.version < peer.home.state.get(
+        audiences.get_sharing_key(peer, head.restriction)
+    ):
+        return False
     if not audiences.may_read_restricted(peer, reader, head.restriction):
         return False
     is_owner = audiences.have_same_user(peer, reader, head.restriction.owner)

@@ -103,6 +103,11 @@ def filter_readable(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> list[Kno
     return [node for node in nodes if node.id not in hidden]
 
 
+def filter_searchable(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
+    """Return the items that a calling agent may find: those that are readable and trusted."""
+    return filter_for_agent(peer, filter_readable(peer, list(nodes)))
+
+
 def filter_by_squads(
     home: Home, squads: Collection[str], nodes: Iterable[KnowledgeNode]
 ) -> list[KnowledgeNode]:
@@ -127,9 +132,7 @@ def build_owner_beliefs(
 
     def select_visible(nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
         visible = filter_by_squads(home, squads, nodes)
-        if agent_peer is None:
-            return visible
-        return filter_for_agent(agent_peer, filter_readable(agent_peer, visible))
+        return visible if agent_peer is None else filter_searchable(agent_peer, visible)
 
     return Beliefs(home, identity.address, now_ms, select_visible, is_owner=True)
 

@@ -8,6 +8,7 @@ from typing import Any
 import click
 import pytest
 
+from peer import Peer
 from peer.extensions.code.merging import gate
 from peer.extensions.code.views.result_items import list_result_items
 from peer.extensions.code.workspace.checks import identify_permissions
@@ -24,7 +25,7 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.accept import accept_results
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.tool_servers.offers import list_needed_keys
-from peer.extensions.tasks.tools.task_tools import build_task_tools
+from peer.extensions.tasks.tools.task_tools import AttemptTools, build_task_tools
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin, TaskRecord
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.interfaces.locator import Locator
@@ -32,6 +33,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.mail.send import build_insight, send_items
 from soma_protocol import wire
 from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.messages import InsightSource
 from soma_protocol.records import replace
 from tests.support import peer_cli
 from tests.support.homes import forge as homes
@@ -292,3 +294,17 @@ def test_check_that_needs_copied_files_is_not_returned_to_the_agent(
 def test_refusal_of_an_agent_keeps_the_option_for_a_pull_request(tmp_path: Path) -> None:
     peer = peer_cli.make_network(tmp_path)
     assert "--pr" in peer("task", "merge", "--pr", env={"PEER_AGENT": "core"}, code=6).stderr
+
+
+@pytest.mark.integration
+def test_search_for_an_issue_finds_no_lesson_of_another_repository(shop: RepositoryPeer) -> None:
+    """FORGE-54."""
+    repository = run_git(shop.repo, "rev-parse", "HEAD")
+    for text, scope in (("The price needs MARGIN.", repository), ("My price is SALARY.", "taxes")):
+        note = replace(build_insight(text, (), 0.5, repository=scope), source=InsightSource())
+        send_items(shop.peer, ["all"], [note])
+    task = add_code_task(shop, replace(ISSUE, is_private=True), "Fix the price")
+    with Peer.open(home=str(shop.cli.home), name=shop.peer.name) as peer:
+        hits = "\n".join(AttemptTools(f"{task.id}:1", lambda: peer).recall(peer, "price"))
+    assert "MARGIN" in hits
+    assert "SALARY" not in hits

@@ -67,6 +67,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secrets import mask_secrets
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
 from peer.kernel.base.validation import validate_text
+from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
 from peer.knowledge.insights.scope import describe_scope
 from peer.knowledge.insights.trust import filter_for_agent, filter_trustworthy
@@ -285,7 +286,6 @@ class AttemptTools:
 
     def recall(self, peer: Peer, query: str) -> Iterator[str]:
         """Search this peer's knowledge; the best match comes first."""
-        visible = partial(filter_visible, peer.local, list_readers(peer.local, self.task))
         trustworthy = partial(filter_trustworthy, peer.local)
         memory = peer.local.settings[MEMORY]
         shared = open_shared_index(memory.postgres, peer.local.identity)
@@ -293,7 +293,7 @@ class AttemptTools:
             peer.home,
             peer.address,
             peer.local.clock.wall_ms(),
-            lambda nodes: filter_for_agent(peer.local, visible(nodes)),
+            partial(_filter_for_task, peer.local, self.task),
             trustworthy=trustworthy,
             semantic=ModelSearch(peer.home, shared) if memory.inject == "yes" else None,
             history=open_task_history(peer.local, self.task),
@@ -375,6 +375,21 @@ class _OwnerRecall:
         hit_ids = _list_quoted_ids(results.hits)
         feedback.record_shown_insights(peer.local, self._tools.task, hit_ids)
         yield from server.format_recall(results)
+
+
+def _filter_for_task(
+    peer: LocalPeer, task: Task, nodes: Iterable[KnowledgeNode]
+) -> list[KnowledgeNode]:
+    """Return the items that a task's search may find."""
+    visible = filter_visible(peer, list_readers(peer, task), nodes)
+    if task.origin.forge:  # The repository's collaborators read the result (FORGE-54).
+        scopes = (None, identify_task_repository(peer, task))
+        visible = [
+            node
+            for node in visible
+            if not (restriction := node.item.head.restriction) or restriction.repository in scopes
+        ]
+    return filter_for_agent(peer, visible)
 
 
 def _list_quoted_ids(hits: Iterable[RecallHit]) -> list[str]:
