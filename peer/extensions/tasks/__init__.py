@@ -24,6 +24,7 @@ class Extension(Manifest):
 
     requires = ("sessions",)
     tables = "schema.sql"
+    conversions = {"'agent_claim' IN (SELECT name FROM sqlite_master)": "from_0_4.sql"}
     settings = {"methods": "settings:CUSTOM_METHODS"}
     item_kinds = {
         "task": "wire.task_messages:TaskRequest",

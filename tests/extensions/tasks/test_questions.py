@@ -260,8 +260,8 @@ def test_question_wakes_the_session_that_submitted_the_task(tmp_path: Path, repo
                 task = submit.add_task(core, "Paint it.")
                 record_submitted_task(session.peer.local, task.id)
                 run_slot(core, 0, ask_question)
-            assert session.claim_wake_notice() is not None
-            assert f"| {QUESTION}" in await session("read_inbox")
+            assert f"| {QUESTION}" in str(session.claim_wake_notice())
+            assert QUESTION not in await session("read_inbox"), "it was shown once"
             assert session.claim_wake_notice() is None
             assert QUESTION not in await session("status")
             kay("task", "cancel", task.id, "--as", "core")

@@ -361,7 +361,7 @@ def test_doctor_detects_a_second_copy_of_a_package_shadowing_the_real_one(tmp_pa
     assert "pip uninstall" in result.stdout
 
 
-def test_quarantine_entry_can_be_listed_shown_retried_and_dropped(cli: PeerCli) -> None:
+def test_quarantine_entry_can_be_listed_shown_and_retried(cli: PeerCli) -> None:
     assert cli("message", "quarantine", "list", "--as", "core", "--json").json == []
     message = cli.share / "peers" / "core" / "inbox" / "scout.aaaaaaaa.1.page"
     message.write_bytes(b'{"not":"a page","\\u001b":"\x1b[31m"}')
@@ -393,8 +393,8 @@ def test_quarantine_entry_can_be_listed_shown_retried_and_dropped(cli: PeerCli) 
     message.symlink_to("/etc/passwd")
     cli("tick", "--as", "core")
     (row,) = cli("message", "quarantine", "list", "--as", "core", "--json").json
-    dropped = cli("message", "quarantine", "retry", str(row["id"]), "--as", "core", "--json").json
-    assert dropped["state"] == "dropped"
+    released = cli("message", "quarantine", "retry", str(row["id"]), "--as", "core", "--json").json
+    assert released["state"] == "retried"
     assert cli("message", "quarantine", "list", "--as", "core", "--json").json == []
 
 
