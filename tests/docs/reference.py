@@ -97,7 +97,7 @@ def _render_commands() -> Iterator[str]:
     root = click.Context(cli, info_name="peer", terminal_width=100, max_content_width=100)
     for heading, names in (
         *list_help_sections().items(),
-        ("Started by other programs", list_hidden_commands()),
+        ("Started by other programs", [name for name in list_hidden_commands() if name != "help"]),
     ):
         yield f"## {heading}\n"
         for name in names:
