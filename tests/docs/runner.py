@@ -21,7 +21,7 @@ from functools import lru_cache
 from pathlib import Path
 
 from peer.kernel.base.lock import is_held
-from peer.service.marks import ENABLED, SCHEDULED
+from peer.service.marks import ENABLED, NEEDED, REQUESTED, SCHEDULED
 from peer.service.scheduling.service import disable_service
 from tests.docs.pages import (
     ROOT,
@@ -206,8 +206,8 @@ def run_page(page: Path, *, write: bool = False) -> list[str]:
             corrections.append((step, corrected_lines))
             problems.append(_format_difference(page, step, corrected_lines))
     shell.close()
-    for config in list(home.rglob(ENABLED)):
-        disable_service(str(config.parent))
+    for mark in [path for name in (ENABLED, NEEDED, REQUESTED) for path in home.rglob(name)]:
+        disable_service(str(mark.parent))
     _wait_for_workers(home)
     if any(map(_has_recurring_task, home.rglob("home.db"))):
         problems.append(f"{page.name} leaves a recurring task; end it with `peer task cancel`")
