@@ -39,6 +39,13 @@ COORDINATOR_REMEDY = (
 )
 
 
+class TokenRefusedError(JoinRefusedError):
+    """A worker token has expired or was cancelled."""
+
+    _code_label = "worker token"
+    _renew_command = "peer member invite NAME --workers N"
+
+
 class LeaseEndedError(HumanNeededError):
     """A worker has lost its lease, and will not get another."""
 
@@ -57,7 +64,7 @@ def join_pool(home: str, text: str, clock: Clock, entropy: Entropy) -> tuple[str
 
     Raises:
         UsageError: The token is malformed.
-        JoinRefusedError: The token has expired or was cancelled.
+        TokenRefusedError: The token has expired or was cancelled.
         ShareError: The shared folder is unavailable, or holds another network.
     """
     code = parse_code(text)
@@ -69,7 +76,10 @@ def join_pool(home: str, text: str, clock: Clock, entropy: Entropy) -> tuple[str
     seed = entropy.random_bytes(limits.seed_bytes)
     name = derive_worker_name(code.name, code.signer.key, Signer(seed).key)
     network = verify_network(home, code.share, name, code.root, clock, entropy)
-    identity, folder, _ = redeem_ticket(home, network, code, "pool", clock, entropy, seed=seed)
+    try:
+        identity, folder, _ = redeem_ticket(home, network, code, "pool", clock, entropy, seed=seed)
+    except JoinRefusedError as error:
+        raise TokenRefusedError(code.name, error.reason) from error
     # The request outlives the admission, and `check_lease` follows it instead of the tick.
     with closing(open_home_in(folder)) as database, database.transaction():
         database.state.put(LEASE_REQUEST, load_request(folder))
@@ -90,7 +100,7 @@ def check_lease(peer: LocalPeer) -> LeaseState:
     The shared folder is not accessed while a worker that has ticked has a lease.
 
     Raises:
-        JoinRefusedError: The token has expired or was cancelled.
+        TokenRefusedError: The token has expired or was cancelled.
         LeaseEndedError: The worker has lost its lease.
         ShareError: The shared folder is unavailable.
     """
@@ -105,9 +115,9 @@ def check_lease(peer: LocalPeer) -> LeaseState:
     name = names.get_worker_pool(peer.name)
     pool = auth.roster.get_pool(name) if auth.roster else None
     if pool is None or pool.key != canonical.decode(request)["signed"]["ticket"]:
-        raise JoinRefusedError(name, "cancelled")
+        raise TokenRefusedError(name, "cancelled")
     if peer.clock.wall_ms() >= pool.until:
-        raise JoinRefusedError(name, "expired")
+        raise TokenRefusedError(name, "expired")
     if auth.member is not None:
         with get_batching(peer.share).batch():
             peer_folder.ensure_peer_folders(peer.share, peer.name)

@@ -56,11 +56,14 @@ _REFUSALS: dict[Refusal, tuple[str, str]] = {
 class JoinRefusedError(HumanNeededError):
     """A code does not admit this peer, for the cause in `reason`."""
 
+    _code_label = "invitation code"
+    _renew_command = "peer member invite"
+
     def __init__(self, name: str, reason: Refusal) -> None:
         problem, remedy = _REFUSALS[reason]
-        renew = "ask its sender for a new one from `peer member invite`"
+        renew = f"ask its sender for a new one from `{self._renew_command}`"
         super().__init__(
-            f"the invitation code for {name} {problem}", remedy.format(name=name, renew=renew)
+            f"the {self._code_label} for {name} {problem}", remedy.format(name=name, renew=renew)
         )
         self.reason = reason
 
