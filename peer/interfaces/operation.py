@@ -288,9 +288,8 @@ def find_operation(words: str) -> Operation[Any, ..., Any] | None:
 
 def list_operations(noun: str = "") -> list[Operation[Any, ..., Any]]:
     """Import and return the operations of one noun, or of all, sorted by their words."""
-    for module in _list_modules(noun):
-        importlib.import_module(module)
-    return [each for words, each in sorted(_operations.items()) if noun in ("", words.split()[0])]
+    modules = {importlib.import_module(module).__name__ for module in _list_modules(noun)}
+    return [each for _, each in sorted(_operations.items()) if each.function.__module__ in modules]
 
 
 def _list_modules(noun: str, first: str = "") -> Iterator[str]:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from contextlib import closing
 from functools import partial
 
+from peer.kernel.base.local_peer import open_peer
 from peer.kernel.base.subprocesses import run_command
-from peer.kernel.storage.paths import Identity, get_home_root
+from peer.kernel.storage.paths import Identity, get_home_root, read_identity
 from peer.service import marks
-from peer.service.environment import build_rehearsal_environment
+from peer.service.environment import build_rehearsal_environment, record_user_environment
 from peer.service.findings import Finding, Findings, finding_critical, finding_ok, finding_warn
 from peer.service.scheduling import install, service
 from peer.service.scheduling.job import build_job
@@ -40,7 +42,7 @@ def check_schedule(home: str, identities: Sequence[tuple[str, Identity]]) -> Fin
 
 def _check_job(folder: str, jobs: list[install.InstalledJob]) -> Finding:
     home = get_home_root(folder)
-    fix = partial(install.install_schedule, folder)
+    fix = partial(_repair_job, folder)
     if not jobs:
         return finding_warn("schedule", "no scheduler has the job of this home", _REPAIR, fix)
     scheduler = jobs[0].scheduler
@@ -79,6 +81,14 @@ def _check_service(folder: str, check: str) -> Finding:
     if status.state in ("stopped", "hung"):
         return finding_warn(check, f"the service is {status.state}", "run `peer setup`", fix)
     return finding_ok(check, f"{status.state}, as process {status.pid}")
+
+
+def _repair_job(folder: str) -> None:
+    """Install the job with this shell's environment, which a home of version 0.4 has not stored."""
+    peer = open_peer(folder, read_identity(folder))
+    with closing(peer.home):
+        record_user_environment(peer)
+    install.install_schedule(folder)
 
 
 def _restart_service(folder: str) -> None:

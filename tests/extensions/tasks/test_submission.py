@@ -49,7 +49,7 @@ def core(network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> P
     api = Peer(str(tmp_path), local.identity, local=local)
     start_task(local)
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(Invocation, "open_peer", lambda _: api)
+    monkeypatch.setattr(Invocation, "open_context", lambda _: api.local)
     for name, warning in WARNINGS.items():
         monkeypatch.setattr(f"{prepare.__name__}.{name}", lambda *_, text=warning: text)
     return api

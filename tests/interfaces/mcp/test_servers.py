@@ -8,6 +8,7 @@ from pathlib import Path
 import click
 import pytest
 
+from peer.interfaces import operation
 from peer.interfaces.locator import Locator
 from peer.interfaces.mcp import main
 from peer.kernel.base.caller import TASK_VARIABLE, TURN_VARIABLE
@@ -20,6 +21,7 @@ TURN_TOOLS = "send_message reply share_insight recall rate_insight raise_alert a
 @pytest.fixture
 def locator(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Locator]:
     monkeypatch.setattr(main, "_TOOLS", ExtensionPoint("no_tools"))
+    monkeypatch.setattr(operation, "list_manifests", tuple)
     with click.Context(click.Command("mcp")):
         yield Locator(home=str(tmp_path), environment={})
 
