@@ -381,8 +381,8 @@ def test_flood_of_assignments_leaves_reports_for_other_askers() -> None:
     question_id = team.ask("ann", QUESTION, "bob")
     for name in ("ann", "bob", "ann"):
         team.network.tick(name)
-    question_history = QuestionLog(team.network.peers["ann"]).find(question_id)
-    assert question_history is not None
+    log = QuestionLog(team.network.peers["ann"])
+    (question_history,) = (question for question in log.questions if question.id == question_id)
     assert question_history.assignments[0].outcome == "busy"
 
 

@@ -259,23 +259,3 @@ def order_sets(draw: st.DrawFn) -> dict[str, Order]:
         lifts=lifts,
     )
     return {digest: draw(order) for digest in digests}
-
-
-def cron_expressions() -> st.SearchStrategy[str]:
-    """Generate plain cron expressions with names, lists, steps and wrapping ranges."""
-    weekdays = ["sun", "mon", "tue", "wed", "thu", "fri", "sat"]
-    return st.builds(
-        "{} {} * * {}".format,
-        _cron_field(0, 59),
-        _cron_field(0, 23),
-        _cron_field(0, 7, weekdays),
-    )
-
-
-def _cron_field(low: int, high: int, names: Sequence[str] = ()) -> st.SearchStrategy[str]:
-    number = st.integers(low, high).map(str) | (st.sampled_from(names) if names else st.nothing())
-    step = st.integers(1, high).map("*/{}".format)
-    span = st.builds("{}-{}".format, number, number)
-    stepped = st.builds("{}/{}".format, span, st.integers(1, high))
-    element = st.one_of(number, span, stepped, step)
-    return st.one_of(st.just("*"), st.lists(element, min_size=1, max_size=3).map(",".join))

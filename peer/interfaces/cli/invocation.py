@@ -22,8 +22,6 @@ from soma_protocol.errors import SomaError
 if TYPE_CHECKING:
     from peer.interfaces.api.peer import Peer
     from peer.kernel.base.local_peer import LocalPeer
-    from peer.kernel.storage import Home
-    from peer.kernel.storage.paths import Identity
 
 PeerT = TypeVar("PeerT", bound="PeerHandle")
 
@@ -98,13 +96,6 @@ class Invocation(Locator):
     def open_context(self) -> LocalPeer:
         """Return the selected peer's internal context, for commands that `Peer` does not cover."""
         return self.open_handle().local
-
-    def open_home(self) -> tuple[Home, Identity]:
-        """Open the selected peer's database without loading its key; also return its identity."""
-        from peer.kernel.storage import open_home_in
-
-        folder, identity = self.identity()
-        return open_home_in(folder), identity
 
 
 def _omit_running(folders: list[str]) -> list[str]:

@@ -75,9 +75,7 @@ def new_passphrase_options(command: Any) -> Any:
     return no_passphrase_option(file_option(command))
 
 
-def load_charters(
-    invocation: Invocation, scope: str | None, *, applicable_only: bool = False
-) -> tuple[list[Charter], str]:
+def load_charters(invocation: Invocation, scope: str | None) -> tuple[list[Charter], str]:
     """Load the effective charters and resolve a `--scope` value.
 
     A steward's home reads the shared folder. A peer's home uses the state of its last tick.
@@ -85,7 +83,6 @@ def load_charters(
     Args:
         invocation: Selects the home and the network.
         scope: The scope as typed, or None for the whole network.
-        applicable_only: In a peer's home, return only the charters that apply to that peer.
 
     Returns:
         The charters and the resolved scope.
@@ -99,8 +96,7 @@ def load_charters(
 
     peer = open_peer(folder, identity)
     resolved_scope = peer.full_address(scope) if scope == peer.name else parse_scope(scope or "*")
-    address = peer.address if applicable_only else None
-    return list(load_effective_charters(peer.home, identity.network, address)), resolved_scope
+    return list(load_effective_charters(peer.home, identity.network)), resolved_scope
 
 
 def open_key_ring(invocation: Invocation, passphrase_file: str | None) -> StewardKeys:

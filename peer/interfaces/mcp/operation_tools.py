@@ -14,17 +14,15 @@ from peer.interfaces.operation import IdLine, Operation, Result, ServerKind, Too
 
 def list_operation_handlers(kind: ServerKind) -> list[ToolHandler]:
     """Return a handler for each operation that has a kind of server among its callers."""
-    return [build_handler(each, kind) for each in list_operations() if kind in each.callers]
+    return [_build_handler(each, kind) for each in list_operations() if kind in each.callers]
 
 
-def build_handler(
-    operation: Operation[Any, ..., Any], kind: ServerKind, tool: Tool | None = None
-) -> ToolHandler:
-    """Return the handler of an operation's tool, by default as declared for the kind of server.
+def _build_handler(operation: Operation[Any, ..., Any], kind: ServerKind) -> ToolHandler:
+    """Return the handler of an operation's tool for a kind of server.
 
     A parameter with several values becomes one text, in which spaces or commas separate them.
     """
-    tool = tool or next((each for each in operation.tools if kind in each.servers), Tool(()))
+    tool = next((each for each in operation.tools if kind in each.servers), Tool(()))
     by_name = {
         each.name: each
         for each in operation.parameters

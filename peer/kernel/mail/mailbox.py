@@ -122,12 +122,6 @@ class Mailbox:
                 [message.row_id for message in messages if not message.is_local], now_ms
             )
 
-    def list_unacknowledged(self) -> list[Message]:
-        """Return the sent messages that no receipt has acknowledged, each with its `state`."""
-        return [
-            self.to_pending_message(stored) for stored in self.home.messages.list_unacknowledged()
-        ]
-
     def to_pending_message(self, stored: StoredMessage) -> Message:
         """Convert an unacknowledged message for display and add its delivery `state`.
 

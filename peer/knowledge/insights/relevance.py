@@ -154,9 +154,9 @@ class TextMatches:
         return [self.insights[position] for position in positions]
 
 
-def build_scope(peer: LocalPeer, repository: str | None, *, any_repository: bool = False) -> Scope:
+def build_scope(peer: LocalPeer, repository: str | None) -> Scope:
     """Return the scope of the local peer's agent when it works in a repository, or in none."""
-    return Scope(repository, list_own_squads(peer), any_repository)
+    return Scope(repository, list_own_squads(peer))
 
 
 def find_relevant_insights(

@@ -296,14 +296,6 @@ class QuestionLog:
             if node.received_day >= first_day
         ]
 
-    def find(self, question_id: str) -> QuestionHistory | None:
-        """Return the question with a full id, even an older one, or None if it is not stored."""
-        if question := next((entry for entry in self.questions if entry.id == question_id), None):
-            return question
-        node = self._peer.home.knowledge.get(question_id)
-        is_question = node is not None and node.kind == Question.kind
-        return QuestionHistory(self._peer, node, self._threads) if node and is_question else None
-
     def list_equivalent(self, question: Question, asker: str) -> list[QuestionHistory]:
         """Return the equivalent questions of its asker and of trusted peers, oldest first."""
         candidates = self._questions_by_words.get(_analyze_question(question.text)[0], ())

@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from peer.kernel.mail.mailbox import Mailbox
+from peer.kernel.mail.pending import list_pending_messages
 from peer.kernel.storage import statistics
 from tests.support.faulty_share import Fault
 from tests.support.network import FIVE_PEERS, Network
@@ -22,7 +22,7 @@ def network() -> Network:
 def count_and_compare(network: Network) -> dict[str, int]:
     core = network.peers["core"]
     counts = statistics.count_unacknowledged_messages(core.home.db)
-    listed = Counter(row.state for row in Mailbox(core.home, core.identity).list_unacknowledged())
+    listed = Counter(row.state for row in list_pending_messages(core))
     assert counts == {state: listed[state] for state in ("queued", "delivered", "expired")}
     return counts
 

@@ -6,6 +6,7 @@ import pytest
 
 from peer.kernel.base.local_peer import DEFAULT_TTL_MS
 from peer.kernel.mail.mailbox import Mailbox
+from peer.kernel.mail.pending import list_pending_messages
 from peer.kernel.tick import retention
 from soma_protocol import DAY_MS, HOUR_MS, canonical
 from soma_protocol.limits import stream_pages_unreceipted_max
@@ -26,9 +27,7 @@ def run_hours(network: Network, times: int, each: float = 1) -> None:
 
 def list_outbox_states(network: Network) -> list[tuple[str, str]]:
     core = network.peers["core"]
-    return [
-        (row.text, row.state) for row in Mailbox(core.home, core.identity).list_unacknowledged()
-    ]
+    return [(row.text, row.state) for row in list_pending_messages(core)]
 
 
 def test_default_message_ttl_is_the_same_in_days_and_in_milliseconds() -> None:

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from peer.kernel.item_kinds import load_stored_item
-from peer.kernel.mail.mailbox import Mailbox
+from peer.kernel.mail.pending import list_pending_messages
 from peer.kernel.mail.trace import trace_message
 from peer.kernel.storage import state_keys
 from peer.kernel.tick import retention
@@ -139,7 +139,7 @@ def test_undelivered_message_expires_after_thirty_days_and_later_ones_still_arri
     assert network.list_files("peers/scout/inbox") == []
     assert "expired_messages:scout@lab.eu" in network.problem_keys("core")
     core = network.peers["core"]
-    (row,) = Mailbox(core.home, core.identity).list_unacknowledged()
+    (row,) = list_pending_messages(core)
     assert (row.id, row.state) == (sent.ids[0], "expired")
     network.send("core", "scout", "in time")
     network.run_rounds(3)
@@ -261,7 +261,7 @@ def test_acknowledged_message_can_be_traced_after_its_page_is_pruned() -> None:
     run_days(network, 70)
     core = network.peers["core"]
     assert homes.list_pages(network.peers["core"]) == []
-    assert Mailbox(core.home, core.identity).list_unacknowledged() == []
+    assert list_pending_messages(core) == []
     message = homes.get_message(core, sent.ids[0], cancelled=True)
     events = [event.what for event in trace_message(core.home, core.identity, message).events]
     assert events == ["queued", "acknowledged"]
@@ -464,7 +464,7 @@ def test_new_message_with_reused_row_id_is_not_treated_as_old(
     network.send("core", "scout", "young, in a page")
     run_days(network, 3, "core", "smith")
     core = network.peers["core"]
-    rows = Mailbox(core.home, core.identity).list_unacknowledged()
+    rows = list_pending_messages(core)
     assert [row.state for row in rows] == ["expired", "delivered"]
     network.run_rounds(2)
     assert network.processed("scout") == ["core: young, in a page"]
@@ -512,6 +512,4 @@ def test_message_queued_after_newest_rows_were_deleted_is_not_expired() -> None:
         )
     run_days(network, 2, "core", "smith")
     core = network.peers["core"]
-    assert [row.state for row in Mailbox(core.home, core.identity).list_unacknowledged()] == [
-        "delivered"
-    ]
+    assert [row.state for row in list_pending_messages(core)] == ["delivered"]

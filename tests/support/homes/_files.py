@@ -30,11 +30,6 @@ def open_database(file: Path) -> Iterator[sqlite3.Connection]:
         yield database
 
 
-def garble_task(database: sqlite3.Connection, task_id: str) -> None:
-    """Replace a task's options with invalid JSON."""
-    database.execute("UPDATE task SET options = '{' WHERE id = ?", (task_id,))
-
-
 def is_intact(database: sqlite3.Connection) -> bool:
     """Return whether SQLite's quick check passes."""
     [verdict] = database.execute("PRAGMA quick_check(1)").fetchone()

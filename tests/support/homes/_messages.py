@@ -123,12 +123,6 @@ def queue_items(owner: HomeOwner, items: Sequence[Item], audience: str, now_ms: 
         _get_home(owner).sent.add(items, audience, now_ms)
 
 
-def store_received(owner: HomeOwner, item: Item, audience: str) -> None:
-    """Store an item as a processed message, without delivering it or running its handler."""
-    with _get_home(owner).db.atomic():
-        _get_home(owner).received.add_direct(item, audience, 1)
-
-
 def update_item(
     owner: HomeOwner, item_id: str, *, new_id: str | None = None, thread: str | None = None
 ) -> None:

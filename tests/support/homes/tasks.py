@@ -89,11 +89,6 @@ def list_subtasks(owner: HomeOwner, task: Task) -> list[Task]:
     return _get_home(owner)[TaskStore].list_subtasks(task)
 
 
-def list_task_ancestry(owner: HomeOwner, task: Task) -> list[Task]:
-    """Return a task, the task that created it, and so on."""
-    return _get_home(owner)[TaskStore].list_ancestry(task)
-
-
 def list_task_notes(owner: HomeOwner, task: Task, *, undelivered: bool = False) -> list[TaskNote]:
     """Return a task's notes, oldest first, optionally only the undelivered ones."""
     return _get_home(owner)[TaskStore].list_notes(task, undelivered=undelivered)

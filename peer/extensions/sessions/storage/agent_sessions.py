@@ -81,10 +81,8 @@ class RoutedMessage(NamedTuple):
         author: The author's full address.
         key: The key that signed it, or None if it did not arrive in a page.
         audience: The local peer's address, or `all`.
-        auto: 1 if a handler wrote it.
         state: The item's state, which is `internal` if it was sent within this home.
         kind: Its kind, or "" if its content is unavailable.
-        re: The id of the item that it replies to.
         to_session: The session that it names.
         from_session: The session that sent it, according to its author.
         repository: The sender's repository, according to its author.
@@ -92,7 +90,7 @@ class RoutedMessage(NamedTuple):
         session_id: The session that it is assigned to, or None.
         shown_to: The session that has been shown its text, or None.
         sender_id: The local session that sent it, if it is internal.
-        parent_audience: The audience of the item `re`, if the local peer wrote that item.
+        parent_audience: The audience of the item that it replies to, if the local peer wrote that.
         asker_id: The session that wrote that item, if an agent did.
         parent_wake_depth: The wake depth of that item, if an agent wrote it.
         is_from_turn: 1 if an agent's turn wrote it to a user's peer, according to its author.
@@ -103,10 +101,8 @@ class RoutedMessage(NamedTuple):
     author: str
     key: str | None
     audience: str
-    auto: int
     state: str
     kind: str
-    re: str | None
     to_session: str | None
     from_session: str | None
     repository: str | None
@@ -245,7 +241,7 @@ class AgentSessionStore(Store):
         """Return the unread messages whose routing fields are stored, oldest first."""
         rows = self._db.read_cached(
             "SELECT item.id, item.row_id, item.author, incoming_stream.key, item.audience,"
-            " item.auto, item.state, route.kind, route.re, route.to_session, route.from_session,"
+            " item.state, route.kind, route.to_session, route.from_session,"
             " route.repository, route.wake_depth, route.session_id, route.shown_to,"
             " sender.session_id, parent.audience, asker.session_id,"
             " asker.wake_depth, route.is_from_turn FROM item CROSS JOIN agent_inbox AS route"
