@@ -110,6 +110,7 @@ class Tool(NamedTuple):
         name: Its name, instead of the operation's words.
         description: Its description, instead of the summary and the help of each parameter.
         parameters: The names of the parameters that it has, separated by spaces, instead of all.
+            A positional one among them is required if its default is None.
         defaults: Other defaults, which also apply to the parameters that it lacks.
     """
 

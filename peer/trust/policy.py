@@ -1,4 +1,4 @@
-"""Decide what the text of each party may cause. No other module decides whom to trust.
+"""Decide what the text of each party may cause, by one table.
 
 A decision has three steps:
 
@@ -14,6 +14,9 @@ peer, revoking a key or leaving a squad also applies to everything that has alre
 Nothing removes a party, except that a person accepts the exact content. That settles the verdict
 `ASK`, and never `DENY`. `ALLOW` is an upper bound: charters, settings and limits can still refuse.
 The policy fails closed: an action without a row is denied, and so is content without a party.
+
+Some modules supply a party that the roster alone does not give, and then use the same table. For
+example, `audiences` classifies a peer for another user than the local one.
 
 The user may read everything, so a terminal and the dashboard are not exits. Hooks and ticks import
 this module, so it must stay light.

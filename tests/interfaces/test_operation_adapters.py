@@ -29,8 +29,8 @@ def cli(tmp_path_factory: pytest.TempPathFactory) -> PeerCli:
 
 
 @pytest.fixture(autouse=True)
-def greeting(tmp_path: Path) -> Iterator[None]:
-    with install_sample_operation(tmp_path):
+def greeting(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[None]:
+    with install_sample_operation(tmp_path, getattr(request, "param", "message")):
         yield
     group.commands.pop("greet", None)
 
@@ -41,6 +41,14 @@ def test_operation_is_a_command_with_json(cli: PeerCli, capsys: pytest.CaptureFi
     assert capsys.readouterr().out == f"{GREETING}\n"
     assert main([*words, "--json"]) == 0
     assert json.loads(capsys.readouterr().out) == {"text": GREETING}
+
+
+@pytest.mark.parametrize("greeting", ["guest"], indirect=True)
+def test_new_noun_needs_no_group(cli: PeerCli, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["guest", "greet", "ada", "--home", str(cli.home), "--as", "core"]) == 0
+    assert capsys.readouterr().out == "hello ada from core\n"
+    assert main(["help", "guest"]) == 0
+    assert "Greet NAME." in capsys.readouterr().out
 
 
 def test_operation_is_a_python_function(cli: PeerCli) -> None:

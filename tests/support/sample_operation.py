@@ -38,18 +38,22 @@ def greet(peer, name: str, *, times: int = 1) -> Result[dict]:
 
 
 @contextmanager
-def install_sample_operation(directory: Path) -> Iterator[None]:
-    """Install the operation `message greet` in this process, within a `with` block."""
+def install_sample_operation(directory: Path, noun: str = "message") -> Iterator[None]:
+    """Install the operation `NOUN greet` in this process, within a `with` block."""
     package = directory / "peer_extensions" / "greeting"
     (package / "operations").mkdir(parents=True)
-    (package / "__init__.py").write_text(MANIFEST, encoding="utf-8")
-    (package / "operations" / "message.py").write_text(OPERATION, encoding="utf-8")
+    source = OPERATION.replace("message", noun)
+    manifest = MANIFEST.replace("pass", f"command_summaries = {{'{noun}': 'Greet others'}}")
+    (package / "__init__.py").write_text(
+        MANIFEST if noun == "message" else manifest, encoding="utf-8"
+    )
+    (package / "operations" / f"{noun}.py").write_text(source, encoding="utf-8")
     try:
         with pytest.MonkeyPatch.context() as patch:
             patch.syspath_prepend(directory)
             patch.setattr(extension_points, "_manifests", [])
             yield
     finally:
-        operation._operations.pop("message greet", None)
+        operation._operations.pop(f"{noun} greet", None)
         for name in [name for name in sys.modules if name.startswith("peer_extensions")]:
             del sys.modules[name]

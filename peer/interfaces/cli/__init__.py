@@ -17,7 +17,12 @@ from collections.abc import Sequence
 import click
 
 from peer.interfaces.cli.errors import format_guesses, run_cli
-from peer.interfaces.cli.groups import EXTENSION_COMMANDS, add_extra_options, find_operation_command
+from peer.interfaces.cli.groups import (
+    EXTENSION_COMMANDS,
+    PeerGroup,
+    add_extra_options,
+    find_operation_command,
+)
 from peer.interfaces.cli.options import make_common_options, make_help_option, make_version_option
 from peer.interfaces.formatting.output import format_examples
 from peer.kernel.extension_points import list_commands_with, list_manifests
@@ -28,7 +33,7 @@ _SECTIONS: dict[str, dict[str, str]] = {
     "Setup": {
         "setup": "Set up this machine: network, agents and service",
         "uninstall": "Reverse the setup, and keep your data",
-        "init": "Create a network in a folder, with you as its steward",
+        "init": "Create a network in a folder, with an inbox for you",
         "join": "Add a peer on this machine and ask to be admitted",
         "member": "List, invite and remove members",
         "network": "Create, move or show a network; link clusters",
@@ -88,6 +93,16 @@ def _get_summaries() -> dict[str, str]:
     }
 
 
+def _build_group(noun: str) -> click.Command | None:
+    """Return the group of a noun that only operations define, or None if it has none."""
+    from peer.interfaces.operation import list_operations
+
+    examples = [example for each in list_operations(noun) for example in each.examples[:1]]
+    return (
+        PeerGroup(noun, help=f"{_get_summaries()[noun]}.", examples=examples) if examples else None
+    )
+
+
 class RootGroup(click.Group):
     """The top-level `peer` group. Its help imports no command."""
 
@@ -106,7 +121,8 @@ class RootGroup(click.Group):
             return add_extra_options(extension_command, cmd_name)
         module_name = f"peer.interfaces.cli.commands.{cmd_name}"
         if importlib.util.find_spec(module_name) is None:
-            return add_extra_options(find_operation_command(cmd_name), cmd_name)
+            found = find_operation_command(cmd_name) or _build_group(cmd_name)
+            return add_extra_options(found, cmd_name)
         module = importlib.import_module(module_name)
         command: click.Command = module.group if hasattr(module, "__path__") else module.command
         return add_extra_options(command, cmd_name)

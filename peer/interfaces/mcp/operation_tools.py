@@ -10,6 +10,7 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import sanitize_line
 from peer.interfaces.mcp.runner import ToolHandler
 from peer.interfaces.operation import IdLine, Operation, Result, ServerKind, Tool, list_operations
+from peer.interfaces.parameters import Parameter
 
 
 def list_operation_handlers(kind: ServerKind) -> list[ToolHandler]:
@@ -34,11 +35,16 @@ def _build_handler(operation: Operation[Any, ..., Any], kind: ServerKind) -> Too
         arguments = {**tool.defaults, **operation.read_fields(given)}
         return format_tool_result(operation.run(operation.get_subject(peer), arguments, kind))
 
+    def get_default(parameter: Parameter) -> object:
+        if tool.parameters and not parameter.is_option and parameter.default is None:
+            return inspect.Parameter.empty
+        return None if parameter.default == () else parameter.default
+
     declared = [
         inspect.Parameter(
             each.name,
             inspect.Parameter.KEYWORD_ONLY,
-            default=tool.defaults.get(each.name, None if each.default == () else each.default),
+            default=tool.defaults.get(each.name, get_default(each)),
             annotation=str if each.is_multiple else each.kind,
         )
         for each in parameters

@@ -37,7 +37,7 @@ def halt(
 
     Args:
         reason: The reason, visible to all members.
-        duration: Length of the halt, such as 90m or 12h.
+        duration: Length of the halt, such as 90m or 12h. Without it, until `peer resume`.
     """
     duration_ms = None if duration is None else parse_duration_ms(duration, "the pause")
     target = resolve_scope(signing, scope, _iter_clusters(signing))

@@ -31,6 +31,8 @@ def test_turn_gets_the_tools_of_the_core(locator: Locator, monkeypatch: pytest.M
     monkeypatch.setenv(TURN_VARIABLE, "turn.json")
     tools = pytest.importorskip("anyio").run(main.build_server(locator).list_tools)
     assert {tool.name for tool in tools} == set(TURN_TOOLS.split())
+    (alert,) = (tool for tool in tools if tool.name == "raise_alert")
+    assert alert.input_schema["required"] == ["text"]
 
 
 @pytest.mark.parametrize("attempt", ["", "core@lab/task:1"])

@@ -49,7 +49,7 @@ def import_files(
     repository: _Repository = None,
     everywhere: bool = False,
     squad: Annotated[str | None, Param(metavar="SQUAD")] = None,
-    topics: Annotated[Sequence[str], Param("--topic", "TOPIC")] = (),
+    topics: Annotated[Sequence[str], Param("--topic", "T")] = (),
 ) -> Result[ImportResult]:
     """Save the sections of Markdown files as insights.
 

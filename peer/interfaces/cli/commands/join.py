@@ -46,7 +46,12 @@ _ADMIT_STEP = "next, on the machine that admits members:"
 )
 @click.argument("dir", required=False)
 @click.option("--name", metavar="NAME", help="Name of the peer: a-z, 0-9 and -")
-@click.option("--fingerprint", "root", metavar="FP", help="The network's, from `peer network show`")
+@click.option(
+    "--fingerprint",
+    "root",
+    metavar="FP",
+    help="Fingerprint of the network, from `peer network show`",
+)
 @CODE_OPTION
 @EVERY_OPTION
 @click.option("--rekey", is_flag=True, help="Ask to be admitted again, with a new key")

@@ -46,7 +46,7 @@ class Announced(NamedTuple):
         Tool(
             ["turn"],
             "announce_work",
-            "Announce work that spans several turns, to prevent duplicate work. goals: their ids.",
+            "Announce work that spans several turns, to prevent duplicate work. goals: goal ids.",
             "text goals",
         )
     ],

@@ -92,7 +92,7 @@ def alert(
     severity: Severity = "warn",
     resolve: Id | None = None,
 ) -> Result[Sent]:
-    """Publish an alert about a problem, or resolve one.
+    """Alert all peers to a problem, or resolve an alert.
 
     Other peers see the alert in `peer status` until it is resolved; a critical alert needs a human.
     Failed self-checks (settings `checks.*`) are published and resolved automatically.

@@ -38,7 +38,7 @@ def spending(
     of a task with a daily budget, reports none, it is estimated from the tokens and the duration.
 
     Args:
-        by: Grouping.
+        by: Group the usage by this.
         since: Period to cover.
 
     Returns:

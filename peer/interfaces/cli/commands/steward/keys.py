@@ -49,7 +49,12 @@ from soma_protocol.errors import UsageError
 )
 @click.argument("dir")
 @click.option("--name", required=True, metavar="NAME", help="Your name as a steward")
-@click.option("--fingerprint", "root", metavar="FP", help="The network's, from `peer network show`")
+@click.option(
+    "--fingerprint",
+    "root",
+    metavar="FP",
+    help="Fingerprint of the network, from `peer network show`",
+)
 @new_passphrase_options
 def create_steward_key(
     invocation: Invocation,
