@@ -85,11 +85,11 @@ class Demo:
     def show_link(self) -> None:
         """Link the two clusters."""
         self.narrator.tell("3. The two clusters link. Each keeps its own folder and its own keys.")
-        link = ("network", "link", "add")
-        begun = self.type_command(self.shop, *link, "../depot/net")
-        require_output(begun, "--code")
-        code = begun.partition("--code")[2].split()[0]
-        require_output(self.type_command(self.depot, *link, "--code", code), "packer")
+        invitation = self.type_command(
+            self.depot, "member", "invite", "shop", "--link", excerpt="peer .*"
+        )
+        code = invitation.partition("--code")[2].split()[0]
+        self.type_command(self.shop, "network", "link", "add", "../depot/net", "--code", code)
 
     def show_reputation(self) -> dict[str, float]:
         """Show that a liar loses influence, and return the scores by author."""

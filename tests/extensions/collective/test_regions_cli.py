@@ -25,7 +25,7 @@ class Hierarchy:
     """Six clusters under one root. Every bridge has a home of its own, without a steward's key.
 
     The home `world` holds the steward and the peer `core@world`. The home named after any other
-    cluster holds its bridge `core`, and the home `ada` holds a second member of `lab.eu`.
+    cluster holds its member `core` and its bridge. The home `ada` holds another of `lab.eu`.
     """
 
     def __init__(self, base: Path, parents: Mapping[str, str] = PARENTS) -> None:
@@ -105,11 +105,11 @@ def test_clusters_shows_alerts_topics_and_totals_four_links_away(world: Hierarch
     rows = world.list_clusters("dock.us")
     assert list(rows) == CLUSTERS
     lab = rows["lab.eu"]
-    assert (lab["summary"], lab["health"], lab["signer"]) == ("current", "critical", "core@lab.eu")
+    assert (lab["summary"], lab["health"], lab["signer"]) == ("current", "critical", "eu@lab.eu")
     assert lab["via"] == ["us", "world", "eu"]
     assert (lab["alerts"], lab["topics"]) == ([{"author": "ada", "text": text}], ["valves"])
     region = rows["eu"]["region"]
-    assert (region["clusters"], region["alive"], region["critical"]) == (3, 6, 1)
+    assert (region["clusters"], region["alive"], region["critical"]) == (3, 9, 1)
     assert max(map(len, ada("network", "show").stdout.splitlines())) <= 80
     # The steward's mailbox has never ticked.
     dashboard = WebClient(world.steward, "kay@world").log_in()
@@ -180,11 +180,13 @@ def test_region_agrees_once_two_thirds_of_its_clusters_have(world: Hierarchy) ->
         world.run(region, *cast, code=6)
     for cluster in ("lab.eu", "plant.eu", "dock.us"):
         world.run(cluster, *cast)
+        if cluster != "lab.eu":  # A bridge is a member, and has a ballot of its own.
+            world.homes[cluster](*cast, "--as", f"{PARENTS[cluster]}@{cluster}")
     world.sync()
     [proposal] = world.run("world", "charter", "vote", "list")
     eu, us = proposal["region"]["clusters"]
     assert (proposal["state"], eu["vote"], us["vote"]) == ("open", "undecided", "yes")
-    assert [(part["yes"], part["voters"]) for part in eu["clusters"]] == [(1, 2), (1, 1)]
+    assert [(part["yes"], part["voters"]) for part in eu["clusters"]] == [(1, 3), (2, 2)]
 
     world.homes["ada"](*cast)
     world.sync()

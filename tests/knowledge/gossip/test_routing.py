@@ -128,7 +128,7 @@ def test_rejected_message_is_delivered_once_stewards_pin_the_remote_root() -> No
     assert read_inbox_texts(region.peers["core"]) == []
     for local, remote in ((region, lab), (lab, region)):
         [pending] = list_pending_messages(lab.peers["ada"])
-        assert "pins the root of eu" in pending.details["next_step"]
+        assert "peer member invite eu --link" in pending.details["next_step"]
         local.linked[remote.cluster] = root_fingerprint(remote.network)
         local.sign_roster(local.members())
         run_all_rounds(networks, 8)
