@@ -141,6 +141,10 @@ class SecretDetector:
     def locate(self, text: str) -> Iterator[tuple[str, int, int]]:
         """Yield the description, start and end of each secret in a text. They may overlap."""
         yield from locate_formats(text)
+        yield from self.locate_known(text)
+
+    def locate_known(self, text: str) -> Iterator[tuple[str, int, int]]:
+        """Like `locate`, but skip texts that only resemble a secret, as a test's tokens do."""
         yield from self._locate_own(text)
         for form, value, description, path in self._known_values if text else ():
             if form in text and not self._is_committed(value, path):

@@ -313,3 +313,17 @@ def test_merge_names_a_result_that_is_checked_again_after_a_cancellation(
     shop.command(cancelled, "cancel")
     assert shop.reload(later).state == "merging"
     assert later.id[:8] in shop.cli("task", "merge", "--as", "core").stderr
+
+
+def test_password_from_an_ignored_file_needs_acceptance_but_a_test_token_does_not(
+    shop: RepositoryPeer,
+) -> None:
+    shop.commit_files({".gitignore": ".env\n"})
+    (shop.repo / ".env").write_text("DB_PASSWORD=Xk39vLq82mZpw7\n")
+    files = {"config.py": "PW = 'Xk39vLq82mZpw7'\n", "sample.py": f"KEY = 'ghp_{'aB3' * 12}'\n"}
+    task = land(shop, files)
+    assert list_open_findings(shop, task) == {"config.py": "secret"}
+    with pytest.raises(gate.AcceptanceNeededError):
+        merge_tasks(shop.peer, ())
+    accept_results(shop.peer, [task], ["config.py"])
+    assert merge_tasks(shop.peer, ()).merged == (task.id,)

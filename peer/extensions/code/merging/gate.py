@@ -6,7 +6,8 @@ fetch and the branch `peer/COORDINATOR/TARGET` (GATE-1). It has four kinds of fi
 - evidence other than `checked`, or any evidence for a stranger's issue,
 - files that run by themselves (`self_running`),
 - files whose change a diff cannot show faithfully (`hidden_content`),
-- files that gain a secret, if they would be pushed without a command of the user.
+- files that gain one of the user's secrets, such as a password from `.env`, or anything that looks
+  like a secret if they would be pushed without a command of the user.
 
 Files are inspected in git objects on this machine, commit by commit, because a file that a later
 commit removes is still in the history. An error of git ends the command, so nothing passes unread.
@@ -25,8 +26,8 @@ from peer.extensions.code.merging.ranges import Range, list_ranges
 from peer.extensions.code.merging.self_running import Triggers, classify_attachment
 from peer.extensions.code.merging.unmerged import TaskCommit, recall_commit
 from peer.extensions.code.verification.detected_check import list_check_changing_paths
+from peer.extensions.tasks.git.message_text import remove_invisible
 from peer.extensions.tasks.git.path_text import format_paths
-from peer.extensions.tasks.git.saved_work import find_message_secret
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence, describe_evidence
 from peer.extensions.tasks.lifecycle.merge_records import find_pull_request
@@ -38,8 +39,10 @@ from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
+from peer.extensions.tasks.task_secrets import open_detector
 from peer.extensions.tasks.transfer.artifacts import unpack_received
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.secrets import SecretDetector
 from peer.kernel.base.text import format_count
 from soma_protocol.errors import HumanNeededError, UsageError
 
@@ -191,9 +194,11 @@ class _Inspector:
         self._is_detected = bool(queue.state.config.detected)
         request = find_pull_request(peer, task)
         is_followed = request is not None and request.state in ("pending", "open")
-        self._is_pushed_automatically = bool(
-            is_followed or task.options.pull_request or task.origin.forge
-        )
+        if is_followed or task.options.pull_request or task.origin.forge:
+            self._locate_secrets = open_detector(peer, task).locate
+        else:
+            directories = [task.options.repo] if task.is_own and task.options.repo else []
+            self._locate_secrets = SecretDetector(peer, directories).locate_known
         self._triggers = Triggers()
         try:
             repository = repository or locate_repository(peer, queue)
@@ -239,7 +244,7 @@ class _Inspector:
                     "install" if self._triggers.changes_install_steps(git, file) else None,
                     "configuration" if {file.path, file.old_path} & {*check_paths} else None,
                     classify_content(file),
-                    "secret" if self._publishes_secret(file) else None,
+                    "secret" if self._adds_secret(file) else None,
                     "name_collision" if file.path in colliding else None,
                 ]
                 for reason in candidates:
@@ -247,13 +252,9 @@ class _Inspector:
                         reasons.setdefault(escape_bytes(file.path), []).append(reason)
         return {path: list(dict.fromkeys(values)) for path, values in reasons.items()}
 
-    def _publishes_secret(self, file: FilePatch) -> bool:
-        if not self._is_pushed_automatically:
-            return False
+    def _adds_secret(self, file: FilePatch) -> bool:
         added = [line[1:] for line in file.patch.split("\n") if line.startswith("+")]
-        return (
-            find_message_secret(self._peer, "\n".join([file.path, *added]), self._task) is not None
-        )
+        return any(self._locate_secrets(remove_invisible("\n".join([file.path, *added]))))
 
     def _read_patches(self, span: Range) -> list[FilePatch]:
         if span not in self._patches:
