@@ -120,6 +120,15 @@ def list_shares(peer: LocalPeer) -> list[tuple[str, ...]]:
     ]
 
 
+def list_former_squads(peer: LocalPeer, restriction: Restriction) -> list[str]:
+    """Return the sorted squads that could read the items with a restriction until sharing ended."""
+    scope = (identify_user(peer, restriction.owner), restriction.repository or "")
+    keys = peer.home.state.list_suffixes(state_keys.SHARING_VERSION)
+    decisions = (key.split(" ", 2) for key in keys)
+    squads = {squad for user, squad, name in decisions if (user, name) == scope}
+    return sorted(squads.difference(list_reading_squads(peer, restriction)))
+
+
 def get_sharing_key(peer: LocalPeer, restriction: Restriction) -> state_keys.IntKey:
     """Return the key of the latest `Sharing.version` for an owner, a squad and a repository."""
     user = identify_user(peer, restriction.owner)

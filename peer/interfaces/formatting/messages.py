@@ -57,7 +57,7 @@ def format_message(message: Message, max_lines: int | None = None, indent: str =
     agent = message.details.get("agent", UNNAMED_AGENT)
     if agent != UNNAMED_AGENT and message.sender_address != message.sender_label:
         author += f" ({sanitize_line(agent)})"
-    author += " (steward)" if message.steward else ""
+    author += " (steward)" if message.steward and message.trust != "own" else ""
     kind = "needs you" if message.kind == "escalation" else message.kind
     header = f"{bold(short_id)}  {author} → {_format_recipient(message)}  {kind}  "
     header += dim(f"{format_minute(message.at)}  ({_format_trust(message)}{tags})")

@@ -96,7 +96,8 @@ def _format_blockers(status: Status) -> Iterator[str]:
 def _format_facts(status: Status, added: AddedLines, unscheduled: bool) -> Iterator[str]:
     """Yield one labelled line per fact."""
     yield from _format_folder(status)
-    yield from (format_fact("halted", halt["signed"]) for halt in status.halts)
+    signatures = dict.fromkeys(halt["signed"] for halt in status.halts)
+    yield from (format_fact("halted", signature) for signature in signatures)
     if status.halts:
         yield " " * FACT_INDENT + "to lift it, its signer runs: `peer resume`"
     if status.goals:

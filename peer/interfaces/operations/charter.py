@@ -14,7 +14,7 @@ from peer.kernel.platform.encoding import decode_text
 from peer.trust.stewards import charters
 from peer.trust.stewards.charter_toml import CharterDraft, parse_draft
 from peer.trust.stewards.halts import resolve_scope
-from peer.trust.stewards.signing import SigningSession
+from peer.trust.stewards.signing import SigningSession, load_admitted_roster
 from soma_protocol import limits
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Charter
@@ -46,7 +46,11 @@ def add_goal(
         lambda: charters.add_goal(signing, target, id, text)
     )
     outcome = "is now a goal" if changed else "is already a goal"
-    return _report(charter, _describe_goal(charter, id), outcome, changed=changed)
+    has_agents = any(
+        member.host and member.active for member in load_admitted_roster(signing).members
+    )
+    hint = "" if has_agents else "to have an agent work on goals: peer agent add NAME DIR"
+    return _report(charter, _describe_goal(charter, id), outcome, changed=changed, hint=hint)
 
 
 @operation(
@@ -166,15 +170,17 @@ def _describe_goal(charter: Charter, id: str) -> Row:
     return fields | {"reason": goal.reason} if goal.reason else fields
 
 
-def _report(charter: Charter, fields: Row, outcome: str, *, changed: bool) -> Result[Row]:
+def _report(
+    charter: Charter, fields: Row, outcome: str, *, changed: bool, hint: str = ""
+) -> Result[Row]:
     def format_lines() -> Iterator[str]:
         id = output.bold(fields.get("goal") or fields["value"])
         scope = "the network" if charter.scope == "*" else charter.scope
         yield f"{id} {outcome}, by charter {charter.version} of {scope}"
         if changed:
             yield "peers see the change at their next tick"
-        if changed and fields.get("state") == "active":
-            yield "to have an agent work on goals: peer agent add NAME DIR"
+        if changed and hint:
+            yield hint
 
     version = {"scope": charter.scope, "charter": charter.version, "changed": changed}
     return Result(fields | version, format_lines())

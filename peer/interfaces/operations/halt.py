@@ -52,8 +52,8 @@ def halt(
             "back",
         ]
     elif covers_linked_clusters(signing, target):
-        lines = [
-            f"{outcome} as soon as the bridges deliver the order",
+        lines += [
+            "linked clusters with your root stop when a bridge delivers the order",
             "clusters with another root keep running; only their stewards can halt them",
         ]
     lines.append("to see which peers have confirmed the halt: peer network show")

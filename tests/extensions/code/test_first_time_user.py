@@ -48,4 +48,6 @@ def test_no_output_about_tasks_names_stewards_roots_rosters_or_baselines(tmp_pat
     screen("task", "merge")
     assert (repo / "price.txt").read_text() == "right\n"
     screen(*do, "Add a note.", code=None)
+    screen("halt")
+    screen("do", "--engine", "hand", "Add another note.")
     assert not screen.findings, "\n".join(screen.findings)

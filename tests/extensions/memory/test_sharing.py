@@ -55,6 +55,8 @@ def test_colleague_reads_a_private_project_only_while_it_is_shared(
     kay("knowledge", "share", "--squad", "dev", env={"PEER_AGENT": "kay"}, code=6)
     assert json.loads(kay("knowledge", "share", "--squad", "dev", "--json").stdout)["lessons"] == 1
     assert is_known_to_lee("120,000")
+    assert "squad dev keeps" not in kay("knowledge", "share").stdout
     kay("knowledge", "share", "--squad", "dev", "--end")
+    assert "squad dev keeps" in kay("knowledge", "share").stdout
     learn("The new salary is 130,000.")
     assert not is_known_to_lee("130,000")

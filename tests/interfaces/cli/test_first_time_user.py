@@ -42,6 +42,7 @@ def test_no_output_on_one_machine_names_stewards_roots_rosters_or_baselines(
         "help",
         "knowledge add 'valves stick in the cold'",
         "knowledge search valves",
+        "knowledge feed",
         "status",
         "status attention",
         "member list",
@@ -93,6 +94,13 @@ def test_invitation_prints_its_command_first_and_few_true_lines(
     assert "insights" in text
     has_tasks = any(manifest.package.endswith(".tasks") for manifest in list_manifests())
     assert ("run your tasks" in text) == (has_tasks and options[:1] in (("--mine",), ("--squad",)))
+
+
+def test_goal_suggests_adding_an_agent_only_while_there_is_none(screen: Screen) -> None:
+    screen.cli("setup", "--yes", "--no-passphrase")
+    assert "peer agent add" in screen.cli("charter", "goal", "add", "stock", "Count it.").stdout
+    screen.cli("agent", "add", "aide", "aide", "--run", shlex.quote(sys.executable), "--yes")
+    assert "peer agent add" not in screen.cli("charter", "goal", "add", "dry", "Dry it.").stdout
 
 
 def test_setup_encrypts_an_unprotected_key_as_doctor_advises(screen: Screen) -> None:

@@ -192,3 +192,14 @@ def test_same_two_commands_restore_a_link_whose_bridge_was_revoked(
     lab("tick")
     assert list_facts(lab) == {("pia@plant", False)}
     lab("network", "link", "add", str(lab.share), code=2)
+
+
+@pytest.mark.integration
+def test_added_insight_names_the_linked_clusters_that_may_get_it(
+    lab: Machine, plant: Machine
+) -> None:
+    assert "plant" not in lab("knowledge", "add", "an early fact").stderr
+    link_clusters(lab, plant)
+    lab("tick")
+    assert "plant" in lab("knowledge", "add", "valves stick").stderr
+    assert "plant" not in lab("knowledge", "add", "tea is hot", "--topic", "local").stderr

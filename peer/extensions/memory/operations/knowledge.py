@@ -205,10 +205,16 @@ def share_lessons(
     )
     place = describe_repository(repository)
     readers = audiences.describe_readers(peer, own, "it" if count == 1 else "them")
+    former = audiences.list_former_squads(peer, own)
+    if former:
+        readers = audiences.describe_readers(peer, own, "new ones")
     lines = [f"{format_count(count, 'lesson')} for {place}", f"  {readers}"]
+    lines += [f"  squad {name} keeps those that it got before the sharing ended" for name in former]
+    lines.append(Note("not counted: what you published with `peer knowledge add`"))
     warnings = []
     if squad and end:
-        lines = [f"Squad {squad} gets no further lessons for {place}; it keeps those that it has"]
+        lines = [f"Squad {squad} gets no further lessons for {place}"]
+        lines.append("  it keeps those that it has")
     elif squad:
         members = ", ".join(list_squad_members(peer, squad))
         earlier = format_count(count, "earlier lesson")

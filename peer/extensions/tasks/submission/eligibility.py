@@ -40,7 +40,7 @@ def describe_blocker(
         A message for the submitter, or None if nothing is expected to block the task.
     """
     if get_authorization(peer).halts:
-        return f"{peer.name} is halted; the task starts once a steward runs `peer resume`"
+        return f"{peer.name} is halted; the task starts after `peer resume`"
     if not uses_agent(peer, method):
         return None
     # The budget does not cover the members of another cluster.

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from typing import Annotated
 
@@ -24,10 +24,12 @@ from peer.knowledge.insights.curation.similar import find_similar
 from peer.knowledge.insights.feedback import Verdict, send_feedback, withdraw_feedback
 from peer.knowledge.insights.scope import describe_scope, resolve_repository, resolve_squad
 from peer.knowledge.questions.asking import ask_question
+from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Endorsement
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
+from soma_protocol.relay import LOCAL_TOPIC
 
 Squad = Annotated[str | None, Param(metavar="SQUAD")]
 
@@ -92,15 +94,20 @@ def share(
             send_items(peer, [ALL], [body]), repository=body.repository, squad=body.squad
         )
     result = report_sent(
-        sent, _format_shared(peer, sent), repository=sent.repository, squad=sent.squad
+        sent, _format_shared(peer, sent, body.topics), repository=sent.repository, squad=sent.squad
     )
     return result._replace(
         json=lambda: result.to_json() | {"similar": find_similar(peer, sent.ids[0])}
     )
 
 
-def _format_shared(peer: LocalPeer, sent: Sent) -> Iterator[str]:
+def _format_shared(peer: LocalPeer, sent: Sent, topics: Sequence[str]) -> Iterator[str]:
     yield describe_scope(sent.repository, sent.squad)
+    roster = get_authorization(peer).roster
+    stays = sent.readers or sent.repository or sent.squad or LOCAL_TOPIC in topics
+    if roster and roster.linked and not stays:
+        clusters = ", ".join(link.cluster for link in roster.linked)
+        yield f"linked clusters may get it too: {clusters}"
     if similar := find_similar(peer, sent.ids[0]):
         yield from format_similar_insights(similar)
         short_id = similar[0].id[:ID_CHARS]

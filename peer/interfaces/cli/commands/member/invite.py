@@ -156,7 +156,7 @@ def _describe_holder(issued: IssuedTicket, squad: str | None, cluster: str) -> I
     """Yield what an invited peer will be able to do and read."""
     name = issued.code.name
     if cluster:
-        yield f"{name} will carry insights and messages between {cluster} and your cluster."
+        yield "That machine will carry insights and messages between the two clusters."
     elif issued.coordinator is None:
         yield f"{name} will be a guest: it can write to you, but only reply to your agents."
     else:
