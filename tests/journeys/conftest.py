@@ -21,11 +21,12 @@ def laptop(tmp_path: Path) -> Iterator[Account]:
 
 
 @pytest.fixture
-def server(laptop: Account, tmp_path: Path) -> Iterator[Account]:
-    """Yield an account that has joined the squad dev as scout."""
+def server(laptop: Account, tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Account]:
+    """Yield an account that has joined as scout, with the parameter's option or in a squad."""
+    option = getattr(request, "param", "--squad=dev")
     with ExitStack() as cleanup:
         account = Account(tmp_path / "server", cleanup)
-        code = laptop("member", "invite", "scout", "--squad", "dev", "--json").json["code"]
+        code = laptop("member", "invite", "scout", option, "--json").json["code"]
         account("join", str(tmp_path / "net"), "--code", code, "--every", "never")
         for machine in (laptop, account):
             machine("tick")

@@ -85,6 +85,10 @@ class Account(PeerCli):
         wait_until(lambda: self(*arguments, "--json").json)
         return self(*arguments, "--json").json
 
+    def wait_for_insight(self, query: str) -> None:
+        """Repeat a search until it finds something."""
+        wait_until(lambda: self("knowledge", "search", query, "--json").json["hits"])
+
 
 def add_agent(account: Account, name: str, *options: str, **files: str) -> Path:
     directory = account.directory / name

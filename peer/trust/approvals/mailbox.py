@@ -92,7 +92,7 @@ def _add_decision(peer: LocalPeer, request: Approval, author: str) -> Approval:
 def _add_content(peer: LocalPeer, request: Approval, author: str, item: Item | None) -> Approval:
     """Say exactly what a request would allow. An invalid, cancelled or erased one has no item."""
     audience = request.details["audience"]
-    kind = get_policy_kind(item) if item else "item"
+    kind = get_policy_kind(item) if item else request.details.get("policy_kind", "item")
     action = f"send this {kind} to {peer.short_name(audience)}"
     if audience == ALL:
         action = f"publish this {kind} to all peers"

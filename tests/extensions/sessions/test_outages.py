@@ -54,12 +54,17 @@ def test_messages_survive_folder_outage_and_agent_hook_announces_each_once(
     assert f"cannot reach {kay.share}" in run_hook("SessionStart")
     assert run_hook("PreToolUse") == run_hook("Stop") == ""
     away.rename(kay.share)
-    assert "1 unread message" in run_hook("Stop")
+    notice = run_hook("Stop")
+    assert "1 unread message" in notice
+    assert "| in the evening" in notice
     kay("member", "invite", "other")  # This roster also absorbs the admission.
     for machine in (laptop, kay, laptop):
         machine("tick")
-    assert "2 unread messages" in run_hook("Stop")
+    notice = run_hook("Stop")
+    assert "1 unread message" in notice
+    assert "| at night" in notice
+    assert "in the evening" not in notice
     assert run_hook("Stop") == "", "each message is announced once"
-    texts = [message["text"] for message in laptop("inbox", "--json").json]
+    texts = [message["text"] for message in laptop("inbox", "--all", "--json").json]
     assert texts == ["in the evening", "at night"]
     assert [message["text"] for message in kay("inbox", "--json").json] == ["at night"]

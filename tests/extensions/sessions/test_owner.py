@@ -13,11 +13,14 @@ from peer.interfaces.cli import cli as root_command
 from peer.interfaces.views.action_items import list_action_items
 from peer.kernel.base.caller import UNREGISTERED, Caller
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.mail.publication import queue_publication
 from peer.kernel.mail.wake_report import predict_reason
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.documents import Rule
+from soma_protocol.messages import Restriction, Sharing
 from soma_protocol.records import replace
 from tests.docs.reference import walk_commands
+from tests.support import homes
 from tests.support.agent_commands import list_agent_commands
 from tests.support.agents.sessions import SessionOpener, open_session
 from tests.support.network import Network, make_network
@@ -109,7 +112,7 @@ def test_other_machines_tell_a_stewards_agent_from_the_steward(network: Network)
     """SESS-60, BOX-3."""
     for program in ("", "claude"):
         act_as(network.peers["kay"], program).send("core", "hello")
-    act_as(network.peers["kay"], "claude").share("Prices are rounded down.")
+    act_as(network.peers["kay"], "claude").announce("Rounding the prices.")
     network.run_rounds(2)
     core = act_as(network.peers["core"])
     senders = {(message.sender_label, message.steward) for message in core.inbox(offline=True)}
@@ -119,10 +122,28 @@ def test_other_machines_tell_a_stewards_agent_from_the_steward(network: Network)
 
 def test_charter_binds_a_stewards_agent_but_not_the_steward(network: Network) -> None:
     """BOX-8."""
-    network.sign_charter(Rule(effect="publish", kind="insight", verdict="approve"))
+    network.sign_charter(Rule(effect="publish", kind="question", verdict="approve"))
     network.run_rounds(1)
-    assert act_as(network.peers["kay"]).share("one").state == "delivered"
-    assert act_as(network.peers["kay"], "claude").share("two").state == "held"
+    assert act_as(network.peers["kay"]).ask("One?").state == "delivered"
+    assert act_as(network.peers["kay"], "claude").ask("Two?").state == "held"
+
+
+@pytest.mark.parametrize(("verdict", "reaches_squad"), [("notice", True), ("approve", False)])
+def test_charter_keeps_the_lesson_of_a_stewards_agent_from_a_squad(
+    network: Network, verdict: str, reaches_squad: bool
+) -> None:
+    """BOX-8, READER-4."""
+    network.form_squad()
+    network.sign_charter(Rule(effect="publish", kind="insight", verdict=verdict))
+    network.run_rounds(1)
+    kay = network.peers["kay"]
+    with kay.home.transaction():
+        restriction = Restriction(owner=kay.address, squad="team")
+        queue_publication(kay, Sharing(version=1), is_automatic=False, restriction=restriction)
+    act_as(kay, "claude").share("Prices are rounded down.")
+    network.run_rounds(3)
+    received = homes.list_received(network.peers["core"])
+    assert any(b"rounded down" in item.data for item in received) == reaches_squad
 
 
 @pytest.mark.parametrize("verdict", ["notice", "approve", "forbidden"])

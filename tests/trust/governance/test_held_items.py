@@ -94,7 +94,8 @@ def test_approved_item_is_listed_without_content_after_it_is_erased(cli: PeerCli
     cli("message", "erase", item_id, "--as", "core")
 
     [row] = run_overview_commands(cli, item_id)
-    assert (row["state"], row["kind"], row["text"]) == ("approved", "insight", "")
+    assert (row["state"], row["kind"], row["text"]) == ("approved", "item", "")
+    assert "publish this insight" in row["summary"]
 
 
 def test_retracting_unapproved_insight_does_not_block_approval_of_its_replacement(

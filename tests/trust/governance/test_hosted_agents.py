@@ -119,9 +119,7 @@ def test_agent_is_not_trusted_once_its_host_is_no_member(laptop: Machine) -> Non
         key = kay.signer.key
     # An earlier release revokes only the host.
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(
-            "peer.interfaces.cli.commands.member.revoke.list_hosted_agents", lambda *_: []
-        )
+        patch.setattr("peer.interfaces.operations.member.revoke.list_hosted_agents", lambda *_: [])
         laptop.add_agent("writing")
         laptop("member", "revoke", "--", key)
     assert laptop.list_trusted("writing", "research", "kay") == []

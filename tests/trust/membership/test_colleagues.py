@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import pytest
-
 from peer.interfaces.formatting.status import format_status
 from peer.interfaces.views.status import build_status
 from peer.kernel.mail import wake_report
 from peer.trust.membership.join import leave_network
 from soma_protocol.records import replace
-from tests.support.network import make_network
+from tests.support.network import make_network, make_trusting_network
 
 
 def test_status_of_the_only_invited_peer_names_the_steward() -> None:
@@ -17,8 +15,7 @@ def test_status_of_the_only_invited_peer_names_the_steward() -> None:
     assert any("inviter" in line for line in format_status(status))
 
 
-def test_message_to_a_peer_that_has_left_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
-    network = make_network("core", "scout")
-    monkeypatch.setattr(wake_report, "is_trusted_by", lambda *_: True)
+def test_message_to_a_peer_that_has_left_says_so() -> None:
+    network = make_trusting_network("core", "scout")
     leave_network(network.peers["scout"])
     assert wake_report.predict_reason(network.peers["core"], "scout", "") == "left"

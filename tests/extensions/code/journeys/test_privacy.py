@@ -153,7 +153,7 @@ def work_for_a_day(laptop: Account, server: Account, canaries: Canaries) -> None
     assert message["text"] == plant("message")
     server("message", "reply", message["id"], plant("reply"))
     laptop("knowledge", "add", f"Round prices to {plant('insight')}", "--topic", plant("topic"))
-    server.wait_for_rows("knowledge", "search", plant("insight"))
+    server.wait_for_insight(plant("insight"))
     laptop("charter", "goal", "add", plant("goal_name"), plant("goal"))
     task_id = laptop.submit("--squad", "dev", "--send-copies", plant("task"))
     assert len(laptop.wait_for_state(task_id, "done")["attempts"]) == 2

@@ -52,6 +52,7 @@ def test_question_wakes_an_idle_session_and_its_reply_arrives(
     assert (reply["from"], reply["text"]) == ("scout", "The file is open.")
 
 
+@pytest.mark.parametrize("server", ["--mine"], indirect=True)
 def test_imported_insight_reaches_a_relevant_prompt_on_another_machine(
     laptop: Account, server: Account
 ) -> None:
@@ -61,7 +62,7 @@ def test_imported_insight_reaches_a_relevant_prompt_on_another_machine(
     (laptop.base / "CLAUDE.md").write_text(f"# Prices\n\n{insight}\n")
     laptop("knowledge", "import", "CLAUDE.md")
     server.start_daemon()
-    server.wait_for_rows("knowledge", "search", "cents")
+    server.wait_for_insight("cents")
 
     def submit_prompt(prompt: str) -> str:
         payload = {"session_id": "first", "cwd": str(server.base), "prompt": prompt}
