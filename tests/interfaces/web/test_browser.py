@@ -80,7 +80,7 @@ def test_live_update_shows_question_and_preserves_typed_reply(
         cli("tick", "--as", "kay")
         browser.wait_until(lambda: "2 items need your attention" in browser.driver.title)
         field.send_keys("ond\n")
-        browser.wait_until(lambda: "was sent" in browser.text)
+        browser.wait_until(lambda: "delivered to core" in browser.text)
         core.tick()
         assert [message.text for message in core.inbox()] == ["the second"]
     assert browser.console_messages == []
