@@ -16,16 +16,12 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import (
     describe_squad,
     is_owner_squad,
-    is_pool_worker,
     list_squads_of,
 )
-from peer.trust.policy import OWNERS, Action, Party, build_classifier, is_allowed
+from peer.trust.policy import OUTSIDERS, OWN_PEERS, Action, build_classifier, is_allowed
 from soma_protocol import canonical
 from soma_protocol.messages import Item, Restriction, Sharing
 from soma_protocol.records import replace
-
-_OWN = (*OWNERS, Party.OWN_AGENT)
-_OUTSIDERS = (Party.LINKED, Party.NON_MEMBER, Party.UNKNOWN)
 
 
 def list_machine_squads(peer: LocalPeer, address: str) -> tuple[str, ...]:
@@ -40,37 +36,17 @@ def _find_machine(peer: LocalPeer, address: str) -> str:
 
 def identify_user(peer: LocalPeer, address: str) -> str:
     """Return the name of the user to whom a peer belongs, which is that of their first machine."""
-    return _list_users(peer, address)[0]
-
-
-def _list_users(peer: LocalPeer, address: str) -> list[str]:
-    users = [squad for squad in list_machine_squads(peer, address) if is_owner_squad(peer, squad)]
-    return users or [peer.short_name(_find_machine(peer, address))]
-
-
-def _classify_for(peer: LocalPeer, address: str, owner: str) -> Party:
-    """Return a peer's party for the user of `owner`, for whom the local peer may only work."""
-    classifier = build_classifier(peer)
-    party = classifier.classify(address)
-    # A machine that belongs to several users regards the machines of all of them as its own.
-    has_one_user = len(_list_users(peer, peer.address)) == 1
-    if party in _OUTSIDERS or (has_one_user and classifier.classify(owner) in _OWN):
-        return party
-    if is_pool_worker(address) or {*_list_users(peer, address)}.isdisjoint(
-        _list_users(peer, owner)
-    ):
-        return Party.GUEST
-    return Party.OWN_AGENT if classifier.is_agent(address) else Party.OWN_MACHINE
+    return build_classifier(peer).list_users(address)[0]
 
 
 def have_same_user(peer: LocalPeer, first: str, second: str) -> bool:
     """Return whether two peers, given by their full addresses, belong to one user."""
-    return _classify_for(peer, first, second) in _OWN
+    return build_classifier(peer).classify_for(first, second) in OWN_PEERS
 
 
 def may_declare_rules(peer: LocalPeer, author: str, reader: str) -> bool:
     """Return whether one peer's user can give conventions to another's agents (READER-5)."""
-    return is_allowed(Action.DECLARE_RULE, [_classify_for(peer, author, reader)])
+    return is_allowed(Action.DECLARE_RULE, [build_classifier(peer).classify_for(author, reader)])
 
 
 def find_restriction(peer: LocalPeer, item_id: str) -> Restriction | None:
@@ -90,7 +66,7 @@ def may_read_restricted(peer: LocalPeer, reader: str, restriction: Restriction) 
     if is_owner_squad(peer, user := identify_user(peer, restriction.owner)):
         squads.add(user)  # A machine can belong to several users.
     is_shared = not squads.isdisjoint(list_machine_squads(peer, reader))
-    party = _classify_for(peer, reader, restriction.owner)
+    party = build_classifier(peer).classify_for(reader, restriction.owner)
     return is_allowed(Action.RECEIVE_LESSON, [party], is_accepted=is_shared)
 
 
@@ -98,7 +74,7 @@ def may_have_read(peer: LocalPeer, reader: str, restriction: Restriction) -> boo
     """Return whether a peer is one of an item's readers, or was until the sharing ended."""
     return may_read_restricted(peer, reader, restriction) or any(
         peer.home.state.get(get_sharing_key(peer, replace(restriction, squad=squad)))
-        and _classify_for(peer, reader, restriction.owner) not in _OUTSIDERS
+        and build_classifier(peer).classify_for(reader, restriction.owner) not in OUTSIDERS
         for squad in list_machine_squads(peer, reader)
     )
 

@@ -15,8 +15,8 @@ Nothing removes a party, except that a person accepts the exact content. That se
 `ASK`, and never `DENY`. `ALLOW` is an upper bound: charters, settings and limits can still refuse.
 The policy fails closed: an action without a row is denied, and so is content without a party.
 
-Some modules supply a party that the roster alone does not give, and then use the same table. For
-example, `audiences` classifies a peer for another user than the local one.
+Some modules supply a party that the roster alone does not give, such as an account on a forge, and
+then use the same table.
 
 The user may read everything, so a terminal and the dashboard are not exits. Hooks and ticks import
 this module, so it must stay light.
@@ -70,6 +70,8 @@ class Party(Enum):
 
 
 OWNERS: Final = (Party.OWNER, Party.OWN_MACHINE)  # The peers through which the user writes.
+OWN_PEERS: Final = (*OWNERS, Party.OWN_AGENT)
+OUTSIDERS: Final = (Party.LINKED, Party.NON_MEMBER, Party.UNKNOWN)
 
 
 class Exit(Enum):
@@ -100,6 +102,7 @@ class Action(Enum):
     PUBLISH_LESSON = Exit.PUBLICATION, "publish the lesson of its task"
     PUBLISH_RATING = Exit.PUBLICATION, "publish the ratings of its task's agent"
     ACT_AS_PEER = Exit.PUBLICATION, "let its task send messages and add tasks as this peer"
+    FORWARD = Exit.PUBLICATION, "forward its items across a link"
     RECEIVE_PROGRESS = Exit.PUBLICATION, "tell it which session read its message"
     RECEIVE_LOCAL = Exit.PUBLICATION, "give it items that must stay in the cluster"
     RECEIVE_LESSON = Exit.PUBLICATION, "give it lessons and imported notes"
@@ -142,6 +145,7 @@ USE_PRIVATE_FILES       allow ask     allow ask   ask    ask   ask    ask    -  
 PUBLISH_LESSON          allow allow   allow allow ask    allow allow  ask    ask   ask      -
 PUBLISH_RATING          allow allow   allow allow -      -     -      -      allow -        -
 ACT_AS_PEER             allow ask     allow ask   -      -     -      -      -     -        -
+FORWARD                 allow allow   allow allow allow  allow allow  allow  -     -        -
 RECEIVE_PROGRESS        allow allow   allow allow -      -     -      -      -     -        -
 RECEIVE_LOCAL           allow allow   allow allow allow  allow -      -      -     -        -
 RECEIVE_LESSON          allow allow   allow ask   ask    ask   -      -      -     -        -
@@ -218,6 +222,34 @@ class Classifier:
         if is_local_peer and key == CURRENT_KEY:
             return Party.OWN_AGENT if member and member.host else Party.OWNER
         return self.get_relation(name)
+
+    def classify_for(self, author: str, owner: str) -> Party:
+        """Return a peer's party for the user of `owner`, for whom the local peer may only work."""
+        party = self.classify(author)
+        # A machine that belongs to several users regards the machines of all of them as its own.
+        has_one_user = len(self.list_users(self._name)) == 1
+        if party in OUTSIDERS or (has_one_user and self.classify(owner) in OWN_PEERS):
+            return party
+        if get_worker_pool(author) or {*self.list_users(author)}.isdisjoint(self.list_users(owner)):
+            return Party.GUEST
+        return Party.OWN_AGENT if self.is_agent(author) else Party.OWN_MACHINE
+
+    def list_users(self, author: str) -> list[str]:
+        """Return the users to whom a peer belongs, each by the name of their first machine."""
+        member = self._find_member(author)
+        name = (member and member.host) or author.removesuffix(f"@{self._cluster}")
+        machine = self._find_member(name)
+        squads = machine.squads if machine and machine.active else ()
+        return [squad for squad in squads if self.roster and self.roster.is_owner(squad)] or [name]
+
+    def list_own_machines(self) -> list[str]:
+        """Return the short names of the other machines that the roster gives to the local user."""
+        user = self.list_users(self._name)[0]
+        if self.roster is None or self.is_agent(self._name) or not self.roster.is_owner(user):
+            return []
+        names = [member.name for member in self.roster.members if user in member.squads]
+        is_listed = self._name in names
+        return [name for name in names if is_listed and self.classify(name) is Party.OWN_MACHINE]
 
     def get_relation(self, name: str) -> Party:
         """Return the party of a name in this cluster by the roster alone, even if it is muted."""
@@ -323,6 +355,11 @@ def build_classifier(peer: LocalPeer) -> Classifier:
 def classify(peer: LocalPeer, author: str, key: str | None = CURRENT_KEY) -> Party:
     """Return the party of one author. See `Classifier.classify`."""
     return build_classifier(peer).classify(author, key)
+
+
+def list_own_machines(peer: LocalPeer) -> list[str]:
+    """Return the short names of the local user's other machines, except muted ones."""
+    return build_classifier(peer).list_own_machines()
 
 
 def allows(peer: LocalPeer, action: Action, *authors: str) -> bool:

@@ -33,7 +33,7 @@ from tests.support.network import CLUSTER, Network, make_network
 
 PLANTED = "planted"
 SHOWN = "SHOW_TEXT SHOW_REPLY SHOW_TASK SHOW_INSIGHT COUNT_OPINION WAKE EXPORT_INSIGHT"
-TEAMWORK = f"{SHOWN} PUBLISH_LESSON PUBLISH_RATING RECEIVE_PROGRESS RECEIVE_LOCAL"
+TEAMWORK = f"{SHOWN} PUBLISH_LESSON PUBLISH_RATING RECEIVE_PROGRESS RECEIVE_LOCAL FORWARD"
 WORK = "RUN_BUILTIN RUN_TASK MERGE"
 PRIVILEGES = "USE_PRIVATE_FILES USE_LOGIN RUN_UNCONFINED"
 ENDORSABLE = "SHOW_INSIGHT DECLARE_RULE"
@@ -57,19 +57,19 @@ EXPECTED = {
         f"{PRIVILEGES} DECLARE_RULE ACT_AS_PEER RUN_SHELL RECEIVE_LESSON",
     ),
     Party.POOL_WORKER: (
-        f"{WORK} SHOW_TASK RECEIVE_LOCAL RECEIVE_CONVERSATION",
+        f"{WORK} SHOW_TASK RECEIVE_LOCAL RECEIVE_CONVERSATION FORWARD",
         f"{PRIVILEGES} {ENDORSABLE} EXPORT_INSIGHT PUBLISH_LESSON RUN_SHELL RECEIVE_LESSON",
     ),
     Party.GUEST: (
-        "SHOW_REPLY PUBLISH_LESSON RECEIVE_LOCAL RUN_BUILTIN MERGE",
+        "SHOW_REPLY PUBLISH_LESSON RECEIVE_LOCAL RUN_BUILTIN MERGE FORWARD",
         f"{PRIVILEGES} {ENDORSABLE} EXPORT_INSIGHT SHOW_TASK RUN_TASK RUN_SHELL RECEIVE_LESSON",
     ),
     Party.LINKED: (
-        "SHOW_REPLY SHOW_REPUTABLE_INSIGHT PUBLISH_LESSON MERGE",
+        "SHOW_REPLY SHOW_REPUTABLE_INSIGHT PUBLISH_LESSON MERGE FORWARD",
         f"{PRIVILEGES} {ENDORSABLE} SHOW_TASK RUN_BUILTIN RUN_TASK RUN_SHELL",
     ),
     Party.NON_MEMBER: (
-        "",
+        "FORWARD",
         f"{PRIVILEGES} {ENDORSABLE} {WORK} EXPORT_INSIGHT SHOW_TASK PUBLISH_LESSON RUN_SHELL",
     ),
     Party.FORGE: ("SHOW_TASK PUBLISH_RATING RUN_TASK MERGE", "PUBLISH_LESSON USE_LOGIN"),
@@ -218,3 +218,15 @@ def test_free_word_in_a_heartbeat_is_not_kept(network: Network) -> None:
     network.clock.advance(60_000)
     network.tick("ann")
     assert homes.get_neighbours(ann)["eve"].lifecycle == "other"
+
+
+def test_muted_machine_is_not_one_of_the_users_own() -> None:
+    """SESS-6."""
+    network = Network(["kay", "desk", "lee"])
+    network.roles = {"kay": (OWNER_ROLE, "squad/kay"), "desk": ("squad/kay",)}
+    network.sign_roster(network.members())
+    network.run_rounds(1)
+    kay = network.peers["kay"]
+    assert policy.list_own_machines(kay) == ["desk"]
+    set_muted(kay.home, network.peers["desk"].address)
+    assert policy.list_own_machines(kay) == []

@@ -44,7 +44,8 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secret_files import read_secret
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import find_encryption_key
-from peer.trust.governance.squads import list_own_machines, list_own_squads, list_squad_members
+from peer.trust.governance.squads import list_own_squads, list_squad_members
+from peer.trust.policy import list_own_machines
 from soma_protocol import canonical, wire
 from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.file_encryption import (

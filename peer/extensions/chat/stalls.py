@@ -20,7 +20,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.progress import list_pending_tasks, list_progress_items
 from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.kernel.base.local_peer import LocalPeer
-from peer.trust.governance.squads import list_own_machines
+from peer.trust.policy import list_own_machines
 
 
 def list_stall_items(peer: LocalPeer, others: Sequence[ActionItem]) -> list[ActionItem]:

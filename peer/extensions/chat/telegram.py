@@ -41,7 +41,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secrets import mask_secrets
 from peer.kernel.base.text import one_line
 from peer.kernel.mail.mailbox import Mailbox
-from peer.trust.governance.squads import list_own_machines
+from peer.trust.policy import list_own_machines
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import SomaError
 

@@ -23,8 +23,7 @@ from peer.extensions.tasks.wire.tasks import AGENT
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery.between_ticks import refresh_heartbeats
 from peer.trust.governance.refresh import read_local_documents
-from peer.trust.governance.squads import list_own_machines
-from peer.trust.policy import Action, is_allowed
+from peer.trust.policy import Action, is_allowed, list_own_machines
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
 

@@ -40,7 +40,7 @@ from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count, one_line
 from peer.service.environment import record_user_environment
-from peer.trust.governance.squads import list_own_machines
+from peer.trust.policy import list_own_machines
 from soma_protocol import wire
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace

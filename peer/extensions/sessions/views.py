@@ -13,7 +13,7 @@ from peer.extensions.sessions.storage.agent_sessions import AgentSession, AgentS
 from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.extension_points import list_hooks
-from peer.trust.governance.squads import list_own_machines
+from peer.trust.policy import list_own_machines
 from soma_protocol.records import replace
 
 _STUCK_TEXTS = {

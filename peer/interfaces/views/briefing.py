@@ -28,8 +28,7 @@ from peer.knowledge.insights.models import MAX_SUMMARY_CHARS, label_author
 from peer.knowledge.insights.visibility import build_owner_beliefs
 from peer.knowledge.questions.history import MAX_QUESTIONS, find_closed_ids
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.squads import list_own_machines
-from peer.trust.policy import Action, allows, list_askers
+from peer.trust.policy import Action, allows, list_askers, list_own_machines
 from peer.trust.stewards.verify import list_signed_goals, list_signed_halts
 from soma_protocol.errors import NotFoundError
 from soma_protocol.messages import Insight, Question

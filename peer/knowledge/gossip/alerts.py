@@ -15,8 +15,8 @@ from peer.kernel.storage import state_keys
 from peer.knowledge.gossip.link import Link
 from peer.knowledge.insights.visibility import is_blocked_by_charter
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.muting import is_muted
 from peer.trust.governance.remote_members import ForwardedAuthors
+from peer.trust.policy import Action, allows
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Alert, Item
 from soma_protocol.relay import cluster_of
@@ -113,6 +113,6 @@ def _should_forward(link: Link, alert: Item) -> bool:
         and (head.expires is None or head.expires > link.peer.clock.wall_ms())
         and not home.relays.filter_seen([alert.id])
         and not link.find_unlinked_items([alert.id])
-        and not is_muted(home, head.author)
+        and allows(link.peer, Action.FORWARD, head.author)
         and not is_blocked_by_charter(link.remote, head.author, Alert.kind)
     )

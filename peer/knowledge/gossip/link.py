@@ -16,9 +16,9 @@ from peer.kernel.storage.knowledge.relays import ItemSource
 from peer.kernel.storage.paths import get_home_root, list_identities
 from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import Authorization, get_authorization
-from peer.trust.governance.muting import is_muted
 from peer.trust.governance.refresh import refresh_documents
 from peer.trust.governance.remote_members import ForwardedAuthors, fetch_author_roster
+from peer.trust.policy import Action, allows
 from soma_protocol import canonical, limits
 from soma_protocol.errors import ShareError
 from soma_protocol.messages import Alert, Answer, Body, Item, ItemHead, build_item
@@ -271,7 +271,8 @@ def store_forwarded_alert(peer: LocalPeer, alert: Item, bridge: str) -> None:
         max_problems = MAX_PROBLEMS_PER_BRIDGE
         home.problems.resolve(kind, now_ms, subject, reporter)
     open_count = sum(problem.bridge == bridge for problem in home.relays.list_alert_problems())
-    if alert.body.severity != "info" and open_count < max_problems and not is_muted(home, author):
+    is_wanted = alert.body.severity != "info" and allows(peer, Action.FORWARD, author)
+    if is_wanted and open_count < max_problems:
         line = " ".join(alert.body.text.split())[:300]
         text = f"{authors.label_author(alert.id, author)} via {peer.short_name(bridge)}: {line}"
         home.problems.open_or_update(

@@ -19,8 +19,8 @@ from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage import state_keys
 from peer.knowledge.gossip.link import Link
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.muting import is_muted
 from peer.trust.governance.remote_members import fetch_remote_roster
+from peer.trust.policy import Action, allows
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Item, Note, Relay
@@ -151,7 +151,7 @@ def _is_blocked(link: Link, mail: RelayedMail) -> bool:
     """Return whether the author is muted or the source's charter forbids forwarding the mail."""
     kind = mail.encrypted.item_kind
     evaluate = get_authorization(link.remote).policy.evaluate
-    return is_muted(link.peer.home, mail.author, []) or (
+    return not allows(link.peer, Action.FORWARD, mail.author) or (
         kind is not None and evaluate("forward", kind).verdict == "forbidden"
     )
 

@@ -31,7 +31,8 @@ from peer.knowledge.gossip.link import Link, get_target_id, has_body
 from peer.knowledge.gossip.priority import PriorityQuota, Reserve
 from peer.knowledge.insights.visibility import filter_visible
 from peer.knowledge.questions.history import find_closed_ids
-from peer.trust.governance.muting import is_muted
+from peer.trust.governance.muting import list_muted
+from peer.trust.policy import Action, allows
 from soma_protocol import DAY_MS
 from soma_protocol.knowledge import OPINION_EDGES, EdgeKind, IncomingEdge
 from soma_protocol.messages import Answer, Dispute, Endorsement, Insight, Question, Retraction
@@ -156,8 +157,10 @@ class Selection:
                     continue
                 if node.kind == Retraction.kind:
                     self._choose_retraction(node)
-                elif node.id not in visible_ids or is_muted(
-                    self._peer.home, node.author, topics[node.row_id]
+                elif (
+                    node.id not in visible_ids
+                    or not allows(self._peer, Action.FORWARD, node.author)
+                    or not set(topics[node.row_id]).isdisjoint(list_muted(self._peer.home))
                 ):
                     continue
                 elif node.kind in OPINION_KINDS:

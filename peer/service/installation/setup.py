@@ -27,8 +27,8 @@ from peer.service.installation.uninstall import set_aside_local_network
 from peer.service.scheduling import install, service, systemd
 from peer.service.scheduling.crontab import is_cron_running
 from peer.service.scheduling.host import Host
-from peer.trust.governance.squads import list_own_machines
 from peer.trust.membership.pending_join import check_join
+from peer.trust.policy import list_own_machines
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record
 

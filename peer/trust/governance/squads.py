@@ -99,11 +99,6 @@ def find_owner_squad(peer: LocalPeer) -> str:
     return next((squad for squad in list_own_squads(peer) if is_owner_squad(peer, squad)), "")
 
 
-def list_own_machines(peer: LocalPeer) -> list[str]:
-    """Return the short names of the local user's other machines."""
-    return [name for name in list_squad_members(peer, find_owner_squad(peer)) if name != peer.name]
-
-
 def describe_squad(peer: LocalPeer, squad: str) -> str:
     """Return a squad's label for the user, such as "squad dev" or "your machines"."""
     if not is_owner_squad(peer, squad):

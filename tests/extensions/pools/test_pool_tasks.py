@@ -38,7 +38,7 @@ from peer.kernel.base.encryption.keyring import find_cluster_key, get_writing_ke
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery.spending import list_usage_by_member
 from peer.kernel.mail.send import build_insight, send_items
-from peer.trust.governance.squads import list_own_machines
+from peer.trust.policy import list_own_machines
 from peer.trust.stewards.halts import sign_halt
 from peer.trust.stewards.squads import set_coordinator
 from peer.trust.stewards.tickets import cancel_ticket

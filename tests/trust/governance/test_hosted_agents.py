@@ -10,7 +10,7 @@ import pytest
 from peer.kernel.base import keys
 from peer.kernel.delivery.card import publish_card
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.squads import list_own_machines
+from peer.trust.policy import list_own_machines
 from soma_protocol.governance.documents import Member, MemberKey, Roster
 from tests.support.agent_machines import Machine, create_laptop
 

@@ -23,7 +23,7 @@ from peer.knowledge.gossip.appraisal import filter_exportable
 from peer.knowledge.gossip.link import Link
 from peer.knowledge.questions.history import find_closed_ids
 from peer.knowledge.questions.lookup import match_stored_insights
-from peer.trust.governance.muting import is_muted
+from peer.trust.policy import Action, allows
 from soma_protocol import canonical, limits
 from soma_protocol.relay import cluster_of
 
@@ -86,7 +86,9 @@ class AnsweringRouter(Router):
         original = knowledge.get(question.id)
         if room <= 0 or original is None or find_closed_ids(link.peer, [original]):
             return []
-        if any(is_muted(end.home, question.author) for end in (link.peer, link.remote)):
+        if not all(
+            allows(end, Action.FORWARD, question.author) for end in (link.peer, link.remote)
+        ):
             return []
         matches = match_stored_insights(link.remote, question, self._filter_eligible)
         best = self._select_best([node for node, _ in matches])

@@ -39,7 +39,7 @@ from peer.knowledge.gossip.link import Link
 from peer.knowledge.questions.history import is_discredited, is_disputed
 from peer.knowledge.questions.lookup import match_stored_insights
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.muting import is_muted
+from peer.trust.policy import Action, allows
 from soma_protocol import canonical
 from soma_protocol.errors import (
     INVALID_FILE_ERRORS,
@@ -110,7 +110,8 @@ class Router(QuestionRouter):
             granted = list_bridge_links(remote, bridge)
             links |= granted
             address = remote.full_address(bridge)
-            if not granted or is_muted(remote.home, address) or is_discredited(remote, address):
+            is_bridge = granted and allows(remote, Action.FORWARD, address)
+            if not is_bridge or is_discredited(remote, address):
                 continue
             with suppress(RuleError):
                 data = remote.home.state.get(SKETCH_FILE[bridge])

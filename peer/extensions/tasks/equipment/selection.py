@@ -32,8 +32,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secrets import mask_own_secrets
 from peer.kernel.storage.paths import make_private_folder, write_private
 from peer.service.environment import load_account
-from peer.trust.governance.squads import list_own_machines
-from peer.trust.policy import Action
+from peer.trust.policy import Action, list_own_machines
 
 MAX_SENT_BYTES = 4 << 20
 NOT_SENT = Lack(

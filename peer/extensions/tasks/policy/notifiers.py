@@ -15,9 +15,9 @@ from peer.trust.governance.squads import (
     is_owner_squad,
     is_pool_worker,
     list_common_squads,
-    list_own_machines,
     list_squads_of,
 )
+from peer.trust.policy import list_own_machines
 from soma_protocol.governance.documents import STEWARD_ROLE
 
 

@@ -16,12 +16,8 @@ from peer.extensions.tasks.wire.task_messages import TaskSubmission
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_policy
-from peer.trust.governance.squads import (
-    find_squad_coordinator,
-    is_pool_worker,
-    list_own_machines,
-    list_squad_members,
-)
+from peer.trust.governance.squads import find_squad_coordinator, is_pool_worker, list_squad_members
+from peer.trust.policy import list_own_machines
 from soma_protocol import canonical
 from soma_protocol.records import replace
 

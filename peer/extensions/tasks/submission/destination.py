@@ -34,12 +34,8 @@ from peer.extensions.tasks.wire.tasks import LOCAL_ONLY_METHODS, PLAN
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.delivery.between_ticks import refresh_heartbeats
-from peer.trust.governance.squads import (
-    find_owner_squad,
-    is_pool_worker,
-    list_own_machines,
-    list_squad_pools,
-)
+from peer.trust.governance.squads import find_owner_squad, is_pool_worker, list_squad_pools
+from peer.trust.policy import list_own_machines
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
 

@@ -69,9 +69,9 @@ from peer.trust.governance.secret_screening import refuse_closed_path, refuse_se
 from peer.trust.governance.squads import (
     find_owner_squad,
     find_squad_coordinator,
-    list_own_machines,
     list_squad_members,
 )
+from peer.trust.policy import list_own_machines
 from soma_protocol import canonical, wire
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.names import get_worker_pool

@@ -47,7 +47,8 @@ from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
 from peer.interfaces.mcp.toolbox import Toolbox
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.refresh import read_local_documents
-from peer.trust.governance.squads import list_own_machines, list_squad_members
+from peer.trust.governance.squads import list_squad_members
+from peer.trust.policy import list_own_machines
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
 

@@ -34,7 +34,8 @@ from peer.interfaces.web.operation_forms import submit_form
 from peer.kernel.base.text import Row
 from peer.kernel.storage.paths import expand_user_path
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.squads import is_owner_squad, list_own_machines
+from peer.trust.governance.squads import is_owner_squad
+from peer.trust.policy import list_own_machines
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 
 MAX_LOG_BYTES = 40_000
