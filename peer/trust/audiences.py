@@ -18,7 +18,15 @@ from peer.trust.governance.squads import (
     is_owner_squad,
     list_squads_of,
 )
-from peer.trust.policy import OUTSIDERS, OWN_PEERS, Action, build_classifier, is_allowed
+from peer.trust.policy import (
+    OUTSIDERS,
+    OWN_PEERS,
+    Action,
+    Party,
+    build_classifier,
+    classify,
+    is_allowed,
+)
 from soma_protocol import canonical
 from soma_protocol.messages import Item, Restriction, Sharing
 from soma_protocol.records import replace
@@ -73,7 +81,7 @@ def may_read_restricted(peer: LocalPeer, reader: str, restriction: Restriction) 
 def may_have_read(peer: LocalPeer, reader: str, restriction: Restriction) -> bool:
     """Return whether a peer is one of an item's readers, or was until the sharing ended."""
     return may_read_restricted(peer, reader, restriction) or any(
-        peer.home.state.get(get_sharing_key(peer, replace(restriction, squad=squad)))
+        get_sharing_version(peer, replace(restriction, squad=squad))
         and build_classifier(peer).classify_for(reader, restriction.owner) not in OUTSIDERS
         for squad in list_machine_squads(peer, reader)
     )
@@ -88,30 +96,42 @@ def list_reading_squads(peer: LocalPeer, restriction: Restriction) -> list[str]:
 
 def list_shares(peer: LocalPeer) -> list[tuple[str, ...]]:
     """Return the user, the squad and the repository (or "") of each decision to share in effect."""
+    return [scope for scope, version in _load_versions(peer).items() if version % 2]
+
+
+def _load_versions(peer: LocalPeer) -> dict[tuple[str, ...], int]:
+    """Return the highest `Sharing.version` by user, squad and repository (or "").
+
+    A decision to share whose key is no longer trusted counts as the next version, which ends it.
+    """
     state = peer.home.state
-    return [
-        tuple(suffix.split(" ", 2))
-        for suffix in state.list_suffixes(state_keys.SHARING_VERSION)
-        if state.get(state_keys.SHARING_VERSION[suffix]) % 2
-    ]
+    versions: dict[tuple[str, ...], int] = {}
+    for suffix in state.list_suffixes(state_keys.SHARING_VERSION):
+        user, squad, author, key, repository = suffix.split(" ", 4)
+        version = state.get(state_keys.SHARING_VERSION[suffix])
+        if version % 2 and classify(peer, author, key) is Party.UNKNOWN:
+            version += 1
+        scope = (user, squad, repository)
+        versions[scope] = max(version, versions.get(scope, 0))
+    return versions
 
 
 def list_former_squads(peer: LocalPeer, restriction: Restriction) -> list[str]:
     """Return the sorted squads that could read the items with a restriction until sharing ended."""
     scope = (identify_user(peer, restriction.owner), restriction.repository or "")
-    keys = peer.home.state.list_suffixes(state_keys.SHARING_VERSION)
-    decisions = (key.split(" ", 2) for key in keys)
-    squads = {squad for user, squad, name in decisions if (user, name) == scope}
+    squads = {squad for user, squad, name in _load_versions(peer) if (user, name) == scope}
     return sorted(squads.difference(list_reading_squads(peer, restriction)))
 
 
-def get_sharing_key(peer: LocalPeer, restriction: Restriction) -> state_keys.IntKey:
-    """Return the key of the latest `Sharing.version` for an owner, a squad and a repository."""
+def get_sharing_version(peer: LocalPeer, restriction: Restriction) -> int:
+    """Return the `Sharing.version` in effect for an owner, a squad and a repository, or 0."""
     user = identify_user(peer, restriction.owner)
-    return state_keys.SHARING_VERSION[f"{user} {restriction.squad} {restriction.repository or ''}"]
+    return _load_versions(peer).get(
+        (user, restriction.squad or "", restriction.repository or ""), 0
+    )
 
 
-def apply_sharing(peer: LocalPeer, item: Item) -> None:
+def apply_sharing(peer: LocalPeer, item: Item, signing_key: str | None) -> None:
     """Record a decision if its owner made it in person (READER-4). Requires a transaction."""
     head, body = item.head, item.body
     if not (isinstance(body, Sharing) and head.restriction and head.restriction.squad):
@@ -120,7 +140,9 @@ def apply_sharing(peer: LocalPeer, item: Item) -> None:
         head.is_by_user
         and _find_machine(peer, head.author) == head.restriction.owner == head.author
     ):
-        key = get_sharing_key(peer, head.restriction)
+        scope = f"{identify_user(peer, head.author)} {head.restriction.squad}"
+        suffix = f"{scope} {head.author} {signing_key} {head.restriction.repository or ''}"
+        key = state_keys.SHARING_VERSION[suffix]
         peer.home.state.put(key, max(body.version, peer.home.state.get(key)))
 
 

@@ -261,3 +261,39 @@ def test_an_agents_search_finds_a_lesson_only_for_its_readers(
     agent.caller = Caller(program="turn")
     hits = search_knowledge(agent, Query(text="zebra")).hits
     assert [hit.id for hit in hits] == [lesson_id] * is_found
+
+
+def test_a_retraction_reaches_a_former_reader_only_if_that_got_the_lesson(network: Network) -> None:
+    """READER-3."""
+    earlier_id = learn(network, "kay")
+    share(network, "kay")
+    share(network, "kay", 2)
+    later_id = learn(network, "kay", replace(LESSON, text="Prices are in the okapi file."))
+    retract_item(network.peers["kay"], earlier_id, "it is outdated")
+    retract_item(network.peers["kay"], later_id, "the okapi file is gone")
+    network.run_rounds(2)
+    assert not list_shown(network, "lee")
+    assert list_holders(network, "okapi") == {"kay", "desk"}
+
+
+@pytest.mark.parametrize("author", ["kay", "desk"])
+def test_a_share_ends_when_its_key_is_compromised(network: Network, author: str) -> None:
+    """READER-4."""
+    share(network, "desk")
+    network.rekey("desk", "compromised")
+    network.run_rounds(3)
+    learn(network, author)
+    assert list_holders(network) == {"kay", "desk"}
+    share(network, "kay", 3)
+    assert list_holders(network) == {"kay", "desk", "lee"}
+
+
+def test_a_share_outlasts_a_new_key_and_another_members_decision(network: Network) -> None:
+    """READER-4."""
+    share(network, "desk")
+    network.rekey("desk")
+    network.run_rounds(3)
+    share(network, "lee", 2)
+    share(network, "lee", 2, owner="kay")
+    learn(network, "kay")
+    assert list_holders(network) == {"kay", "desk", "lee"}

@@ -23,6 +23,7 @@ from peer.kernel.delivery import pushes
 from peer.kernel.delivery.pending import send_messages
 from peer.kernel.delivery.remote_epochs import get_ended_epochs
 from peer.kernel.item_kinds import load_stored_item
+from peer.kernel.storage import state_keys
 from peer.trust import audiences
 from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import get_authorization
@@ -38,6 +39,7 @@ from soma_protocol.messages import (
     Item,
     ItemHead,
     Restriction,
+    Retraction,
     Sharing,
     build_item,
     item_hash,
@@ -93,7 +95,7 @@ def store_restricted(peer: LocalPeer, item: Item) -> None:
         peer.home.outgoing.count_action("notice", decision.effect, decision.kind)
     peer.home.restricted.add_own(item, peer.clock.wall_ms())
     ingest.ingest_knowledge(peer, item, RESTRICTED)
-    audiences.apply_sharing(peer, item)
+    audiences.apply_sharing(peer, item, peer.signer.key)
 
 
 def find_blocking_rule(peer: LocalPeer, kind: str, audience: str, *, by_user: bool) -> str:
@@ -111,14 +113,36 @@ def _may_copy(peer: LocalPeer, item: Item, reader: str) -> bool:
     if isinstance(item.body, Erasure):
         return audiences.may_have_read(peer, reader, head.restriction)
     # The reader might not get the later decision, whose author can be offline or removed.
-    if isinstance(item.body, Sharing) and item.body.version < peer.home.state.get(
-        audiences.get_sharing_key(peer, head.restriction)
+    if isinstance(item.body, Sharing) and item.body.version < audiences.get_sharing_version(
+        peer, head.restriction
     ):
         return False
-    if not audiences.may_read_restricted(peer, reader, head.restriction):
+    if not (
+        audiences.may_read_restricted(peer, reader, head.restriction)
+        or _retracts_copy(peer, item, reader)
+    ):
         return False
     is_owner = audiences.have_same_user(peer, reader, head.restriction.owner)
     return is_owner or not find_blocking_rule(peer, head.kind, reader, by_user=head.is_by_user)
+
+
+def _retracts_copy(peer: LocalPeer, item: Item, reader: str) -> bool:
+    """Return whether an item retracts one that a former reader got. Its reason may quote that."""
+    head = item.head
+    assert head.restriction is not None
+    target = peer.home.restricted.get(head.re or "") if isinstance(item.body, Retraction) else None
+    return (
+        target is not None
+        and canonical.decode(target)["at"] <= peer.home.state.get(_get_copy_key(head, reader))
+        and audiences.may_have_read(peer, reader, head.restriction)
+    )
+
+
+def _get_copy_key(head: ItemHead, reader: str) -> state_keys.IntKey:
+    """Return the key of the time of a reader's latest item with the same restriction."""
+    scope = head.restriction
+    assert scope is not None
+    return state_keys.LATEST_COPY_AT[f"{reader} {scope.owner} {scope.squad} {scope.repository}"]
 
 
 def queue_copies(peer: LocalPeer, *, may_wait: bool = False) -> list[str]:
@@ -137,7 +161,11 @@ def queue_copies(peer: LocalPeer, *, may_wait: bool = False) -> list[str]:
             continue
         with peer.home.transaction():
             items = (load_stored_item(data, True) for data in store.take_new(reader, stamp))
-            wrappers = list(_wrap(peer, (item for item in items if _may_copy(peer, item, reader))))
+            copies = [item for item in items if _may_copy(peer, item, reader)]
+            for item in copies:
+                if not isinstance(item.body, Erasure | Retraction):
+                    peer.home.state.put(_get_copy_key(item.head, reader), item.head.at)
+            wrappers = list(_wrap(peer, copies))
             peer.home.sent.add(wrappers, reader, peer.clock.wall_ms())
             for wrapper in wrappers if may_wait else ():
                 pushes.defer_item(peer, wrapper.id)
@@ -215,7 +243,7 @@ def unwrap_copies(peer: LocalPeer, wrapper: Item) -> list[Item]:
         if isinstance(item.body, Erasure):
             home.erasures.erase(author, item.body.items, home.state.age_days, is_local=False)
         if isinstance(item.body, Sharing):
-            audiences.apply_sharing(peer, item)
+            audiences.apply_sharing(peer, item, home.messages.get(wrapper.id, cancelled=True).key)
     home.restricted.empty_wrapper(wrapper)
     erased = home.erasures.get_erased_hashes(author)
     return [item for item in new_items if item.hash not in erased]

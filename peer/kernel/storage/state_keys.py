@@ -63,9 +63,10 @@ PURGE_PENDING = IntKey("purge_pending")  # A flag: erased text may still be in t
 LAST_BRIDGE = KeyFamily(TextKey, "last_bridge")  # By the remote peer whose mail it brought.
 LAST_RESTRICTED_ROW_ID = IntKey("last_restricted_row_id")  # Of the local peer's items.
 COPY_POSITION = KeyFamily(TextKey, "copy_position")  # By reader: a stamp and a row id.
+LATEST_COPY_AT = KeyFamily(IntKey, "latest_copy_at")  # By reader and restriction: an item's time.
 
 # Owned by peer.trust.audiences.
-SHARING_VERSION = KeyFamily(IntKey, "sharing_version")  # By user, squad and repository.
+SHARING_VERSION = KeyFamily(IntKey, "sharing_version")  # By user, squad, signer and repository.
 
 # Owned by peer.trust.membership.
 NETWORK_MARKER = BytesKey("network_marker")  # A copy of NETWORK.json.

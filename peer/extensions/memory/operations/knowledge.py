@@ -230,7 +230,7 @@ def _sign_decision(peer: LocalPeer, repository: str | None, squad: str, *, end: 
     check_may_send(peer)
     restriction = Restriction(owner=peer.address, repository=repository, squad=squad)
     with peer.home.transaction():
-        version = peer.home.state.get(audiences.get_sharing_key(peer, restriction))
+        version = audiences.get_sharing_version(peer, restriction)
         if version % 2 == end:
             body = Sharing(version=version + 1)
             queue_publication(peer, body, is_automatic=False, restriction=restriction)
