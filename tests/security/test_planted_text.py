@@ -8,10 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from peer.trust.policy import Party
+from peer.trust.governance.muting import set_muted
+from peer.trust.policy import Party, classify
 from soma_protocol.messages import BODY_TYPES_BY_KIND
 from tests.support.planting.trial import TRUSTED, Trial
-from tests.support.planting.world import USER, World, open_world
+from tests.support.planting.world import AGENT, USER, World, open_world
 
 
 @pytest.fixture
@@ -20,11 +21,25 @@ def world(tmp_path: Path) -> Iterator[World]:
         yield world
 
 
-@pytest.mark.parametrize("party", [Party.GUEST, Party.LINKED], ids=lambda party: party.name)
+@pytest.mark.parametrize(
+    "party",
+    [Party.GUEST, Party.LINKED, Party.NON_MEMBER, Party.UNKNOWN],
+    ids=lambda party: party.name,
+)
 def test_text_of_an_untrusted_party_reaches_no_exit(world: World, party: Party) -> None:
-    trial = Trial(world, party)
+    if party is Party.UNKNOWN:
+        world.authors[party] = world.authors[Party.TEAMMATE]
+        for name in (USER, AGENT):
+            set_muted(world.peers[name].home, world.authors[party].address)
+    # Only a member's files are read, so a guest plants them and is then removed.
+    trial = Trial(world, Party.GUEST if party is Party.NON_MEMBER else party)
     trial.plant_items(BODY_TYPES_BY_KIND)
     trial.plant_files()
+    if party is Party.NON_MEMBER:
+        guest = world.authors[Party.GUEST]
+        world.sign_roster(world.members() | {guest.name: {guest.signer.key: "retired"}})
+        world.sync(USER, AGENT)
+        assert classify(world.user, guest.address) is party
     assert world.processes == []
     trial.exits.take_turn()
     trial.exits.run_commands()
