@@ -31,6 +31,7 @@ from peer.kernel.mail.mailbox import POLL_TIMEOUT_S
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import diagnose_unwritable_disk
 from peer.kernel.storage.problems import OUTAGE_REMEDY, Problem
+from peer.service import marks
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import has_agents
 from peer.trust.governance.refresh import read_local_documents, verify_marker
@@ -59,6 +60,7 @@ def list_action_items(
         read_local_documents(peer)
         items += filter(None, [find_outage(peer)])
         items += _list_admissions(peer)
+        items += _list_stopped_sync(peer)
     elif outage := peer.home.problems.get_outage():
         items.append(_convert_problem(peer, outage))
     items += _list_own_items(peer, summarize=summarize)
@@ -137,6 +139,26 @@ def _list_failed_tick(peer: LocalPeer) -> Iterator[ActionItem]:
         text = one_line(f"the last tick failed{error}", 300)
         remedy = "try `peer tick` again, and run `peer doctor` if it still fails"
         yield make_action_item(peer, "tick_failed", "", text, remedy, failed_ms, "critical")
+
+
+def _list_stopped_sync(peer: LocalPeer) -> Iterator[ActionItem]:
+    """Yield an item if the service or the job that the user has set up does not run the peer."""
+    folder = peer.folder
+    # A sandbox may hide the scheduler, and a tick should not start a process to ask it.
+    if folder is None or peer.caller.is_agent or peer.is_ticking or marks.is_served(folder):
+        return
+    is_enabled = marks.has_mark(folder, marks.ENABLED)
+    if not (is_enabled or marks.has_mark(folder, marks.SCHEDULED)):
+        return
+    from peer.service.scheduling.install import is_synced_in_background
+
+    remedy = "run `peer doctor --fix`"
+    if not is_synced_in_background(folder):
+        text = "nothing syncs this peer: no service runs, and no job is scheduled"
+        yield make_action_item(peer, "not_syncing", "", text, remedy)
+    elif is_enabled:
+        text = "the service is stopped"
+        yield make_action_item(peer, "service_stopped", "", text, remedy, severity="warn")
 
 
 def _list_agent_items(peer: LocalPeer) -> Iterator[ActionItem]:

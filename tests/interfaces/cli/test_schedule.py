@@ -7,6 +7,7 @@ import subprocess
 import sys
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -15,7 +16,7 @@ from peer.kernel.storage import open_home_in, state_keys
 from peer.service import marks
 from peer.service.scheduling import service
 from peer.service.scheduling.host import Host, SchedulerError
-from peer.service.scheduling.install import install_schedule
+from peer.service.scheduling.install import install_schedule, list_jobs
 from peer.service.scheduling.launchd import Launchd
 from tests.support import homes
 from tests.support.peer_cli import NAMES, PeerCli, make_network
@@ -226,3 +227,21 @@ def test_default_schedule_fails_and_removes_a_test_job_that_never_reports(
 def test_schedule_install_creates_a_private_log_for_cron(peer: PeerCli) -> None:
     log = Path(peer("config", "schedule", "5m", "--scheduler", "cron", "--json").json["log"])
     assert log.stat().st_mode & 0o777 == 0o600
+
+
+def test_status_reports_a_stopped_service_and_a_missing_job(peer: PeerCli) -> None:
+    def list_kinds() -> list[str]:
+        return [item["kind"] for item in peer("status", "--json").json["action_items"]]
+
+    peer("config", "schedule", "5m", "--scheduler", "cron")
+    assert list_kinds() == []
+    marks.set_mark(str(peer.get_peer_dir("core")), marks.ENABLED)
+    assert list_kinds() == ["service_stopped"]
+    with patch.dict(os.environ, peer.env):
+        for job in list(list_jobs()):
+            job.remove()
+    assert list_kinds() == ["not_syncing"]
+    marks.set_mark(str(peer.get_peer_dir("core")), marks.ENABLED, is_set=False)
+    assert list_kinds() == ["not_syncing"]
+    peer("config", "schedule", "never")
+    assert list_kinds() == []
