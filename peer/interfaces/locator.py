@@ -167,6 +167,8 @@ class Locator:
             matches = [entry for entry in matches if entry[1].network == network] or matches
         if len({folder for folder, _ in matches}) == 1:  # A steward's own cluster is listed first.
             return matches[0]
+        if not (matches or name or self.network or self._has_identities()):
+            role = "peers"  # Setup creates both, and a new user knows nothing of stewards.
         noun = "steward's key" if role == "stewards" else "peer"
         if not matches:
             subject = f"{noun} {name}" if name else noun
@@ -182,6 +184,10 @@ class Locator:
             )
         shares = ", ".join(identity.share for _, identity in matches)
         raise UsageError(f"{names[0]} is in several networks; select one with --network: {shares}")
+
+    def _has_identities(self) -> bool:
+        roles: tuple[IdentityRole, ...] = ("peers", "stewards")
+        return any(paths.list_identities(self.home, role) for role in roles)
 
     def _suggest_remedy(self, role: IdentityRole, name: str | None) -> str:
         """Return the advice to show when no identity matches."""

@@ -80,7 +80,7 @@ def test_join_status_and_admit_commands_suggest_the_same_command_to_admit_a_new_
 
 
 def test_steward_key_restored_from_backup_can_sign_a_halt(peer: PeerCli, laptop: PeerCli) -> None:
-    assert "ask a steward" in laptop("halt", code=3).stderr
+    assert "`peer setup`" in laptop("halt", code=3).stderr
     restore = ("steward", "restore", str(peer.base / "safe"))
     laptop(*restore, code=2)
     assert "peer steward restore" in peer("steward", "backup", "safe").stdout
@@ -232,3 +232,11 @@ def test_doctor_warns_if_the_schedule_needs_a_stopped_cron_daemon(peer: PeerCli)
         row["check"]: row["severity"] for row in peer.run(["doctor", "--json"]).json["checks"]
     }
     assert checks["schedule"] == ("ok" if is_cron_running() else "warn")
+
+
+@pytest.mark.parametrize("command", ["charter goal add Ship", "halt"])
+def test_signing_command_before_setup_suggests_setup(tmp_path: Path, command: str) -> None:
+    error = PeerCli(tmp_path).run(command.split()).stderr.replace(str(tmp_path), "")
+    assert "`peer setup`" in error
+    assert "steward" not in error
+    assert "agent pause" not in error

@@ -6,6 +6,7 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import build_command, print_operation_result
 from peer.interfaces.cli.signing import open_key_ring, open_signing_with_ring
 from peer.interfaces.operations.halt import halt
+from peer.kernel.storage.paths import list_identities
 from soma_protocol.errors import NotFoundError
 
 
@@ -13,6 +14,8 @@ def _halt(invocation: Invocation, passphrase_file: str | None, **arguments: obje
     try:
         ring = open_key_ring(invocation, passphrase_file)
     except NotFoundError as error:
+        if not list_identities(invocation.home, "peers", errors=[]):
+            raise
         raise NotFoundError(
             f"{error}. To stop this machine's agents without a key, run `peer agent pause --all`"
         ) from error
