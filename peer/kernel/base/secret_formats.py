@@ -52,6 +52,16 @@ _PREFIXED_TOKEN = (
     # An identifier with such a prefix has no long run of letters and digits.
     + r"(?=[\w+/=-]{0,60}\d)(?=[\w+/=-]{0,60}[A-Za-z0-9]{16})[\w+/=-]{22,}"
 )
+_ASSIGNED_SECRET = (
+    r"(?i:password|passwd|secret|(?<!page)(?<!page_)(?<!next)(?<!next_)token"
+    r"|(?:api|secret|access|private)_?key)[\"']?[ \t]*[=:][ \t]*[\"'`]?"
+    # The value starts with a long run in which letters and digits alternate. It is neither made of
+    # words and numbers, as `base64UrlSha256` is, nor a call.
+    r"(?=[^\W_]{0,60}?[A-Za-z]\d{1,60}[A-Za-z]{1,60}\d)"
+    r"(?!(?:[A-Za-z][a-z]{2,}(?![a-z])|\d+(?!\d))+\b|[\w.]+\()"
+    r"(?P<secret>[^\W_]{12}[^\s\"'`,;&]*)"
+)
+_SECRET_NAME_PARTS = ("assw", "ASSW", "ecret", "ECRET", "oken", "OKEN", "_key", "Key", "KEY")
 
 # Each entry has a description, literal markers of which a match contains one, and a pattern. If the
 # pattern has a group named `secret`, only that part is masked.
@@ -136,6 +146,7 @@ _FORMATS: tuple[_Format, ...] = (
     ),
     ("a JSON Web Token", (".eyJ",), r"(?<![\w-])eyJ[\w-]{10,}\.eyJ[\w-]{10,}\.[\w-]{16,}"),
     ("a password in a URL", ("@",), _URL_PASSWORD),
+    ("a password or token", _SECRET_NAME_PARTS, _ASSIGNED_SECRET),
 )
 
 

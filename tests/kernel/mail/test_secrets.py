@@ -54,6 +54,7 @@ SECRETS = (
         for kind in ("", "RSA ", "EC ", "OPENSSH ")
     ),
     *(prefix + FILLER[:40] for prefix in ("lin_api_", "glsa_", "sbp_", "dp.pt.", "ATATT3")),
+    *(label + FILLER[:12] for label in ("DB_PASSWORD=", '"apiKey": "', "token: ", "secret = '")),
     "dapi" + FILLER[:32].lower(),
     "Authorization: Bearer " + FILLER[:32],
     "https://example.org/backup?sv=1&sig=" + FILLER[:46],
@@ -87,6 +88,10 @@ def test_known_format_is_found_and_masked(secret: str) -> None:
         "Authorization: Bearer YOUR_API_TOKEN_FROM_THE_DASHBOARD_2",
         "ntn_satellite_link_budget_v2_report, r8_register_is_saved_before_call_64",
         b64encode(f"-----BEGIN CERTIFICATE-----\n{FILLER}".encode()).decode(),
+        "password = get_password(), token = base64UrlSha256, secret = s3v4SignedUrl(key)",
+        "DB_PASSWORD=${DB_PASSWORD} API_KEY=your-api-key-123 SECRET=<a1b2c3d4e5f6> TOKEN=changeme",
+        "cache_key=563f3a7c9d1e, next_page_token=563f3a7c9d1e, max_tokens=100000000000",
+        "The password: administrator. SECRET=/run/563f3a7c9d1e, token == s3v4SignedUrl",
         "call hf_hub_download, and set npm_config_registry",
     ],
 )
