@@ -285,3 +285,12 @@ def test_bridge_of_a_removed_link_loses_the_key_if_the_user_agrees(
     key = get_writing_key(network.peers["core"])
     assert key is not None
     assert (find_cluster_key(network.peers[name], key.id) is None) == agrees
+
+
+@pytest.mark.integration
+def test_link_says_that_a_receiver_has_to_tick(
+    lab: ClusterCli, plant: ClusterCli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(link, "should_service_run", lambda folder: True)
+    result = lab("network", "link", "add", str(plant.share), *invite_bridge(plant, "lab.eu"))
+    assert "at its next tick" in result.stdout

@@ -144,7 +144,7 @@ def _schedule_bridge(invocation: Invocation) -> str:
     with closing(host.home):
         update_service_demand(host)
     if is_served(folder) or should_service_run(folder):
-        return "this machine runs the bridge, and forwards within seconds while it is on"
+        return "this machine forwards while it is on; a peer gets insights at its next tick"
     return "this machine forwards only when you run `peer tick` or `peer run`"
 
 
