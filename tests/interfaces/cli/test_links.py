@@ -10,6 +10,7 @@ import pytest
 
 from peer.interfaces.cli.commands.network import link
 from peer.kernel.base.encryption.keyring import find_cluster_key, get_writing_key
+from peer.service import marks
 from peer.trust.stewards.admission import list_foreign_guests, unlink_cluster
 from tests.support.links import ClusterCli, invite_bridge, link_clusters, make_linked_clusters
 from tests.support.web_client import WebClient
@@ -288,9 +289,8 @@ def test_bridge_of_a_removed_link_loses_the_key_if_the_user_agrees(
 
 
 @pytest.mark.integration
-def test_link_says_that_a_receiver_has_to_tick(
-    lab: ClusterCli, plant: ClusterCli, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(link, "should_service_run", lambda folder: True)
-    result = lab("network", "link", "add", str(plant.share), *invite_bridge(plant, "lab.eu"))
+def test_link_says_that_a_receiver_has_to_tick(lab: ClusterCli, plant: ClusterCli) -> None:
+    code = invite_bridge(plant, "lab.eu")
+    marks.set_mark(str(next(lab.home.glob("peers/kay.*"))), marks.REQUESTED)
+    result = lab("network", "link", "add", str(plant.share), *code)
     assert "at its next tick" in result.stdout
