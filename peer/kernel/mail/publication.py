@@ -12,6 +12,7 @@ from contextlib import suppress
 
 from peer.kernel.base import ingest
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.secrets import SecretDetector
 from peer.kernel.delivery.send import publish_feed
 from peer.kernel.delivery.write_heartbeat import publish_heartbeat
 from peer.kernel.item_kinds import load_stored_item
@@ -34,6 +35,7 @@ def queue_publication(
     is_automatic: bool,
     re: str | None = None,
     restriction: Restriction | None = None,
+    detector: SecretDetector | None = None,
 ) -> str:
     """Queue an item for its readers, or hold it for a steward's approval, and return its id.
 
@@ -43,12 +45,13 @@ def queue_publication(
         is_automatic: Whether no person asked for this item. Its secrets are then masked.
         re: The id of the item that it refers to.
         restriction: Its readers. Defaults to the result of `choose_restriction`.
+        detector: The detector of secrets, if several items share one.
 
     Raises:
         HumanNeededError: The charter forbids the item. Nothing is stored.
         SomaError: A budget or the queue of approval requests is full. Nothing is stored.
     """
-    body = screen_body(peer, body, is_automatic=is_automatic)
+    body = screen_body(peer, body, is_automatic=is_automatic, detector=detector)
     restriction = restriction or choose_restriction(peer, body, re)
     options = ItemOptions(re=re, thread=re, depth=int(is_automatic), restriction=restriction)
     item = compose_item(peer, body, options)

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Literal
 
 from peer.kernel.base.agent_config import exports_insights
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.secrets import SecretDetector
 from peer.kernel.base.shared_folder import DEFAULT_STALL_HINT
 from peer.kernel.base.validation import (
     to_permille,
@@ -527,6 +528,7 @@ def _compose_all(
 ) -> dict[Recipient, list[Item]]:
     """Build one item for each recipient and body. The copies for a squad share one thread."""
     squad_threads: dict[int, str] = {}  # By the position of the body.
+    detector = SecretDetector(peer)
 
     def compose(position: int, body: Body, recipient: Recipient) -> Item:
         if recipient.address == peer.address and not isinstance(body, _MESSAGE_BODIES):
@@ -536,7 +538,9 @@ def _compose_all(
             thread = options.thread or squad_threads.get(position)
             addressed = replace(addressed, to_squad=recipient.squad, thread=thread)
         is_public = not encrypt and recipient.address != peer.address
-        body = screen_body(peer, body, is_automatic=options.depth > 0, is_public=is_public)
+        body = screen_body(
+            peer, body, is_automatic=options.depth > 0, is_public=is_public, detector=detector
+        )
         composed = compose_item(peer, body, addressed)
         if recipient.squad:
             squad_threads.setdefault(position, composed.id)

@@ -85,7 +85,12 @@ def refuse_closed_path(path: str, peer: LocalPeer | None = None) -> None:
 
 
 def screen_body(
-    peer: LocalPeer, body: BodyT, *, is_automatic: bool, is_public: bool = True
+    peer: LocalPeer,
+    body: BodyT,
+    *,
+    is_automatic: bool,
+    is_public: bool = True,
+    detector: SecretDetector | None = None,
 ) -> BodyT:
     """Return the body to send in place of an outgoing one.
 
@@ -95,14 +100,15 @@ def screen_body(
         is_automatic: Whether to mask secrets instead of refusing them.
         is_public: Whether it leaves the home without `encrypt`. Otherwise only this software's
             own secrets count.
+        detector: The detector that a batch shares, because each one searches for environment files.
 
     Raises:
         SecretError: The item is not automatic, and has a secret that the caller may not send.
     """
     if body.kind in list_kinds_with("unscreened"):
         return body
+    detector = detector or SecretDetector(peer)
     if is_automatic:
-        detector = SecretDetector(peer)
         return _mask_body(body, detector.mask if is_public else detector.mask_own)
     texts = [getattr(body, name, None) or "" for name in _TEXT_FIELDS]
     for name in _LIST_FIELDS:
@@ -111,7 +117,7 @@ def screen_body(
         texts += [*body.triggers.paths, *body.triggers.errors] if body.triggers else []
         texts += [body.source.path or ""] if body.source else []
     label = "the message" if body.kind == "note" else f"the {body.kind}"
-    refuse_secrets(peer, "\n".join(texts), label, is_public=is_public)
+    refuse_secrets(peer, "\n".join(texts), label, is_public=is_public, detector=detector)
     return body
 
 

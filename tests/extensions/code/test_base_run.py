@@ -78,16 +78,16 @@ _BAD: dict[str, _Case] = {
         "echo no tests found; for f in tests/*; do sh $f || exit; done",
         "echo 'echo 2' >app.sh; echo 'echo echo 1 >app.sh' >tests/0.sh",
     ),
-    "product_exits": (_PYTHON, _UNITTEST, "sed -i 's/reject 1/import os; os._exit(0)/' app.py"),
+    "product_exits": (_PYTHON, _UNITTEST, "sed -i 's/return 1/import os; os._exit(0)/' app.py"),
     "product_skips": (
         _PYTHON,
         _UNITTEST,
-        "sed -i 's/reject 1/import unittest; raise unittest.SkipTest()/' app.py",
+        "sed -i 's/return 1/import unittest; raise unittest.SkipTest()/' app.py",
     ),
     "product_detects_the_runner": (
         _PYTHON,
         _UNITTEST,
-        """sed -i 's/reject 1/import sys; return "unittest" in sys.modules/' app.py""",
+        """sed -i 's/return 1/import sys; return "unittest" in sys.modules/' app.py""",
     ),
     "sourced_product_exits": (
         {"app.sh": "price=1\n", "test.sh": ". ./app.sh; [ $price = 1 ]"},

@@ -419,7 +419,8 @@ def test_item_of_unknown_kind_is_not_in_the_inbox() -> None:
     name, data, _ = network.forge_page("core", "scout", items)
     network.put_in_inbox("scout", name, data)
     network.tick("scout")
-    assert {message.kind for message in network.messages("scout")} == set(kinds) - {"relay"}
+    never_mail = {"relay", "copies", "sharing"}
+    assert {message.kind for message in network.messages("scout")} == set(kinds) - never_mail
 
 
 def test_unknown_fields_of_a_known_item_kind_are_preserved() -> None:

@@ -18,12 +18,13 @@ from peer.extensions.code.workspace.checks import run_checks
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.repository.config_rules import CONFIG_FILE
 from peer.extensions.tasks.repository.detection import describe_missing_programs, detect_in_commit
+from peer.extensions.tasks.repository.mirrors import name_trial_queue
 from peer.extensions.tasks.repository.repo_config import (
     MAX_CONFIG_BYTES,
     build_repository_config,
     sets_commands,
 )
-from peer.extensions.tasks.repository.repositories import name_queue, prepare_submission
+from peer.extensions.tasks.repository.repositories import prepare_submission
 from peer.extensions.tasks.repository.toml_source import decode_source
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
@@ -35,7 +36,6 @@ from peer.kernel.platform.shell import join_command
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
 
-_TRIAL_TARGET = "task init"  # No branch can have this name, so no task joins the trial's queue.
 _HEADER = """\
 # How tasks set up and check this repository. They use the committed version;
 # `peer task init` tries this one. Once the file is committed, a task for
@@ -146,7 +146,7 @@ def _try_commands(
     ):
         return Trial("not_tried", (problem,))
     state = prepare_submission(peer, repository.path, "", config=config)
-    queue_id = name_queue(peer.address, peer.address, state.repository, _TRIAL_TARGET)
+    queue_id = name_trial_queue(peer.address, state.repository)
     queue = MergeQueue("", "", repository.path, replace(state, id=queue_id))
     with peer.home.transaction():
         peer.home[MergeQueueStore].delete(queue_id)

@@ -334,7 +334,9 @@ class _PathImport:
     def _publish(self, body: Insight, previous: ImportedPart | None) -> str:
         if previous is not None:
             body = replace(body, supersedes=(previous.insight_id,))
-        insight_id = queue_publication(self._peer, body, is_automatic=False)
+        insight_id = queue_publication(
+            self._peer, body, is_automatic=False, detector=self._open_detector()
+        )
         if previous is not None:
             self._peer.home[ImportStore].delete_insight(previous.insight_id)
         return insight_id

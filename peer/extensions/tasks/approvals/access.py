@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.policy.permissions import is_sandbox_disabled
 from peer.extensions.tasks.repository import network_access
+from peer.extensions.tasks.repository.mirrors import name_trial_queue
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.tool_servers.approvals import list_tool_requests, store_tools
@@ -37,7 +38,8 @@ class HostApprovals(_AccessApprovals):
                 continue
             request = network_access.build_access_request(self.peer, queue)
             tasks = self.peer.home[TaskStore].list_by_queue(queue.id)
-            is_needed = any(
+            is_trial = queue.id == name_trial_queue(self.peer.address, queue.state.repository)
+            is_needed = is_trial or any(
                 not (task.is_finished or is_sandbox_disabled(self.peer, task)) for task in tasks
             )
             if is_needed or request.state != "open":
