@@ -219,7 +219,7 @@ def _isolated_network() -> Iterator[Network]:
     }
     with (
         mock.patch.dict(os.environ, environment, clear=True),
-        mock.patch.object(hooks, "start_background_process"),
+        mock.patch.object(hooks, "_start_background_tick"),
         temporary_network((AUTHOR, READER), parent=find_tmpfs()) as network,
     ):
         os.environ["HOME"] = os.environ["USERPROFILE"] = str(Path(network.home).resolve().parent)

@@ -215,7 +215,10 @@ class Operation(Generic[S, P, T]):
             if value is None or value == parameter.default:
                 continue
             if parameter.details.is_user_only and (is_agent or via not in (None, "form")):
-                raise HumanNeededError(f"only the user can set {parameter.name}; ask your user")
+                raise HumanNeededError(
+                    f"only the user, not an agent, can give `{parameter.name}` to"
+                    f" `peer {self.words}`; ask your user"
+                )
             if parameter.details.is_path and via:
                 raise UsageError(f"to name a file, run `peer {self.words}` in a terminal")
             values[parameter.name] = parameter.validate(value)

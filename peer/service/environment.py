@@ -141,6 +141,11 @@ def record_user_environment(peer: LocalPeer) -> None:
     if not is_user_shell:
         return
     general, account = _split_environment(peer)
+    if peer.folder and len(os.listdir(os.path.dirname(peer.folder))) > 1:
+        # Another peer of the home may have declared a secret, which this shell still has.
+        for name, fingerprint in load_account(peer, "").secrets.items():
+            if name in os.environ and _hash_value(name, os.environ[name]) == fingerprint:
+                account.secrets[name] = fingerprint
     names = [*general, *account.variables, *account.secrets]
     if "PATH" in general:  # fnm gives each shell a link that disappears when the user logs out.
         general["PATH"] = os.pathsep.join(

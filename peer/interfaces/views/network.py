@@ -154,6 +154,7 @@ def _describe_network(
         "members": [_member_row(member) for member in listed if STEWARD_ROLE not in member.roles],
         "mailboxes": [_member_row(member) for member in listed if STEWARD_ROLE in member.roles],
         "squads": describe_squads(members) if members else {},
+        "owners": [member.name for member in listed if members and members.is_owner(member.name)],
         "halts": sorted(halts, key=lambda row: str(row["at"])),
         "revoked": sorted(revoked, key=lambda row: str(row["fingerprint"])),
     }

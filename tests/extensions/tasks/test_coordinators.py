@@ -142,9 +142,10 @@ def test_command_that_arrives_too_late_is_reported_to_the_submitter(night: Night
     task_commands.cancel_task(night["core"], task.id)
     night.tick("scout", "core")
     assert (night.get(task).state, night.get(task).pending_action) == ("done", None)
-    assert f"denied_command:{task.id[:8]}" in night.network.problem_keys("core")
+    key = f"denied_command:{night['scout'].address}:{task.id[:8]}"
+    assert key in night.network.problem_keys("core")
     night.tick(rounds=12, minutes=6 * 60)
-    assert f"denied_command:{task.id[:8]}" not in night.network.problem_keys("core")
+    assert key not in night.network.problem_keys("core")
 
 
 def test_only_the_submitter_decides_about_a_task(night: Night) -> None:

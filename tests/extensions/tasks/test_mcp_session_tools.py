@@ -81,7 +81,9 @@ def test_halt_ends_the_wait_for_a_result(peer: PeerCli, shop: Path) -> None:
             added = await session("add_task", text="noop")
             peer("halt", "core")
             with fail_after(LONG_WAIT_S):
-                assert "steward kay" in await session("read_result", id=added.split()[0])
+                result = await session("read_result", id=added.split()[0])
+            assert "halted by a steward" in result
+            assert "signed by kay" in result
 
     run_async(scenario)
 

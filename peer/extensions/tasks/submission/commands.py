@@ -150,7 +150,10 @@ def _queue_command(
         path = peer.home[MergeQueueStore].get(state.id).path
         submissions.store_own_queue(peer, task.coordinator, state, path)
     submissions.queue_command(peer, task, action, text, data, files)
-    peer.home.problems.resolve("denied_command", peer.clock.wall_ms(), task.id[:8])
+    for problem in peer.home.problems.list_open("denied_command"):
+        if problem.subject == task.id[:8]:
+            now_ms = peer.clock.wall_ms()
+            peer.home.problems.resolve(problem.kind, now_ms, problem.subject, problem.author)
 
 
 def _check_draft(peer: LocalPeer, task: Task, action: str) -> None:

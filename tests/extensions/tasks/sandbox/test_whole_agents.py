@@ -23,6 +23,7 @@ from tests.support.tasks.terminal import kill_worker
 pytestmark = pytest.mark.integration
 
 LOGIN = "login-8150"
+PRINT_KEY = "sh -c 'echo $MODEL_KEY | tr a-z A-Z'"  # The unchanged key would be masked.
 
 
 def write_user_files(account: PeerCli, files: dict[str, object]) -> None:
@@ -161,7 +162,7 @@ def test_other_peers_task_reaches_an_engine_with_a_secret_only_after_the_opt_in(
 ) -> None:
     """SANDBOX-8."""
     account.env["MODEL_KEY"] = SECRET
-    settings = {"engines.echo": "sh -c 'echo $MODEL_KEY'", "work.secrets": "MODEL_KEY"}
+    settings = {"engines.echo": PRINT_KEY, "work.secrets": "MODEL_KEY"}
     settings |= {"work.normal": "echo"} | ({"work.expose_login": "echo"} if is_accepted else {})
     for name, value in settings.items():
         account("config", "set", name, value, "--as", "scout")
@@ -173,7 +174,7 @@ def test_other_peers_task_reaches_an_engine_with_a_secret_only_after_the_opt_in(
         *("--on", "scout", "Print the key."),
         until=lambda task: task["result"] or "work.expose_login" in str(task),
     )
-    assert (SECRET in str(task)) == is_accepted
+    assert (SECRET.upper() in str(task)) == is_accepted
 
 
 def test_turning_the_sandbox_off_exposes_no_login_to_a_task_that_stays_confined(
@@ -181,7 +182,7 @@ def test_turning_the_sandbox_off_exposes_no_login_to_a_task_that_stays_confined(
 ) -> None:
     """SANDBOX-8: the tasks of an A2A client arrive in this way."""
     account.env["MODEL_KEY"] = SECRET
-    settings = {"engines.echo": "sh -c 'echo $MODEL_KEY'", "work.secrets": "MODEL_KEY"}
+    settings = {"engines.echo": PRINT_KEY, "work.secrets": "MODEL_KEY"}
     for name, value in (settings | {"work.normal": "echo", "work.sandbox": "off"}).items():
         account("config", "set", name, value, "--as", "scout")
     join_squad(account)
@@ -191,4 +192,4 @@ def test_turning_the_sandbox_off_exposes_no_login_to_a_task_that_stays_confined(
         env={"PEER_AGENT": "core@lab"},
         until=lambda task: task["result"] or "work.expose_login" in str(task),
     )
-    assert SECRET not in str(task)
+    assert SECRET.upper() not in str(task).upper()

@@ -229,7 +229,8 @@ def _format_network(summary: dict[str, Any], *, has_links: bool) -> Iterator[str
             name + " (coordinator)" * (name == details["coordinator"])
             for name in details["members"]
         ]
-        yield f"  squad    {squad}: {', '.join(labels)}"
+        noun = "machines" if squad in summary["owners"] else "squad"
+        yield f"  {noun:8} {squad}: {', '.join(labels)}"
     members = (*summary["mailboxes"], *summary["members"])
     yield f"  {format_count(len(members), 'member')}"
     rows = [(member["name"], member["fingerprint"] or "no active key") for member in members]
