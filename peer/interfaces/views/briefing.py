@@ -70,8 +70,10 @@ def list_sections(peer: LocalPeer, session_name: str = "") -> list[Section]:
     hidden_ids = _find_hidden_ids(peer)
 
     def describe_node(node: KnowledgeNode) -> Entry:
-        author = label_author(beliefs, node)
-        return _quote(peer, f"{node.id[:8]} {node.kind} from {author}", author, node.text, node.id)
+        is_trusted = allows(peer, Action.SHOW_TEXT, node.author)
+        author = label_author(beliefs, node) if is_trusted else peer.short_name(node.author)
+        label = f"{node.id[:8]} {node.kind} from {author}"
+        return _quote(peer, label, node.author, node.text, node.id)
 
     def list_unanswered(questions: Sequence[KnowledgeNode]) -> list[Entry]:
         skipped_ids = hidden_ids | find_closed_ids(peer, questions)
@@ -139,7 +141,10 @@ def _quote_line(text: str) -> str:
 
 
 def _describe_message(peer: LocalPeer, message: Message) -> Entry:
-    label = f"{message.id[:8]} {message.kind}, {message.sender_label} to {message.to}"
+    # The sender chooses the names of its agent and its session.
+    is_trusted = allows(peer, Action.SHOW_TEXT, message.sender)
+    sender = message.sender_label if is_trusted else message.sender
+    label = f"{message.id[:8]} {message.kind}, {sender} to {message.to}"
     node = peer.home.knowledge.get(message.id)
     # An answer with insights repeats the text of an insight.
     if node and (node.kind == Insight.kind or getattr(node.item.body, "insights", None)):

@@ -338,7 +338,7 @@ def test_errors_for_existing_network_do_not_suggest_creating_one(peer: PeerCli) 
     assert f"`peer join {peer.share} --name NAME`" in stderr
     stderr = peer("member", "admit", "core", "--home", str(peer.base / "laptop"), code=3).stderr
     assert "peer network create" not in stderr
-    assert "peer steward create" in stderr
+    assert "peer member invite" in stderr
 
 
 def test_steward_rejoining_a_moved_shared_folder_updates_its_saved_path(tmp_path: Path) -> None:

@@ -61,13 +61,14 @@ def install_extension(site: Path) -> Path:
 @pytest.fixture
 def deploys(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[ModuleType]:
     install_extension(tmp_path)
+    installed = [*extension_points.list_manifests()]
     monkeypatch.syspath_prepend(tmp_path)
     module = importlib.import_module("peer_extensions.deploys")
-    manifests = [*extension_points.list_manifests(), module.Extension(module.__name__)]
-    monkeypatch.setattr(
-        extension_points, "_manifests", list({each.name: each for each in manifests}.values())
-    )
-    yield module
+    with monkeypatch.context() as patch:
+        patch.setattr(
+            extension_points, "_manifests", [*installed, module.Extension(module.__name__)]
+        )
+        yield module
     del sys.modules["peer_extensions.deploys"], sys.modules["peer_extensions"]
 
 
