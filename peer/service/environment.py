@@ -201,28 +201,20 @@ def build_rehearsal_environment(home: str | None = None) -> dict[str, str]:
     return {name: value for name, value in variables.items() if name not in _LOGIN_SESSION_NAMES}
 
 
-def start_user_process(
-    home: str, command: Sequence[str], directory: str, *, keep_settings: bool = True
-) -> Popen[bytes]:
+def start_user_process(home: str, command: Sequence[str], directory: str) -> Popen[bytes]:
     """Start a detached process of a home. It is the user's, even if an agent calls.
-
-    Args:
-        home: The home with the record.
-        command: The program and its arguments.
-        directory: Its working directory.
-        keep_settings: Whether it inherits the variables that override the settings of extensions.
 
     Raises:
         OSError: The program cannot be started.
     """
-    from peer.kernel.base.config.settings import effective_environment, strip_privileged_variables
+    from peer.kernel.base.config.settings import effective_environment
 
     record = _load_record(home)
     dropped = {*AGENT_MARKERS, *_TERMINAL_NAMES, *_list_session_variables()}
     if is_called_by_agent() and record.general:  # Only values that a user's shell has had remain.
         names = {*_CONNECTION_NAMES, *_GENERAL_NAMES, *_classify_variables(None)}
         dropped |= {name for name in names & os.environ.keys() if not _is_seen(name, record)}
-    inherited = (effective_environment if keep_settings else strip_privileged_variables)(os.environ)
+    inherited = effective_environment(os.environ)
     environment = {name: value for name, value in inherited.items() if name not in dropped}
     changed = environment | _list_general_changes(record, environment)
     variables = {name: value for name, value in changed.items() if value is not None}

@@ -123,20 +123,6 @@ def test_process_that_an_agent_starts_gets_the_record_instead_of_the_agents_valu
     assert "planted" not in started.values()
 
 
-def test_service_does_not_inherit_a_setting_that_was_given_to_one_command(
-    peer: PeerCli, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("PEER_WORK_SANDBOX", "off")
-    started = dict[str, str]()
-    monkeypatch.setattr(
-        environment, "start_background_process", lambda *call: started.update(call[2])
-    )
-    marks.set_mark(str(peer.get_peer_dir("kay")), marks.ENABLED)
-    service.start_service(str(peer.home))
-    assert SHELL.items() <= started.items()
-    assert "PEER_WORK_SANDBOX" not in started
-
-
 @pytest.mark.parametrize("name", ["GIT_SSH", "GIT_SSH_COMMAND"])
 def test_program_in_the_current_directory_is_not_recorded(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

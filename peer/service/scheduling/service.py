@@ -95,9 +95,7 @@ def start_service(home: str) -> None:
     try:
         with suppress(FileNotFoundError):
             os.unlink(os.path.join(home, STATUS_FILE))
-        # A setting for one command, such as turning off the sandbox, must not apply to all work.
-        command = [*PEER_COMMAND, "run", SERVICE_OPTION, "--home", home]
-        start_user_process(home, command, home, keep_settings=False)
+        start_user_process(home, [*PEER_COMMAND, "run", SERVICE_OPTION, "--home", home], home)
     except OSError as error:
         raise SomaError(
             f"the service cannot start ({error.strerror})", "run `peer doctor --fix`"

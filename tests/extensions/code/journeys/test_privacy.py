@@ -37,6 +37,7 @@ from soma_registry import inbox, layout, outbox, peer_folder
 from tests.journeys.team import Account
 from tests.support.canaries import Canaries
 from tests.support.peer_cli import ROOT
+from tests.support.polling import wait_until
 from tests.support.repositories import run_git
 from tests.support.servers.nats_servers import running_servers
 
@@ -153,6 +154,7 @@ def work_for_a_day(laptop: Account, server: Account, canaries: Canaries) -> None
     assert message["text"] == plant("message")
     server("message", "reply", message["id"], plant("reply"))
     laptop("knowledge", "add", f"Round prices to {plant('insight')}", "--topic", plant("topic"))
+    wait_until(lambda: server("tick", "--json").json["state"] != "busy")  # It reads the feeds.
     server.wait_for_insight(plant("insight"))
     laptop("charter", "goal", "add", plant("goal_name"), plant("goal"))
     task_id = laptop.submit("--squad", "dev", "--send-copies", plant("task"))
