@@ -159,6 +159,8 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         # The fixture `embedding_model` undoes this for the tests that need the model.
         patch.setattr("huggingface_hub.constants.HF_HUB_CACHE", str(home / "no-models"))
         patch.setenv("HF_HUB_CACHE", str(home / "no-models"))
+        patch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", True)  # No test downloads it.
+        patch.setenv("HF_HUB_OFFLINE", "1")
         patch.setenv("PATH", str(tools), prepend=os.pathsep)
         # No test may reach the user's keychain.
         patch.setenv("PYTHON_KEYRING_BACKEND", "keyring.backends.fail.Keyring")

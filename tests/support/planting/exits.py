@@ -29,6 +29,7 @@ from tests.support.planting.world import AGENT, USER, World
 
 _SKIPPED_COMMANDS = {
     "demo": "It uses a network of its own.",
+    "knowledge index": "It downloads a model, and prints only counts.",
     "simulate": "It uses a network of its own.",
     "help": "It opens no home.",
     "mcp": "Its tools are called directly.",
