@@ -138,6 +138,8 @@ class Exits:
             is_flag = isinstance(option, click.Option) and option.is_flag
             if is_flag and flag not in _COMMON_FLAGS and not _WAITING.search(flag):
                 yield [*required, flag]
+            elif flag == "--limit":  # The default would leave out the older items.
+                yield [*required, flag, "500"]
 
     def _list_tool_arguments(self, schema: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
         properties = schema.get("properties", {})
