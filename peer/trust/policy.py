@@ -276,7 +276,7 @@ class Classifier:
         ]
 
     def is_agent(self, author: str) -> bool:
-        """Return whether an author is a hosted agent of this cluster, whoever its owner is."""
+        """Return whether an author is a hosted agent of this cluster, with any owner."""
         member = self._find_member(author)
         return bool(member and member.host)
 

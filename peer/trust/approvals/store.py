@@ -22,12 +22,12 @@ class Approval(JsonModel):
         kind: The name of its `ApprovalKind`.
         subject: The thing that waits. It stays the same when its content changes.
         digest: The hash of the content, to which alone a decision applies.
-        summary: One generated line, which quotes nobody.
+        summary: One generated line, which contains no remote text.
         text: The content that is shown. It is untrusted.
         decider: The person who may decide: this peer's `user`, or a `steward` with a signature.
         state: `open`, `approved`, `denied` or `withdrawn`. A request to a steward can also be
             `expired`, `forbidden` by a newer charter, or `invalid`. A stored digest about which
-            nobody has decided is `shown`.
+            no person has decided is `shown`.
         reason: The reason for that state.
         at: The time of the request.
         details: Further JSON values of its kind.

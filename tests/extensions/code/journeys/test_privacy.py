@@ -1,4 +1,4 @@
-"""What the host of each kind of shared folder can read after a working day."""
+"""Test the data that the host of each kind of shared folder can read after a working day."""
 
 from __future__ import annotations
 
