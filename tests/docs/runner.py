@@ -16,13 +16,13 @@ import shutil
 import subprocess
 import sys
 import tempfile
-import time
+from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
 
-from peer.kernel.base.lock import is_held
+import psutil
+
 from peer.service.marks import ENABLED, NEEDED, REQUESTED, SCHEDULED
-from peer.service.scheduling.service import disable_service
 from tests.docs.pages import (
     ROOT,
     Step,
@@ -35,6 +35,7 @@ from tests.docs.pages import (
 )
 from tests.support import fork_server
 from tests.support.homes import tasks as homes
+from tests.support.polling import wait_until
 
 DOCUMENTED_HOME = "/home/kay"
 FIXTURES = Path(__file__).with_name("fixtures.sh")
@@ -206,9 +207,9 @@ def run_page(page: Path, *, write: bool = False) -> list[str]:
             corrections.append((step, corrected_lines))
             problems.append(_format_difference(page, step, corrected_lines))
     shell.close()
+    _kill_processes(home)
     for mark in [path for name in (ENABLED, NEEDED, REQUESTED) for path in home.rglob(name)]:
-        disable_service(str(mark.parent))
-    _wait_for_workers(home)
+        mark.unlink()
     if any(map(_has_recurring_task, home.rglob("home.db"))):
         problems.append(f"{page.name} leaves a recurring task; end it with `peer task cancel`")
     if write and corrections:
@@ -221,10 +222,7 @@ def _reset_home(page: Path) -> Path:
     snapshot = None if page in STANDALONE_PAGES else _snapshot_base_page()
     # Every page uses the same path, because a peer stores the absolute path of its shared folder.
     home = _create_base_directory() / "kay"
-    deadline = time.monotonic() + 30
-    # A worker that had not taken its lock when the previous page ended may still write here.
-    while home.exists() and time.monotonic() < deadline:
-        shutil.rmtree(home, ignore_errors=True)
+    wait_until(lambda: _try_delete_home(home), f"cannot delete {home}")
     if snapshot is None:
         home.mkdir()
     else:
@@ -241,12 +239,34 @@ def _apply_corrections(markdown: str, corrections: list[tuple[Step, list[str]]])
     return "\n".join(lines)
 
 
-def _wait_for_workers(home: Path) -> None:
-    """Give workers time to exit, because the next page deletes and reuses their directory."""
-    deadline = time.monotonic() + 30
-    for path in list(home.rglob("worker-*.lock")) + list(home.rglob("merge*.lock")):
-        while is_held(str(path.parent), path.name) and time.monotonic() < deadline:
-            time.sleep(0.1)
+def _try_delete_home(home: Path) -> bool:
+    """Delete the home directory, and return whether it is gone with all of its processes."""
+    shutil.rmtree(home, ignore_errors=True)
+    _kill_processes(home)  # The fork server may have been starting one when its page ended.
+    return not home.exists()
+
+
+def _kill_processes(home: Path) -> None:
+    """Kill every process whose `HOME` is this directory, and wait until all have exited.
+
+    The next page reuses the path and the keys. A survivor would sign heartbeats there from its
+    deleted database, and the new peer would rightly pause because it has a clone.
+    """
+    while processes := [
+        process
+        for process in psutil.process_iter(["environ"])
+        if (process.info["environ"] or {}).get("HOME") == str(home)
+    ]:
+        for process in processes:
+            with suppress(psutil.NoSuchProcess):
+                process.kill()
+        wait_until(lambda: all(map(_has_exited, processes)), f"{processes} do not exit")
+
+
+def _has_exited(process: psutil.Process) -> bool:
+    with suppress(psutil.NoSuchProcess):
+        return bool(process.status() == psutil.STATUS_ZOMBIE)
+    return True
 
 
 def _has_recurring_task(database: Path) -> bool:

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.kernel.base.lock import is_held
 from tests.docs import reference
 from tests.docs.pages import (
     HIDDEN_COMMAND,
@@ -36,6 +37,18 @@ def list_anchors(page: Path) -> set[str]:
 def test_documented_output_matches_actual_output(page: Path) -> None:
     problems = run_page(page)
     assert not problems, "\n\n".join([*problems, UPDATE_HINT])
+
+
+@pytest.mark.integration
+def test_detached_process_does_not_outlive_its_page(tmp_path: Path) -> None:
+    page = tmp_path / "page.md"
+    command = f"exec 9>{tmp_path}/held; flock 9; setsid --fork sleep 60 >/dev/null 2>&1"
+    page.write_text(f"```console\n$ {command}\n```\n", encoding="utf-8")
+
+    assert run_page(page) == []
+
+    assert (tmp_path / "held").exists()
+    assert not is_held(str(tmp_path), "held")
 
 
 @pytest.mark.parametrize("page", PAGES)
