@@ -76,6 +76,7 @@ class LocalPeer:
         clock: The source of time.
         entropy: The source of random bytes.
         folder: The peer's directory, or None for an in-memory peer.
+        identity_files: The state of the peer's files before `open_peer` read them.
         next_signer: The key that awaits a steward's approval; see `peer.kernel.delivery.key_state`.
         next_tick_ms: The interval until the next tick, as announced in heartbeats.
         is_resident: Whether this process is the peer's daemon.
@@ -105,6 +106,7 @@ class LocalPeer:
     clock: Clock
     entropy: Entropy
     folder: str | None = None
+    identity_files: list[Any] | None = None
     next_signer: Signer | None = None
     next_tick_ms: int = 6 * HOUR_MS
     is_resident: bool = False
@@ -131,6 +133,10 @@ class LocalPeer:
 
         settings = self.settings.schedule
         return Schedule(settings.cron, settings.zone, compute_jitter_ms(self.identity))
+
+    def is_outdated(self) -> bool:
+        """Return whether the peer must be reopened, because its files have been replaced."""
+        return self.identity_files not in (None, stat_identity_files(self.folder))
 
     def should_skip_poll(self, resource: str) -> bool:
         """Return True if `resource` was polled within the last second; else record a poll now.
@@ -240,7 +246,8 @@ class LocalPeer:
 def stat_identity_files(folder: str | None) -> list[Any]:
     """Return a snapshot that changes when the database, key or settings are replaced.
 
-    A long-running process compares snapshots to know when to reopen the peer.
+    A long-running process compares snapshots to know when to reopen the peer. The first one must
+    precede the reading of the files, or a change in between is never noticed.
     """
     signatures = list[Any]()
     for name in _IDENTITY_FILES if folder is not None else ():
@@ -277,6 +284,7 @@ def open_peer(
         defer_key: Whether to load the signing key, and report damage to it, only on first use.
         host_settings: For an agent, the settings of its host, if they are already loaded.
     """
+    identity_files = stat_identity_files(folder)
     clock = clock or SystemClock()
     entropy = entropy or SystemEntropy()
     share = open_share(identity.share, identity.name, entropy, home=get_home_root(folder))
@@ -302,6 +310,7 @@ def open_peer(
         clock=clock,
         entropy=entropy,
         folder=folder,
+        identity_files=identity_files,
         settings=settings,
         next_tick_ms=load_announced_interval_ms(home),
         call_with_timeout=partial(call_with_timeout, share=share),

@@ -7,11 +7,11 @@ when a retry or its schedule is due, and with each scheduled tick of its host.
 from __future__ import annotations
 
 from contextlib import suppress
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from peer.agents.turns.launcher import is_tick_needed
 from peer.kernel.base.agent_config import list_agent_folders
-from peer.kernel.base.local_peer import LocalPeer, stat_identity_files
+from peer.kernel.base.local_peer import LocalPeer
 from peer.service.daemon.watcher import FolderScanner
 from peer.service.ticks.agents import is_active_agent
 from peer.service.ticks.runner import run_monitored_tick
@@ -24,7 +24,6 @@ POLL_INTERVAL_MS = 1_000
 class _Agent(NamedTuple):
     peer: LocalPeer
     scanner: FolderScanner
-    identity_files: list[Any]
 
 
 class HostedAgents:
@@ -89,7 +88,7 @@ class HostedAgents:
         self._deferred.clear()
         folders = list_agent_folders(self._host.folder)
         for folder, agent in list(self._agents.items()):
-            if folder not in folders or stat_identity_files(folder) != agent.identity_files:
+            if folder not in folders or agent.peer.is_outdated():
                 self._agents.pop(folder).peer.home.close()
         feed_heads: list[object] = [self._host.home.sent.get_feed_head()] if folders else []
         for folder in folders:
@@ -107,7 +106,7 @@ class HostedAgents:
 
     def _open(self, folder: str) -> _Agent:
         peer = open_hosted_agent(self._host, folder)
-        self._agents[folder] = _Agent(peer, FolderScanner(peer), stat_identity_files(folder))
+        self._agents[folder] = _Agent(peer, FolderScanner(peer))
         self._due.add(folder)
         return self._agents[folder]
 

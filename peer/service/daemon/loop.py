@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from peer.kernel.base.config.settings import RunSettings
-from peer.kernel.base.local_peer import LocalPeer, stat_identity_files
+from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_timestamp
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.delivery import pushes
@@ -88,7 +88,6 @@ class DaemonLoop:
         self._agents = HostedAgents(peer)
         self._bridges = HostedBridges(peer)
         self._unsent = UnsentMonitor(peer.home.db)
-        self._identity_files = stat_identity_files(self._peer.folder)
         self.change_notified = False  # Set by the notifier's callback before it wakes the waiter.
         self._next_scan_ms = 0  # The next periodic scan.
         self._earliest_scan_ms = 0  # The earliest scan that a notification may trigger.
@@ -132,7 +131,7 @@ class DaemonLoop:
             )
             reason = self._get_tick_reason()
         while not self._should_stop():
-            if stat_identity_files(self._peer.folder) != self._identity_files:
+            if self._peer.is_outdated():
                 return True
             if reason is not None:
                 self._tick(reason)

@@ -7,12 +7,14 @@ from contextlib import contextmanager
 from datetime import datetime
 from functools import partial
 from itertools import pairwise
+from pathlib import Path
 from typing import Any
 from zoneinfo import ZoneInfo
 
 import pytest
 
 from peer.kernel.base import lock
+from peer.kernel.base.config.settings_editor import update_settings
 from peer.kernel.delivery import download
 from peer.kernel.mail.attachments import AttachmentSource
 from peer.kernel.storage import state_keys
@@ -32,7 +34,7 @@ from soma_registry.memory import MemoryShare
 from tests.support import homes
 from tests.support.daemon_loop import BERLIN, MINUTE_MS, LoopHarness, set_local_time
 from tests.support.faulty_share import Call, Fault, FaultyShare
-from tests.support.network import Network
+from tests.support.network import FolderNetwork, Network
 
 
 @pytest.fixture
@@ -535,3 +537,19 @@ def test_daemon_watches_only_inbox_charter_and_orders_folders_by_default(network
     assert not scanner.has_new_files()
     network.memory.remove(layout.inbox_folder("core"))
     assert not scanner.has_new_files(), "a missing folder has no new files"
+
+
+@pytest.mark.parametrize("is_reopened", [False, True])
+def test_loop_requests_a_restart_if_settings_changed_since_its_peer_was_opened(
+    tmp_path: Path, is_reopened: bool
+) -> None:
+    network = FolderNetwork(tmp_path)
+    update_settings(network.folder("core"), {"schedule.cron": "10m"})
+    if is_reopened:
+        network.open("core")
+    harness = LoopHarness(network)
+    harness.until_ms = MINUTE_MS
+
+    must_restart = harness.loop.run()
+
+    assert must_restart is not is_reopened

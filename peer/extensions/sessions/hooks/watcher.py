@@ -30,7 +30,7 @@ from peer.extensions.sessions.storage.wakes import WakeStore
 from peer.interfaces.locator import Locator
 from peer.kernel.base.caller import UNREGISTERED
 from peer.kernel.base.clock import Clock, SystemClock
-from peer.kernel.base.local_peer import LocalPeer, open_peer, stat_identity_files
+from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.safe_call import call_safely
 from peer.kernel.platform.processes import describe_process, find_host_pid
 from peer.service.daemon.upgrade import is_installation_replaced
@@ -328,7 +328,6 @@ class SessionWatcher:
     def _watch_home(self) -> None:
         """Open the peer, and take steps until the watcher stops or the peer's files change."""
         folder, identity = self._locator.identity()
-        files = stat_identity_files(folder)
         peer = open_peer(folder, identity, clock=self._clock)
         version: int | None = None
         step_at_ms = 0
@@ -338,7 +337,7 @@ class SessionWatcher:
                 version = peer.home.db.get_data_version()
                 has_changed = version != previous_version or self._waker.has_changed()
                 if has_changed or self._clock.monotonic_ms() >= step_at_ms:
-                    if not self._should_run() or stat_identity_files(folder) != files:
+                    if not self._should_run() or peer.is_outdated():
                         if is_installation_replaced():  # The program itself keeps running.
                             registry.record_exit(peer, self._controller.session_id)
                         return

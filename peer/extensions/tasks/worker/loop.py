@@ -56,7 +56,7 @@ from peer.kernel.base import lock
 from peer.kernel.base.child_process import kill_leftover_processes
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.departure import DEPARTURE_REASON, is_departing
-from peer.kernel.base.local_peer import LocalPeer, stat_identity_files
+from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.sleep import SleepInhibitor
 from peer.trust.governance.authorization import get_authorization
@@ -110,11 +110,6 @@ def _run_until_idle(
     inhibitor: SleepInhibitor,
     merge_thread: MergeQueueThread,
 ) -> int:
-    identity_files = stat_identity_files(peer.folder)
-
-    def is_outdated() -> bool:
-        return stat_identity_files(peer.folder) != identity_files
-
     total = 0
     _run_jobs(peer, "start")
     while True:
@@ -142,8 +137,8 @@ def _run_until_idle(
         has_work = has_startable_task(peer) or assign.has_dispatchable_task(peer)
         if has_work and not find_work_blocker(peer):
             continue  # A task arrived during the exit, or was waiting for a free slot.
-        if not _wait_for_due_task(peer, inhibitor, is_outdated):
-            if inhibitor.is_active and is_outdated():
+        if not _wait_for_due_task(peer, inhibitor):
+            if inhibitor.is_active and peer.is_outdated():
                 start_worker(peer)  # The successor reads the new settings.
             return total
 
@@ -334,14 +329,12 @@ def _apply_outcome(peer: LocalPeer, task: Task, outcome: AttemptOutcome) -> None
         transitions.finish_attempt(peer, task, outcome.result, outcome.metadata)
 
 
-def _wait_for_due_task(
-    peer: LocalPeer, inhibitor: SleepInhibitor, is_outdated: Callable[[], bool]
-) -> bool:
+def _wait_for_due_task(peer: LocalPeer, inhibitor: SleepInhibitor) -> bool:
     """Wait until a task can start.
 
     Returns:
         False if another worker is waiting, or if no task starts soon and this worker is not keeping
-        the machine awake. Also False once such a worker `is_outdated`, since it may wait for days.
+        the machine awake. Also False once such a worker is outdated, since it may wait for days.
     """
     with lock.try_acquire(peer.folder, WAITING_LOCK) as is_locked:
         while is_locked:
@@ -351,7 +344,7 @@ def _wait_for_due_task(
             if find_work_blocker(peer):
                 return False
             if update_inhibitor(peer, inhibitor):
-                if is_outdated():
+                if peer.is_outdated():
                     return False
             elif not is_due_soon:
                 return False
