@@ -62,12 +62,18 @@ def update_agent(peer: LocalPeer) -> None:
         peer.home.state.put(state_keys.AGENT_STATUS, status)
 
 
+def get_announced_state(peer: LocalPeer) -> str:
+    """Return `idle`, `busy` or `paused` as of an agent's last tick, or "" before the first."""
+    status = canonical.decode(peer.home.state.get(state_keys.AGENT_STATUS) or b"{}")
+    return str(status.get("state", ""))
+
+
 def is_idle(peer: LocalPeer) -> bool:
     """Return whether an agent has announced that it is idle, and nothing is due or awaited."""
     state = peer.home.state
     now_ms = peer.clock.wall_ms()
     return (
-        canonical.decode(state.get(state_keys.AGENT_STATUS) or b"{}").get("state") == "idle"
+        get_announced_state(peer) == "idle"
         and not state.get(state_keys.AGENT_PAUSED_AT)
         and not 0 < state.get(state_keys.NEXT_TURN_AT) <= now_ms
         and os.path.isdir(load_agent_config(peer.home).directory)
