@@ -14,14 +14,16 @@ from peer.service.daemon import agents
 from tests.support.agent_machines import create_laptop
 
 
-def ask_stock(turn: Turn) -> str:
-    turn.ask("stock", "How many kettles are left?")
-    return "Waiting."
-
-
 def test_waiting_agent_is_woken_if_its_teammate_pauses_after_its_last_tick(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    cause_kinds: list[str] = []
+
+    def ask_stock(turn: Turn) -> str:
+        cause_kinds.extend(cause["kind"] for cause in turn.briefing.causes)
+        turn.ask("stock", "How many kettles are left?")
+        return "Waiting."
+
     monkeypatch.setattr(agents, "POLL_INTERVAL_MS", 0)
     laptop = create_laptop(tmp_path, monkeypatch)
     laptop.add_agent("lead")
@@ -35,14 +37,15 @@ def test_waiting_agent_is_woken_if_its_teammate_pauses_after_its_last_tick(
     ):
         run_turn_in_process(lead, ask_stock)
         hosted.tick_due()
-        assert lead.home.turns.list_causes("pending") == []
+        run_turn_in_process(lead, ask_stock)
+        assert cause_kinds == ["message"]
 
         shutil.rmtree(laptop.base / "stock")
         laptop("tick", "--as", "stock")
         hosted.tick_due()
-
-        assert [cause.kind for cause in lead.home.turns.list_causes("pending")] == ["silence"]
         run_turn_in_process(lead, ask_stock)
+        assert cause_kinds == ["message", "silence"]
+
         laptop("agent", "pause", "lead")
         hosted.tick_due()
         assert not hosted.tick_due(), "paused agents keep waking each other"
