@@ -357,3 +357,18 @@ def test_hook_output_quotes_text_from_other_peers(cli: PeerCli) -> None:
         lines = [line for line in prompt.splitlines() if os.devnull in line]
         assert lines
         assert all(line.startswith("| ") and " @" not in line for line in lines)
+
+
+@pytest.mark.integration
+def test_halt_denies_a_tool_while_a_new_tick_has_yet_to_load_it(
+    cli: PeerCli, account: Path
+) -> None:
+    """AGENT-2."""
+    cli("connect", "claude")
+    cli("tick")
+    command = read_hook_commands(account / CLAUDE_SETTINGS)["PreToolUse"]
+    assert run_hook(cli, command).stdout == ""
+    cli("halt")
+    # The last tick now starts after the halt, and has not ended.
+    homes.backdate_last_tick(cli.get_peer_dir("kay") / "home.db", -60_000)
+    assert '"deny"' in run_hook(cli, command).stdout

@@ -31,16 +31,17 @@ _NOW_MS = "(CAST(strftime('%s', 'now') AS INTEGER) * 1000)"
 # The hook can be skipped if a tick or a hook started a sync within the last minute,
 # `governance.authorization` has recorded that no halt applies until a future time, and either the
 # session was recorded as busy within five minutes or it belongs to a task, whose worker records
-# that.
+# that. A running tick may not have loaded a new halt yet, so the end of the previous one counts.
 _CLEARANCE_QUERY = f"""
-SELECT started_at,
+SELECT loaded_at,
     (SELECT max(value) FROM key_value WHERE name IN ('tick_started_at', 'hook_tick_at'))
         > now - 60000
     AND (SELECT value FROM key_value WHERE name = 'no_halt_until') > now
     AND (? OR NOT EXISTS (SELECT 1 FROM key_value WHERE name = 'agent_lifecycle'
         AND value NOT BETWEEN 'busy ' || (now - 300000) AND 'busy~'))
 FROM (SELECT {_NOW_MS} AS now,
-    (SELECT value FROM key_value WHERE name = 'tick_started_at') AS started_at)
+    (SELECT min(value) FROM key_value WHERE name IN ('tick_started_at', 'last_tick_at'))
+        AS loaded_at)
 """
 # Whether the full hook has nothing to record about the caller's session. A subagent, which
 # has an `agent_id`, may run while its session is idle.
@@ -179,11 +180,11 @@ def _open_database(folder: str) -> sqlite3.Connection:
 
 def _is_cleared(database: sqlite3.Connection, home: str, folder: str) -> bool:
     """Return whether the peer has synced recently and is known not to be halted."""
-    tick_started_ms, is_clear = database.execute(
+    loaded_ms, is_clear = database.execute(
         _CLEARANCE_QUERY, ("PEER_TASK" in os.environ,)
     ).fetchone()
     network = folder.rpartition(".")[2]
-    return bool(is_clear) and not _has_signed_since(tick_started_ms, home, network)
+    return bool(is_clear) and not _has_signed_since(loaded_ms, home, network)
 
 
 def _has_signed_since(since_ms: int, home: str, network: str) -> bool:
