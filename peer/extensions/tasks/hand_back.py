@@ -1,7 +1,7 @@
-"""Hand a peer's shared tasks to the other peers before it shuts down, leaves or is uninstalled.
+"""Hand a peer's attempts to the other peers before it shuts down, leaves or is uninstalled.
 
-The workers stop their agents and send the saved work. A last tick then sends the records, and a
-heartbeat that reports a fault, on which a standby takes over. Any later tick withdraws the fault.
+The workers stop their agents and send the saved work, and a last tick sends the records. The peer
+keeps its terms: to its standbys a shutdown is ordinary silence, so a reboot causes no failover.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _TICK_LOCK_TIMEOUT_MS = 5_000
 
 
 def hand_back_work(peer: LocalPeer, save_timeout_ms: int = _SAVE_TIMEOUT_MS) -> None:
-    """Release the peer's leases and give up its coordination, if it has either.
+    """Release the peer's attempts at shared tasks, and send their latest records.
 
     Args:
         peer: The local peer.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.state_keys import ENGINES_STAMP
 from peer.extensions.tasks.hooks import TaskHooks
-from peer.extensions.tasks.state_keys import CAPACITY
+from peer.extensions.tasks.state_keys import CAPACITY, UNREPORTED_WORK
 from peer.extensions.tasks.storage.statistics import has_any_task, has_task_work, list_task_roles
 from peer.extensions.tasks.storage.worker_files import list_open_workspaces
 from peer.kernel.base.agent_config import is_agent_home
@@ -44,7 +44,7 @@ def _sync_tasks(tick: Tick) -> None:
     if in_squad or has_offer or has_fault or has_any_task(peer.home.db):
         from peer.extensions.tasks.dispatch import announcements, assign, assignee, holds
         from peer.extensions.tasks.lifecycle.lease_expiry import expire_leases
-        from peer.extensions.tasks.replication import adoption, failover, lost_tasks, takeover
+        from peer.extensions.tasks.replication import failover, lost_tasks, takeover
         from peer.extensions.tasks.storage.lessons import LessonStore
         from peer.extensions.tasks.transfer import allowances
 
@@ -58,7 +58,6 @@ def _sync_tasks(tick: Tick) -> None:
             report.problems += failover.supervise_coordinators(peer)
             lost_tasks.notify_reset_submitters(peer)
             lost_tasks.drop_invalid_records(peer)
-            adoption.advance_adoptions(peer)
             allowances.top_up_empty_allowances(peer)
             assign.dispatch_pending(peer, may_pack=False)
             if peer.home[LessonStore].list_due():
@@ -106,6 +105,7 @@ def _start_worker(tick: Tick) -> None:
     peer = tick.peer
     if (
         has_task_work(peer.home.db)
+        or any(peer.home.state.list_suffixes(UNREPORTED_WORK))
         or list_open_workspaces(peer)
         or any(hooks.needs_worker(peer) for hooks in list_hooks(TaskHooks))
     ):

@@ -15,16 +15,17 @@ from peer.extensions.tasks.lifecycle.kept_work import list_kept_queues
 from peer.extensions.tasks.lifecycle.merge_records import find_pull_request, load_merge_record
 from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.extensions.tasks.policy.hooks import ResultHooks
+from peer.extensions.tasks.replication.late_reports import prune_reports
 from peer.extensions.tasks.repository.repositories import open_mirror, release_unused_commits
 from peer.extensions.tasks.repository.repository_data import prune_repository_data
 from peer.extensions.tasks.state_keys import (
-    ADOPTION,
     FINDINGS,
     GIT_DIRECTORY,
     KEPT_WORK,
     MERGE_RECORD,
     MERGE_STAMP,
     SUBMITTER_REUSE,
+    UNREPORTED_WORK,
 )
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
@@ -79,6 +80,7 @@ def delete_old_tasks(peer: LocalPeer) -> None:
         for queue_id in unused_queues:
             peer.home[MergeQueueStore].delete(queue_id)
         _delete_unused_records(peer)
+        prune_reports(peer)
         peer.home[TransferStore].prune()
         if reasons:
             text = reasons[0]
@@ -108,7 +110,7 @@ def _delete_unused_records(peer: LocalPeer) -> None:
     ids = {name for queue in queues for name in (queue.id, queue.state.repository)}
     for family in (
         FINDINGS,
-        ADOPTION,
+        UNREPORTED_WORK,
         KEPT_WORK,
         SUBMITTER_REUSE,
         MERGE_RECORD,

@@ -145,6 +145,7 @@ CREATE TABLE IF NOT EXISTS task_standby (
     roots      TEXT NOT NULL,
     is_active  INTEGER NOT NULL,
     day        INTEGER NOT NULL,
+    own_record BLOB NOT NULL DEFAULT x'',
     PRIMARY KEY (submitter, task_id)
 );
 

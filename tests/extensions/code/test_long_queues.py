@@ -5,6 +5,7 @@ from __future__ import annotations
 from unittest.mock import patch
 
 from peer.extensions.tasks.dispatch import assign
+from peer.extensions.tasks.dispatch.eligibility import is_eligible_worker
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission.submit import add_task
 from tests.support.homes import tasks as homes
@@ -18,7 +19,7 @@ def test_full_squad_is_examined_equally_often_for_a_short_and_a_long_queue() -> 
         for number in range(6):
             add_task(core, f"step {number}", options=TaskOptions(squad="dev"))
         assign.dispatch_pending(core)
-        with patch.object(assign, "is_eligible_worker", wraps=assign.is_eligible_worker) as spy:
+        with patch.object(assign, "is_eligible_worker", wraps=is_eligible_worker) as spy:
             assign.dispatch_pending(core)
         counts.append(spy.call_count)
 

@@ -140,17 +140,19 @@ def test_departing_worker_sends_its_work_to_another_member(team: Team, departure
     assert not is_process_running(pid)
 
 
-def test_standby_takes_over_at_once_from_a_coordinator_that_shuts_down(team: Team) -> None:
-    """SERVICE-7: the test would time out before a lease has passed."""
-    team.join("server")
+def test_coordinator_keeps_its_tasks_across_a_clean_reboot(team: Team) -> None:
+    """SERVICE-7."""
+    server = team.join("server")
     desk = team.join("desk")
     team.add_agent("server")
     task_id = team.submit()
     team.wait_for_agent()
     psutil.Process(team.read_status("server").pid).terminate()
-    wait_until(lambda: not desk.run(["task", "show", task_id]).exit_code)
-    team.add_agent("desk")
-    team.wait_for_result("desk", task_id)
+    wait_until(lambda: team.read_status("server").state == "stopped")
+    wait_until(lambda: desk("tick", "--json").json["state"] != "busy")
+    server("tick", "--scheduled")
+    team.wait_for_result("server", task_id)
+    assert team.kay("task", "show", task_id, "--json").json["coordinator"] == "server"
 
 
 def test_service_on_demand_runs_only_while_a_shared_task_is_unfinished(team: Team) -> None:

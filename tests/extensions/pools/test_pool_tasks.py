@@ -10,8 +10,8 @@ import pytest
 from peer.extensions.pools.insights import select_pool_insights
 from peer.extensions.pools.pool_worker import check_lease, leave_pool
 from peer.extensions.pools.views import list_pools
-from peer.extensions.tasks.dispatch.assign import is_eligible_worker
 from peer.extensions.tasks.dispatch.capacity import get_local_capacity
+from peer.extensions.tasks.dispatch.eligibility import is_eligible_worker
 from peer.extensions.tasks.lifecycle import updates
 from peer.extensions.tasks.lifecycle.context_files import collect_context_files
 from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity

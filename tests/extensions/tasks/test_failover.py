@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import tempfile
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -116,11 +117,50 @@ def test_task_follows_a_predecessor_that_failed_over_alone(
     assert (squad.get(late).state, squad.list_coordinators(late)) == ("done", [coordinator])
 
 
-def test_standby_that_hears_no_member_does_not_take_over(squad: Squad) -> None:
+@pytest.mark.parametrize("survivor", WORKERS)
+def test_last_machine_finishes_the_work(squad: Squad, survivor: str) -> None:
     """FAILOVER-3."""
     task = squad.start()
-    squad.tick("first", minutes=20)
-    assert squad.list_coordinators(task) == ["scout"]
+    assert squad.work(survivor, minutes=16) == ["paint"]
+    assert squad.get(task, survivor).state == "done"
+
+
+def test_failover_never_runs_out(squad: Squad) -> None:
+    """FAILOVER-1."""
+    task = squad.start()
+    for lost, successor in pairwise((*WORKERS, *WORKERS)):
+        squad.tick(*(name for name in WORKERS if name != lost), minutes=5)
+        squad.tick(*WORKERS, minutes=2)
+        assert squad.list_coordinators(task) == [successor]
+    assert squad.work(*WORKERS, minutes=4) == ["paint"]
+    squad.tick("core", minutes=2)
+    assert (squad.get(task).state, squad.get(task).coordinator) == ("done", squad["second"].address)
+
+
+def test_coordinator_resumes_its_own_state_if_its_successor_sent_none(
+    squad: Squad, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """FAILOVER-2."""
+    early = squad.submit("early", on="second")
+    late = squad.submit("late", early)
+    while not squad.work(*WORKERS, minutes=1):
+        pass
+    squad.tick(*WORKERS, minutes=3)
+    monkeypatch.setattr(checkpoints, "list_due_updates", lambda peer: [])
+    squad.tick("first", minutes=5)
+    squad.tick("scout")
+    assert squad.list_coordinators(late) == ["first"]
+    assert squad.work("scout", minutes=16) == ["late"]
+
+
+def test_command_reaches_a_coordinator_of_which_the_submitter_has_not_heard(squad: Squad) -> None:
+    """FAILOVER-4."""
+    task = squad.start()
+    squad.tick(*STANDBYS, minutes=5)
+    commands.submit_command(squad["core"], task, "cancel")
+    squad.tick(*STANDBYS, minutes=2)
+    assert squad.get(task, "first").state == "cancelled"
+    assert squad.work(*STANDBYS, minutes=2) == []
 
 
 def test_time_asleep_does_not_count_as_silence(squad: Squad) -> None:
@@ -166,7 +206,7 @@ def test_move_counts_only_with_the_submitters_succession(squad: Squad, forgery: 
         succession = replace(
             succession, signature=canonical.encode_base64(forger.signer.sign(signed))
         )
-    term = succession.find_term(forger.address) - (forgery == "term")
+    term = succession.find_next_term(forger.address, succession.term) - (forgery == "term")
     data = {"submitter": squad["core"].address}
     event = TaskEvent(task=task.id, term=term, action="move", data=data, succession=succession)
     queue_forged_item(forger, "scout", event)

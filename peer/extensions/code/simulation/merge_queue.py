@@ -78,18 +78,6 @@ def _store_commit(peer: LocalPeer, task: Task, saved: str) -> ResultMetadata:
     return ResultMetadata(command=saved if task.is_replica else None, saved_commit=saved)
 
 
-def rebase_adopted_work(
-    world: World, peer: LocalPeer, task: Task, outcome: AttemptOutcome
-) -> AttemptOutcome:
-    """Apply kept work to the base of the attempt that delivers it, resolving all conflicts."""
-    saved = outcome.metadata.saved_commit
-    if saved is None or task.code.base is None:
-        return outcome
-    tree = world[RepositoryModel].apply_saved_work(task.id, saved, task.code.base).tree
-    commit = world[RepositoryModel].create_commit(task.code.base, tree)
-    return replace(outcome, metadata=_store_commit(peer, task, commit))
-
-
 def unpack_results(instance: Instance) -> None:
     """Make the commits that workers have reported the saved work of their tasks.
 
@@ -111,6 +99,7 @@ def unpack_results(instance: Instance) -> None:
 
 def run_merge_queues(world: World, instance: Instance, peer: LocalPeer) -> None:
     """Run the steps of a peer's merge queues until none is ready or one takes longer."""
+    unpack_results(instance)
     user_address = world.instances[world.user_name].identity.address
     if peer.home.sent.count_open_pages(user_address) >= publish.THROTTLE_PAGES:
         world.totals["throttled_polls"] += 1

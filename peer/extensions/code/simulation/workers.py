@@ -25,14 +25,12 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import commands, submit
 from peer.extensions.tasks.wire.tasks import AGENT
 from peer.extensions.tasks.worker import loop
-from peer.extensions.tasks.worker.adopted_work import find_adopted_outcome
 from peer.extensions.tasks.worker.agent_run import check_budget
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.kernel.base.local_peer import LocalPeer
 from peer.simulation.faults.machines import make_kill_action
 from peer.simulation.instance import Instance
 from peer.simulation.world import World
-from soma_protocol.records import replace
 
 SQUAD = "dev"  # All initial peers belong to this squad.
 POLLS_PER_ROUND = 3
@@ -170,12 +168,6 @@ def _charge_agent(world: World, peer: LocalPeer, agent: ScriptedAgent) -> Attemp
 
 def _start_agent(world: World, instance: Instance, peer: LocalPeer, task: Task) -> None:
     task = task._replace(code=get_attempt_code(peer, task))
-    if adopted := find_adopted_outcome(peer, task):
-        world.totals["attempts_adopted"] += 1
-        if adopted.result:  # The checkers identify the delivering attempt by its result.
-            adopted = replace(adopted, result=format_result(task.lease_id, peer.address))
-        _finish_task(peer, task, merge_queue.rebase_adopted_work(world, peer, task, adopted))
-        return
     if task.method == AGENT and isinstance(
         no_engine := select_engine(peer, task, "on"), AttemptOutcome
     ):

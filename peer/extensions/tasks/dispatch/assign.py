@@ -25,13 +25,12 @@ from peer.extensions.tasks.budgets.limits import (
 from peer.extensions.tasks.budgets.portions import reserve_portion, set_local_portion
 from peer.extensions.tasks.dispatch import assignee, engine_offers
 from peer.extensions.tasks.dispatch.capacity import get_local_capacity
+from peer.extensions.tasks.dispatch.eligibility import can_assign_to, is_eligible_worker, is_halted
 from peer.extensions.tasks.labels import accepts_labels
 from peer.extensions.tasks.lifecycle import (
     faults,
-    kept_work,
     leases,
     merge_state,
-    offers,
     reviews,
     updates,
 )
@@ -39,14 +38,15 @@ from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
 from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.extensions.tasks.policy.provenance import list_task_parties
 from peer.extensions.tasks.policy.succession import find_acting_coordinator
-from peer.extensions.tasks.policy.workers import accepts_tasks, describe_non_worker, may_use_pool
+from peer.extensions.tasks.policy.workers import accepts_tasks, describe_non_worker
+from peer.extensions.tasks.replication import late_reports
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.spending import SpendingStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
-from peer.extensions.tasks.tool_servers.offers import list_needed_keys, select_equipped_members
+from peer.extensions.tasks.tool_servers.offers import select_equipped_members
 from peer.extensions.tasks.transfer import borrowing, checkpoints, publish, settlement, submissions
 from peer.extensions.tasks.wire.heartbeat import Capacity
 from peer.extensions.tasks.wire.task_messages import TaskSubmission
@@ -70,7 +70,6 @@ from peer.trust.governance.squads import (
     is_pool_worker,
     list_squad_pools,
     list_squad_workers,
-    list_squads_of,
 )
 from peer.trust.policy import Action, is_allowed
 from soma_protocol import canonical, limits
@@ -207,6 +206,7 @@ def dispatch_pending(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
         reviews.advance_reviews(peer)
         settled = settlement.answer_requests(peer)
     _explain_waits(peer)
+    coordinators = late_reports.exchange_reports(peer, may_pack=may_pack)
     for pending in _iter_assignable_tasks(peer):
         # Choose again under the write lock, because other processes fill the same slots.
         with peer.home.transaction():
@@ -215,63 +215,19 @@ def dispatch_pending(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
             if chosen is None:
                 continue
             name, choice = chosen
-            if _has_finished_offer(peer, task):
-                _assign_finished_work(peer, task, name)
-                continue
             peer.home[TaskStore].set_choice(task, task.attempt + 1, choice)
             if name == peer.name:
-                kept_work.discard_work(peer, task)
                 _assign_locally(peer, task)
             else:
                 assign_task(peer, task, peer.full_address(name))
     return [
         *settled,
         *submissions.send_submissions(peer, may_pack=may_pack),
+        *coordinators,
         *publish.publish_records(peer, may_pack=may_pack),
         *checkpoints.update_standbys(peer, may_pack=may_pack),
         *borrowing.request_budgets(peer),
     ]
-
-
-def _has_finished_offer(peer: LocalPeer, task: Task) -> bool:
-    adoption = offers.load_adoption(peer, task)
-    return (
-        adoption.offer is not None
-        and adoption.offer.stage == "finished"
-        and offers.is_adoptable(peer, task, adoption.offer)
-        and is_eligible_worker(peer, task, adoption.worker)
-    )
-
-
-def _assign_finished_work(peer: LocalPeer, task: Task, name: str) -> None:
-    """Let a worker deliver the work that it has offered. Call inside a transaction."""
-    store = peer.home[TaskStore]
-    number = offers.use_offer(peer, task)
-    if name == peer.name:
-        kept_work.request_work(peer, task)
-        store.update(task.row_id, attempt=number, reason="", reason_code="adopted")
-        _assign_locally(peer, task)
-    else:
-        store.update(task.row_id, attempt=number - 1, reason="")
-        assign_task(peer, store.get_by_row_id(task.row_id), peer.full_address(name))
-
-
-def is_eligible_worker(peer: LocalPeer, task: Task, address: str) -> bool:
-    """Return whether the peer with this full address may work on a task, even if it is busy."""
-    options = task.options
-    name = peer.short_name(address)
-    if _is_halted(peer, name) or not can_assign_to(peer, name):
-        return False
-    if options.on:
-        return peer.full_address(options.on) == address
-    if is_pool_worker(name) and (not may_use_pool(peer, options) or list_needed_keys(peer, task)):
-        return False
-    return (
-        "@" not in name
-        and options.squad in list_squads_of(peer, address)
-        and accepts_tasks(peer, name, task.submitter)
-        and (address != task.submitter or options.on_submitter)
-    )
 
 
 def _waits_for_budget(task: Task) -> bool:
@@ -345,25 +301,12 @@ def has_unsent_messages(peer: LocalPeer) -> bool:
         publish.list_due_records(peer)
         or submissions.list_unsent_batches(peer)
         or checkpoints.list_due_updates(peer)
+        or late_reports.has_due_reports(peer)
     )
 
 
 def _list_pending_tasks(peer: LocalPeer) -> list[Task]:
     return peer.home[TaskStore].list_awaiting_dispatch() if get_authorization(peer).may_act else []
-
-
-def can_assign_to(peer: LocalPeer, to: str) -> bool:
-    """Return whether a peer is a member that may receive tasks without a steward's approval.
-
-    A peer that needs approval is excluded because the assignment would time out during the wait.
-    """
-    verdict = (
-        "allowed"
-        if to == peer.name
-        else evaluate_policy(peer, TaskSubmission.kind, peer.full_address(to), by_user=True).verdict
-    )
-    is_member = "@" in peer.short_name(to) or get_authorization(peer).admits(peer.full_address(to))
-    return is_member and verdict in ("allowed", "notice")
 
 
 def select_assignee(peer: LocalPeer, task: Task) -> str | None:
@@ -385,9 +328,8 @@ def select_assignee(peer: LocalPeer, task: Task) -> str | None:
 
 def _choose_worker(peer: LocalPeer, task: Task) -> tuple[str, str] | None:
     """Return the result of `select_assignee` and the reason for it, which may be empty."""
-    adoption = offers.load_adoption(peer, task)
-    if adoption.offer or adoption.awaited:  # Finished work has been paid for, and needs no budget.
-        return (peer.short_name(adoption.worker), "") if _has_finished_offer(peer, task) else None
+    if late_reports.has_pending_report(peer, task):
+        return None
     if uses_agent(peer, task.method) and (budget := find_exhausted_budget(peer, task)):
         return None if budget.refills else (peer.name, "")
     if uses_agent(peer, task.method) and is_fully_reserved(peer, task):
@@ -438,9 +380,6 @@ def _find_available_members(peer: LocalPeer, task: Task) -> dict[str, int]:
             available[name] = free_slots
     # If no member has the task's MCP servers yet, the chosen one asks its owner for them.
     capable_names = {*select_equipped_members(peer, task, sorted(capable_names))} or capable_names
-    # A member that has not answered in this term, such as the former coordinator, may be gone.
-    unanswered = set(map(peer.short_name, offers.load_adoption(peer, task).polled))
-    capable_names = capable_names - unanswered or capable_names
     available = {name: free for name, free in available.items() if name in capable_names}
     if options.reviewer and len(capable_names) > 1:
         available.pop(peer.short_name(options.reviewer), None)
@@ -466,7 +405,7 @@ def _select_pinned_worker(peer: LocalPeer, task: Task) -> str | None:
     )
     is_unavailable = lacks_method or (neighbour and neighbour.state in ("dead", "halted"))
     is_unavailable = is_unavailable or leases.is_presumed_silent(peer, name)
-    if is_unavailable or _is_halted(peer, name) or not can_assign_to(peer, name):
+    if is_unavailable or is_halted(peer, name) or not can_assign_to(peer, name):
         return None
     has_engine = engine_offers.offers_engine(peer, name, task.options, task.submitter)
     return name if has_engine and not _has_fault(peer, name) else None
@@ -484,11 +423,6 @@ def _is_alive(peer: LocalPeer, neighbour: Neighbour) -> bool:
         neighbour.state,
         evaluate_liveness(peer, get_authorization(peer), neighbour, read_clock(peer.clock)),
     )
-
-
-def _is_halted(peer: LocalPeer, name: str) -> bool:
-    """Return whether a halt applies to a member. Its liveness shows that only after a tick."""
-    return "@" not in name and bool(get_authorization(peer).get_halts_for(peer.full_address(name)))
 
 
 def _supports_method(capacity: Capacity, method: str) -> bool:

@@ -34,13 +34,14 @@ from peer.extensions.tasks.wire.heartbeat import Capacity
 from peer.extensions.tasks.wire.task_messages import Assignment, TaskEvent, TaskRecord
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.wire.tasks import WORK_VERSION, ReasonCode
-from peer.kernel.base.departure import DEPARTURE_REASON, is_departing
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol import canonical, wire
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
+
+_LATE_REPORT_WAIT_MS = 90_000  # A message takes up to 40 seconds each way over git.
 
 
 def start_assignment(peer: LocalPeer, task: Task, assignment: Assignment) -> str | None:
@@ -66,10 +67,9 @@ def start_assignment(peer: LocalPeer, task: Task, assignment: Assignment) -> str
         reason = f"{peer.name} was restored or reset after this task was assigned"
         transitions.end_assignment(peer, task, "decline", reason)
         return None
-    if assignment.adopts == "running":
-        transitions.end_assignment(peer, task, "decline", "the adopted attempt has ended")
+    if assignment.is_continued:
+        transitions.end_assignment(peer, task, "decline", "the attempt had already ended")
         return None
-    _select_kept_work(peer, task, assignment)
     if not task.options.on and not accepts_tasks(peer, peer.name, task.submitter):
         # The coordinator has an outdated heartbeat, and can choose another member.
         transitions.end_assignment(peer, task, "decline", describe_non_worker(peer.name))
@@ -82,26 +82,14 @@ def start_assignment(peer: LocalPeer, task: Task, assignment: Assignment) -> str
             report_to_coordinator(peer, task, "hold", f"waiting for a steward's approval: {rule}")
         elif blocker := network_access.find_attempt_blocker(peer, task):
             _wait_for_access(peer, task, blocker)
+        elif kept_work.load_kept_work(peer, task):  # The assignment has crossed its late report.
+            home[TaskStore].update(
+                task.row_id, state="waiting", not_before_ms=now_ms + _LATE_REPORT_WAIT_MS
+            )
     except (HumanNeededError, UsageError) as error:
         transitions.end_assignment(peer, task, "refuse", f"{peer.name} refused: {error}")
         return str(error)
     return None
-
-
-def _select_kept_work(peer: LocalPeer, task: Task, assignment: Assignment) -> None:
-    """Let a new attempt deliver the kept work if its coordinator lacks that, or discard it."""
-    if (work := kept_work.load_kept_work(peer, task)) is None:
-        return
-    # The assignment may have crossed the offer, or the late result.
-    attempts = peer.home[TaskStore].list_attempts(task)
-    is_missed = any(
-        (work.offer.attempt, "", outcome) in attempts
-        for outcome in ("moved", "lease_expired", "declined")
-    )
-    if assignment.adopts or is_missed:
-        kept_work.request_work(peer, task)
-    else:
-        kept_work.discard_work(peer, task)
 
 
 def release_held_task(peer: LocalPeer, task: Task) -> None:
@@ -267,8 +255,6 @@ def record_capacity(peer: LocalPeer, *, may_act: bool) -> None:
         models = tuple(list_model_offers(peer, capacity.engines or ())) or None
         capacity = replace(capacity, models=models)
     capacity = replace(capacity, worker=get_worker_setting(peer))
-    if is_departing(peer.folder):
-        capacity = replace(capacity, fault=DEPARTURE_REASON)
     encoded = canonical.encode(wire.dump(capacity))
     if peer.home.state.get(CAPACITY) != encoded:
         with peer.home.transaction(durable=False):
@@ -284,7 +270,7 @@ def _hand_back_unstarted(peer: LocalPeer, fault: str) -> None:
                 continue
             faults.record_fault_incident(peer, task, fault)
             can_move = task.state == "open" and task.options.squad and not task.options.on
-            if not can_move or task.result is not None or kept_work.load_kept_work(peer, task):
+            if not can_move or task.result is not None:
                 continue
             if task.is_replica:
                 reason = f"{peer.name} {fault}"

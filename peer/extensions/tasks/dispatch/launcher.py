@@ -20,7 +20,7 @@ from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle import faults
 from peer.extensions.tasks.lifecycle.merge_state import list_ready_tasks
 from peer.extensions.tasks.policy.hooks import can_run_repository_tasks
-from peer.extensions.tasks.state_keys import INHIBITOR_REFUSED_AT
+from peer.extensions.tasks.state_keys import INHIBITOR_REFUSED_AT, LATE_REPORT, UNREPORTED_WORK
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.slots import list_worker_slots
 from peer.extensions.tasks.storage.store import TaskStore
@@ -215,6 +215,8 @@ def _is_worker_needed(peer: LocalPeer) -> bool:
         or sync.list_unsent_records()
         or sync.list_unsent_submissions()
         or sync.list_outdated_standbys()
+        or any(peer.home.state.list_suffixes(UNREPORTED_WORK))
+        or any(peer.home.state.list_suffixes(LATE_REPORT))
     ):
         from peer.extensions.tasks.dispatch import assign  # Deferred: ticks load this module.
 

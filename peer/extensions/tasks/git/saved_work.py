@@ -25,6 +25,7 @@ from peer.extensions.tasks.task_secrets import open_detector
 from peer.extensions.tasks.wire.task_messages import ChangeStat
 from peer.extensions.tasks.wire.task_records import MAX_LANDED_COMMITS
 from peer.kernel.base.local_peer import LocalPeer
+from soma_protocol.errors import SomaError
 from soma_protocol.records import record, replace
 
 MAX_LISTED_FILES = 500
@@ -65,6 +66,29 @@ def merge_saved_work(
         tree = result.tree
         conflicts += result.conflicts
     return MergeResult(tree, tuple(dict.fromkeys(conflicts)))
+
+
+def detach_saved_work(
+    mirror: TaskMirror, task: Task, saved: str, root: str, author: str
+) -> tuple[str, str]:
+    """Rewrite a task's work so that it needs no commit of an integration branch.
+
+    Returns:
+        A commit whose difference from its parent is all of the task's work, and its grandparent,
+        which is `root` or an ancestor of it.
+
+    Raises:
+        SomaError: The task's commits cannot be combined without those of other tasks.
+    """
+    git = mirror.git
+    first = next(iter(_list_task_commits(mirror, task, f"{root}..{saved}")), saved)
+    base = git.run("rev-parse", f"{first}^").strip()
+    result = merge_saved_work(mirror, task, saved, base, root)
+    if result.conflicts:
+        raise SomaError("its commits depend on those of other tasks")
+    shared = git.run("merge-base", root, base).strip()
+    parent = git.create_commit(git.resolve_tree(base), [shared], author, "Restore the base")
+    return git.create_commit(result.tree, [parent], author, "Save work"), shared
 
 
 def list_merged_commits(mirror: TaskMirror, task: Task, saved: str, root: str) -> list[str]:

@@ -1,10 +1,10 @@
-"""Keep a worker's latest result or question, and offer it to the task's next coordinator.
+"""Keep a worker's latest attempt at a task, so that a new term or a lost lease does not waste it.
 
 The work is kept until the task is merged or cancelled, or the work is returned to its agent. Its
-commit stays in the mirror in which it was saved, and its files in the task's folder.
+commit stays in the mirror in which it was saved, and its files in the task's folder. Work that the
+acting coordinator may lack is flagged as unreported, and `replication.late_reports` sends it.
 
-An attempt that is running when a term begins is *carried* into it (`Task.carried_term`). Its base
-belongs to the former coordinator's branch, so its outcome is offered instead of being reported.
+An attempt that is running when a term begins is *carried* into it (`Task.carried_term`).
 
 Every function that writes must be called inside a transaction.
 """
@@ -12,19 +12,24 @@ Every function that writes must be called inside a transaction.
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from typing import Literal
 
-from peer.extensions.tasks.lifecycle import offers, updates
-from peer.extensions.tasks.state_keys import KEPT_WORK
-from peer.extensions.tasks.storage.allowances import AllowanceStore
+from peer.extensions.tasks.state_keys import KEPT_WORK, UNREPORTED_WORK
 from peer.extensions.tasks.storage.rows import UNASSIGNED, ResultMetadata, Task, TaskAttempt
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.wire.task_messages import AttemptRecord, TaskEvent, TaskRecord, WorkOffer
+from peer.extensions.tasks.wire.task_messages import (
+    Assigner,
+    AttemptRecord,
+    TaskRecord,
+)
 from peer.extensions.tasks.wire.task_records import TaskCode
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import wire
 from soma_protocol.records import record, replace
 
+# These outcomes say nothing against an attempt's work.
+_UNJUDGED_OUTCOMES = (None, "moved", "lease_expired", "declined")
 _DELIVERED_OUTCOMES = ("landed", "done", "question")
 
 
@@ -33,25 +38,24 @@ class KeptWork:
     """The local peer's latest attempt at a task.
 
     Attributes:
-        offer: The description that a coordinator gets.
-        text: The result or the question, once the attempt has finished.
+        action: The action that reports it, which is `start` while it runs.
+        text: The result or the question.
         code: The merge queue and the base with which a carried attempt began.
-        is_requested: Whether the current attempt delivers this work instead of running an agent.
     """
 
-    offer: WorkOffer
+    assigner: Assigner
+    attempt: int
+    action: Literal["start", "result", "question"] = "start"
     text: str = ""
-    is_question: bool = False
     metadata: ResultMetadata = ResultMetadata()
     code: TaskCode = TaskCode()
-    is_requested: bool = False
 
 
 def load_kept_work(peer: LocalPeer, task: Task) -> KeptWork | None:
     """Return the finished or carried attempt that this peer has for a task, if any."""
     stored = peer.home.state.get(KEPT_WORK[task.id])
     work = wire.trusted(KeptWork, json.loads(stored)) if stored else None
-    return work if work and (work.offer.stage == "finished" or task.carried_term) else None
+    return work if work and (work.action != "start" or task.carried_term) else None
 
 
 def get_attempt_code(peer: LocalPeer, task: Task) -> TaskCode:
@@ -65,14 +69,20 @@ def _store_work(peer: LocalPeer, task: Task, work: KeptWork) -> None:
 
 
 def discard_work(peer: LocalPeer, task: Task) -> None:
-    """Never offer a task's kept work again."""
+    """Never report a task's kept work again."""
     peer.home.state.delete(KEPT_WORK[task.id])
 
 
-def request_work(peer: LocalPeer, task: Task) -> None:
-    """Let the next local attempt at a task deliver the kept work, if there is any."""
-    if work := load_kept_work(peer, task):
-        _store_work(peer, task, replace(work, is_requested=True))
+def refuse_earlier_work(peer: LocalPeer, task: Task) -> None:
+    """Accept no more work of earlier terms, because the user has changed the task's course."""
+    origin = peer.home[TaskStore].get_by_row_id(task.row_id).origin
+    if origin.first_attempt:
+        peer.home[TaskStore].update(task.row_id, origin=replace(origin, first_attempt=0))
+
+
+def is_unjudged(attempts: Iterable[TaskAttempt | AttemptRecord], number: int) -> bool:
+    """Return whether neither the attempt with this number nor a later one has had a verdict."""
+    return all(entry.outcome in _UNJUDGED_OUTCOMES for entry in attempts if entry.attempt >= number)
 
 
 def list_kept_queues(peer: LocalPeer) -> set[str]:
@@ -83,11 +93,11 @@ def list_kept_queues(peer: LocalPeer) -> set[str]:
     return {work.metadata.saved_queue or work.code.queue or "" for work in kept if work}
 
 
-def _describe_attempt(peer: LocalPeer, task: Task) -> WorkOffer:
+def _describe_attempt(peer: LocalPeer, task: Task) -> KeptWork:
     if task.carried_term and (work := load_kept_work(peer, task)):
-        return work.offer
-    coordinator = task.coordinator or peer.address
-    return WorkOffer(stage="running", term=task.term, attempt=task.attempt, coordinator=coordinator)
+        return work
+    assigner = Assigner(task.coordinator or peer.address, task.term)
+    return KeptWork(assigner=assigner, attempt=task.attempt, code=task.code)
 
 
 def keep_outcome(
@@ -110,25 +120,19 @@ def keep_outcome(
     is_running = current.state == "running" and current.runs_here and current.continues(task)
     if not is_running:
         return False
-    offer = replace(_describe_attempt(peer, current), stage="finished")
-    metadata = replace(metadata, packed=())
-    _store_work(
-        peer, task, KeptWork(offer=offer, text=text, is_question=is_question, metadata=metadata)
+    work = replace(
+        _describe_attempt(peer, current),
+        action="question" if is_question else "result",
+        text=text,
+        metadata=replace(metadata, packed=()),
     )
+    _store_work(peer, task, work)
     if not current.carried_term:
         return False
+    peer.home.state.put(UNREPORTED_WORK[task.id], 1)
     if current.is_coordinated_here:
-        offers.store_offer(peer, current, peer.address, offer)
-        offers.requeue_for_offer(peer, current)
+        release_attempt(peer, current)
         return True
-    end_carried_attempt(peer, current)
-    send_offer(peer, store.get_by_row_id(task.row_id))
-    return True
-
-
-def end_carried_attempt(peer: LocalPeer, task: Task) -> None:
-    """Let a replica with a carried attempt wait for its coordinator's next record."""
-    store = peer.home[TaskStore]
     store.update(
         task.row_id,
         assignee=UNASSIGNED,
@@ -136,37 +140,49 @@ def end_carried_attempt(peer: LocalPeer, task: Task) -> None:
         result=None,
         question=None,
         carried_term=0,
-        reason=f"the attempt has ended; waiting for {peer.short_name(task.coordinator)}",
+        reason=f"the attempt has ended; waiting for {peer.short_name(current.coordinator)}",
     )
-    store.set_replica_state(task, "waiting", peer.clock.wall_ms())
+    store.set_replica_state(current, "waiting", peer.clock.wall_ms())
+    return True
+
+
+def release_attempt(peer: LocalPeer, task: Task) -> None:
+    """End the running attempt of a task that is coordinated here, without a verdict."""
+    store = peer.home[TaskStore]
+    now_ms = peer.clock.wall_ms()
+    store.set_outcome(task, "moved")
+    store.apply_event(task, "released", now_ms, result=None, reason="", not_before_ms=0)
+    for run in store.list_runs(task):
+        if run.engine == task.assignee and run.ended_at is None:
+            store.end_run(run.row_id, "", now_ms)
+    store.promote_due(now_ms)
 
 
 def prepare_for_term(peer: LocalPeer, task: Task) -> Task:
-    """Settle what this peer can offer, just before a task's term changes.
+    """Flag this peer's work as unreported, just before a task's term changes.
 
     Returns:
         The task, with `carried_term` set if its attempt can continue. The row is unchanged.
     """
     store = peer.home[TaskStore]
     if task.is_coordinated_here:
-        discard_if_obsolete(peer, task, task, store.list_attempts(task))
-    work = load_kept_work(peer, task)
-    if work and work.offer.stage == "finished":
-        return task
-    if task.state != "running" or not task.runs_here or task.origin.review_of:
-        return task
-    offer = _describe_attempt(peer, task)
-    _store_work(peer, task, work or KeptWork(offer=offer, code=task.code))
-    return task._replace(carried_term=offer.term)
+        review_work(peer, task, task, store.list_attempts(task))
+    if task.state == "running" and task.runs_here and not task.origin.review_of:
+        work = _describe_attempt(peer, task)
+        _store_work(peer, task, work)
+        task = task._replace(carried_term=work.assigner.term)
+    if load_kept_work(peer, task):
+        peer.home.state.put(UNREPORTED_WORK[task.id], 1)
+    return task
 
 
-def discard_if_obsolete(
+def review_work(
     peer: LocalPeer,
     task: Task,
     latest: Task | TaskRecord,
     attempts: Sequence[TaskAttempt | AttemptRecord],
 ) -> None:
-    """Discard finished work that has been merged, cancelled, returned or superseded.
+    """Discard finished work that is obsolete, or report it again if its lease has expired.
 
     Args:
         peer: The local peer.
@@ -175,9 +191,9 @@ def discard_if_obsolete(
         attempts: The attempts that the coordinator knows.
     """
     work = load_kept_work(peer, task)
-    if work is None or work.offer.stage == "running":
+    if work is None or work.action == "start":
         return
-    number = work.offer.attempt
+    number = work.attempt
     is_reopened = latest.state in ("waiting", "open", "running")
     verdicts = [
         entry
@@ -186,33 +202,9 @@ def discard_if_obsolete(
         if is_reopened or entry.attempt > number or entry.outcome not in _DELIVERED_OUTCOMES
     ]
     is_over = latest.state == "cancelled" or latest.code.merged
-    if is_over or not offers.is_unjudged(verdicts, number):
+    if is_over or not is_unjudged(verdicts, number):
         discard_work(peer, task)
-
-
-def offer_in_new_term(peer: LocalPeer, before: Task) -> None:
-    """Tell a new coordinator what has become of the work in a task's previous row, if any."""
-    task = peer.home[TaskStore].get_by_row_id(before.row_id)
-    if not send_offer(peer, task) and before.runs_here:
-        event = TaskEvent(task=task.id, term=task.term, action="offer")
-        updates.send_update(peer, task.coordinator, event)
-
-
-def send_offer(peer: LocalPeer, task: Task) -> bool:
-    """Offer a replica's work to its coordinator, or return False if this peer has none."""
-    work = load_kept_work(peer, task)
-    if work is None:
-        return False
-    used = peer.home[TaskStore].sum_local_usage(task)
-    limit = peer.home[AllowanceStore].get_local_limit(task.row_id) if task.carried_term else (0, 0)
-    tokens, micro_usd = (max(total - part, 0) for total, part in zip(limit, used, strict=True))
-    event = TaskEvent(
-        task=task.id,
-        term=task.term,
-        action="offer",
-        tokens=used[0],
-        micro_usd=used[1],
-        offer=replace(work.offer, reserved_tokens=tokens, reserved_micro_usd=micro_usd),
-    )
-    updates.send_update(peer, task.coordinator, event)
-    return True
+    elif is_reopened and any(
+        (each.attempt, each.outcome) == (number, "lease_expired") for each in attempts
+    ):
+        peer.home.state.put(UNREPORTED_WORK[task.id], 1)

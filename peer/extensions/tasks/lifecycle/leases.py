@@ -23,7 +23,7 @@ from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS, canonical
 
 MIN_LEASE_MS = 3 * 60_000
-# A worker that is cut off continues for this long, because its attempt can still be adopted.
+# A worker that is cut off continues for this long, because its result can still count.
 MIN_OFFLINE_WORK_MS = 30 * 60_000
 HEARTBEATS_PER_LEASE = 3
 _CROSS_CLUSTER_LEASE_MS = 7 * DAY_MS

@@ -15,7 +15,7 @@ from typing import Unpack
 
 from peer.extensions.engines.wire import MAX_QUESTION_CHARS
 from peer.extensions.tasks.budgets import limits
-from peer.extensions.tasks.lifecycle import kept_work, merge_state, offers
+from peer.extensions.tasks.lifecycle import kept_work, merge_state
 from peer.extensions.tasks.lifecycle.credit import credit_verified_result
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence
 from peer.extensions.tasks.lifecycle.updates import MAX_LESSON_CHARS, report_to_coordinator
@@ -478,7 +478,7 @@ def apply_acceptance(peer: LocalPeer, task: Task) -> None:
 def apply_rejection(peer: LocalPeer, task: Task, reason: str) -> None:
     """Reopen a task whose result was not accepted, in a transaction. The caller adds a note."""
     now_ms = peer.clock.wall_ms()
-    offers.close_adoption(peer, task)
+    kept_work.refuse_earlier_work(peer, task)
     metadata = drop_verdicts(task) if task.code.queue else NO_METADATA
     peer.home[TaskStore].apply_event(
         task, "rejected", now_ms, result=None, result_metadata=metadata, reason=reason
@@ -488,7 +488,7 @@ def apply_rejection(peer: LocalPeer, task: Task, reason: str) -> None:
 def apply_merge(peer: LocalPeer, task: Task, *, is_merged: bool, is_final: bool) -> None:
     """Record whether a task is merged, in a transaction. A final merge ends any correction."""
     if is_final and is_merged and task.code.queue is not None and is_allowed(task, "merged"):
-        offers.close_adoption(peer, task)
+        kept_work.refuse_earlier_work(peer, task)
         code = replace(task.code, needs_baseline=False, is_withdrawn=False)
         if code.saved and not code.landed:
             code = replace(
@@ -522,7 +522,7 @@ def apply_cancellation(
     ):
         return False
     merge_state.withdraw_commits(peer, task)
-    offers.close_adoption(peer, task)
+    kept_work.refuse_earlier_work(peer, task)
     return True
 
 

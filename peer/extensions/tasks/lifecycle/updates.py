@@ -31,6 +31,7 @@ from peer.trust.governance.refresh import refresh_documents
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, ShareError
 from soma_protocol.messages import Attachment, Body
+from soma_protocol.records import replace
 from soma_registry.batch import get_batching
 
 # A worker reports these fields with its result. The coordinator determines all others.
@@ -64,8 +65,17 @@ def report_to_coordinator(
         text: The result, question, reason or note. It is truncated to fit into a message.
         reason_code: The code of that reason.
     """
+    metadata = peer.home[TaskStore].get_by_row_id(task.row_id).result_metadata
+    event = replace(build_report(peer, task, action, text, metadata), reason_code=reason_code)
+    may_wait = action == "start" and is_routine_start(peer, task, peer.address)
+    send_update(peer, task.coordinator, event, files=metadata.packed, may_wait=may_wait)
+
+
+def build_report(
+    peer: LocalPeer, task: Task, action: str, text: str, metadata: SharedMetadata
+) -> TaskEvent:
+    """Return a worker's event about a task's attempt, with the local usage."""
     current = peer.home[TaskStore].get_by_row_id(task.row_id)
-    metadata = current.result_metadata
     tokens, micro_usd = peer.home[TaskStore].sum_local_usage(task)
     runs = [
         run
@@ -73,14 +83,13 @@ def report_to_coordinator(
         if run.attempt == task.attempt and "@" not in run.engine
     ]
     engine, model = format_shared_engine(runs[-1]) if runs else (None, None)
-    event = TaskEvent(
+    return TaskEvent(
         task=task.id,
         term=task.term,
         attempt=task.attempt,
         action=action,
         text=truncate_for_message(text),
         result_metadata=select_worker_metadata(metadata),
-        reason_code=reason_code,
         tokens=tokens,
         micro_usd=micro_usd,
         engine=engine,
@@ -88,8 +97,6 @@ def report_to_coordinator(
         incidents=tuple(entry for entry in current.incidents if entry.machine == peer.address),
         started_at=task.since_ms if task.state == "running" else None,
     )
-    may_wait = action == "start" and is_routine_start(peer, task, peer.address)
-    send_update(peer, task.coordinator, event, files=metadata.packed, may_wait=may_wait)
 
 
 def is_routine_start(peer: LocalPeer, task: Task, worker: str) -> bool:

@@ -33,7 +33,13 @@ def sign_succession(peer: LocalPeer, task: Task) -> Succession | None:
     # Tasks that share a queue or depend on each other should fail over to the same peer.
     preferred = peer.home[TaskSyncStore].list_latest_standbys()
     chosen = sorted(candidates, key=lambda rank: rank.address not in preferred)[: MAX_RANKS - 1]
-    ranks = (first, *(rank for rank in candidates if rank in chosen))
+    # All successions follow one cycle, so that they agree on who replaces a given coordinator.
+    appointed = find_squad_coordinator(peer, options.squad)
+    cycle = sorted(
+        (first, *chosen),
+        key=lambda rank: (rank.address != appointed, _get_preference(peer, rank.address)),
+    )
+    ranks = (*cycle[cycle.index(first) :], *cycle[: cycle.index(first)])
     plan = store.list_by_plan(task.plan) if task.plan and options.plan_budget else []
     plan_cost = sum(store.sum_task_usage(member)[1] for member in plan)
     if shared := next((member.succession for member in plan if member.succession), None):
@@ -57,6 +63,11 @@ def sign_succession(peer: LocalPeer, task: Task) -> Succession | None:
     return replace(unsigned, signature=canonical.encode_base64(signature))
 
 
+def _get_preference(peer: LocalPeer, address: str) -> tuple[bool, str]:
+    name = peer.short_name(address)
+    return name not in list_own_machines(peer), name
+
+
 def _may_have_standbys(options: TaskOptions) -> bool:
     # The files of a task for one machine must not reach any other.
     return bool(options.squad) and not (options.on and (options.files or options.send_copies))
@@ -71,10 +82,9 @@ def is_eligible_standby(peer: LocalPeer, options: TaskOptions, address: str) -> 
 def _list_candidates(peer: LocalPeer, options: TaskOptions) -> list[Rank]:
     """Return the live members that could be assigned a task, the user's own machines first."""
     neighbours = peer.home.neighbours.all()
-    own_machines = list_own_machines(peer)
     names = set(list_squad_members(peer, options.squad)) & set(neighbours) - {peer.name}
     ranks = []
-    for name in sorted(names, key=lambda name: (name not in own_machines, name)):
+    for name in sorted(names, key=lambda name: _get_preference(peer, name)):
         address = peer.full_address(name)
         rank = Rank(address, leases.find_epoch(peer, address))
         decision = evaluate_policy(peer, TaskSubmission.kind, address, by_user=True)

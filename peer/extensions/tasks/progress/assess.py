@@ -92,7 +92,7 @@ def assess_standby_entry(peer: LocalPeer, entry: StandbyEntry) -> Progress | Non
     if peer.home.problems.get_outage():
         return machines.describe_outage(peer, "unknown")
     absence = machines.find_absence(peer, peer.short_name(owner), entry.submitter)
-    ranks = entry.succession.list_later_ranks(entry.term)
+    ranks = entry.succession.list_ranks(entry.term)[1:]
     return absence and _expect_failover(peer, absence, [rank.address for rank in ranks])
 
 

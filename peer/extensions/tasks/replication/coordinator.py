@@ -2,7 +2,7 @@
 
 Every function must be called inside a transaction. An event counts only in the task's current term,
 and a worker's only for the attempt that it was assigned. A stale event changes nothing but the
-cost, although `adoption` may then ask for a late result again.
+cost, and its worker sends a late result again; see `late_reports`.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from peer.extensions.tasks.lifecycle import kept_work, merge_state, transitions,
 from peer.extensions.tasks.lifecycle.incidents import add_incidents
 from peer.extensions.tasks.lifecycle.leases import is_lost_epoch, presume_silent
 from peer.extensions.tasks.policy import permissions
-from peer.extensions.tasks.replication import adoption, lost_tasks, standby
+from peer.extensions.tasks.replication import late_reports, lost_tasks, standby
 from peer.extensions.tasks.state_keys import INCOMPLETE_BATCHES
 from peer.extensions.tasks.storage.allowances import AllowanceStore
 from peer.extensions.tasks.storage.rows import (
@@ -22,7 +22,6 @@ from peer.extensions.tasks.storage.rows import (
     LOCAL_PEER,
     UNASSIGNED,
     AgentRun,
-    ResultMetadata,
     Task,
     TaskChanges,
 )
@@ -39,7 +38,7 @@ from peer.kernel.base.text import one_line
 from peer.kernel.item_kinds import load_stored_item
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import Item
-from soma_protocol.records import project, replace
+from soma_protocol.records import replace
 
 _MAX_INCOMPLETE_BATCHES = 4
 _PROGRESS_ACTIONS = ("hold", "start")
@@ -53,6 +52,7 @@ def receive_submission(peer: LocalPeer, item: Item, submission: TaskSubmission) 
     Returns:
         The reason if the batch was refused, otherwise None.
     """
+    assert submission.batch is not None
     submitter = item.head.author
     key = INCOMPLETE_BATCHES[submitter]
     batches: dict[str, list[str]] = json.loads(peer.home.state.get(key) or "{}")
@@ -77,6 +77,7 @@ def receive_submission(peer: LocalPeer, item: Item, submission: TaskSubmission) 
             for member in items:
                 accept_task(peer, member)
                 assert isinstance(member.body, TaskSubmission)
+                standby.store_message(peer, member, member.body)
                 standby.record_term(peer, submitter, member.body.task.id, member.body.task.term)
             peer.home[TaskStore].promote_due(peer.clock.wall_ms())
     except SomaError as error:
@@ -125,7 +126,7 @@ def accept_task(peer: LocalPeer, item: Item) -> None:
         limit = (0, 0)
     _resume_submission(peer, task, item, submission)
     lost_tasks.record_submitter(peer, task)
-    adoption.begin_adoption(peer, before, limit)
+    late_reports.continue_attempt(peer, before, limit)
 
 
 def _resume_submission(peer: LocalPeer, task: Task, item: Item, submission: TaskSubmission) -> None:
@@ -203,7 +204,7 @@ def resume_task(peer: LocalPeer, task: Task, state: State) -> None:
     Args:
         peer: The local peer.
         task: The task, after its predecessors have been resumed.
-        state: Its state in the submitter's checkpoint. A running task waits for `adoption`.
+        state: Its state in the submitter's checkpoint. A running task starts as waiting.
     """
     store = peer.home[TaskStore]
     now_ms = peer.clock.wall_ms()
@@ -253,7 +254,7 @@ def apply_command_event(peer: LocalPeer, task: Task, event: TaskEvent, sender: s
         return
     is_final = event.action == "merged" and event.data.get("final") is True
     try:
-        if adoption.reject_earlier_work(peer, task, event, sender):
+        if late_reports.reject_earlier_work(peer, task, event, sender):
             return
         if (
             event.action in commands.ATTEMPT_ACTIONS
@@ -305,8 +306,6 @@ def apply_worker_event(peer: LocalPeer, task: Task, item: Item, event: TaskEvent
     if is_current:
         is_spent = any(0 < allowed <= amount for allowed, amount in zip(portion, used, strict=True))
         _end_attempt(peer, task, item, event, is_spent=is_spent)
-    elif event.action in ("result", "question"):
-        adoption.record_late_result(peer, task, worker, event)
     return None
 
 
@@ -333,7 +332,7 @@ def _end_attempt(
     store.end_run(store.list_runs(task)[-1].row_id, reason, peer.clock.wall_ms())
     # The event may have waited for hours while this peer slept.
     store.end_attempt(task, min(item.head.at, peer.clock.wall_ms()), event.started_at or 0)
-    metadata = _extract_metadata(peer, task, item, event)
+    metadata = late_reports.extract_metadata(peer, task, item, event)
     store.submit_result(task.id, task.attempt, None, metadata)
     artifacts.record_received(peer, store.get_by_row_id(task.row_id), item, "result")
     if not is_result and not is_question and list_bundle_parts(item.head.attachments):
@@ -353,19 +352,3 @@ def _end_attempt(
         transitions.fail_budgeted_attempt(peer, task, reason, is_spent=is_spent)
     else:
         transitions.fail_attempt(peer, task, reason, is_permanent=True)
-
-
-def _extract_metadata(peer: LocalPeer, task: Task, item: Item, event: TaskEvent) -> ResultMetadata:
-    """Return a result's metadata, with the author and ID of its signed message."""
-    hashes = artifacts.hash_files(peer, item, task.id)
-    return project(
-        ResultMetadata,
-        updates.select_worker_metadata(event.result_metadata),
-        by=item.head.author,
-        refusals=tuple(
-            replace(refusal, machine=item.head.author) for refusal in event.result_metadata.refusals
-        ),
-        message=item.id,
-        files=tuple(hashes),
-        sha256=tuple(hashes.values()),
-    )

@@ -26,7 +26,7 @@ from soma_protocol.errors import ShareError
 from soma_registry import peer_folder
 from soma_registry.batch import get_batching
 
-_Line = tuple[Rank, ...]  # A coordinator, followed by the standbys that have yet to take over.
+_Line = tuple[Rank, ...]  # A coordinator, followed by the standbys in their order.
 
 
 def supervise_coordinators(peer: LocalPeer) -> list[str]:
@@ -41,14 +41,14 @@ def supervise_coordinators(peer: LocalPeer) -> list[str]:
             own.setdefault(_get_own_line(task), []).append(task)
     entries: dict[_Line, list[StandbyEntry]] = {}
     for entry in peer.home[StandbyStore].list_active():
-        line = entry.succession.list_later_ranks(entry.term - 1)
+        line = entry.succession.list_ranks(entry.term)
         entries.setdefault(line, []).append(entry)
     ages = _measure_silence(peer, [line[0] for line in (*own, *entries)])
     has_taken_over = bool(entries) and any(
         task.has_failed_over for task in peer.home[TaskStore].list_coordinated_for_others()
     )
     for line, group in entries.items():
-        is_due = _is_local_turn(peer, line, ages) and _is_connected(peer, line)
+        is_due = _is_local_turn(peer, line, ages) and _can_write(peer)
         due = [
             each
             for each in group
@@ -100,7 +100,7 @@ def _needs_coordinator(task: Task) -> bool:
 def _get_own_line(task: Task) -> _Line:
     if task.succession is None:
         return (Rank(task.coordinator),)
-    return task.succession.list_later_ranks(max(task.term, task.origin.announced_term) - 1)
+    return task.succession.list_ranks(max(task.term, task.origin.announced_term))
 
 
 def _measure_silence(peer: LocalPeer, coordinators: Sequence[Rank]) -> dict[Rank, int]:
@@ -143,29 +143,15 @@ def _is_local_turn(peer: LocalPeer, line: _Line, ages: Mapping[Rank, int]) -> bo
     return ages[coordinator] >= turns * leases.coordinator_lease_ms(peer, coordinator.address)
 
 
-def _is_connected(peer: LocalPeer, line: _Line) -> bool:
-    """Return whether a coordinator's silence is not explained by the local peer's connection."""
-    if get_batching(peer.share).is_rate_limited:  # A tick has shown only that it can read.
-        try:
-            return peer_folder.probe_write(peer.share, peer.name, b"failover")
-        except ShareError:
-            _forget_silence(peer)
-            return False
-    neighbours = peer.home.neighbours.all()
-    silent = neighbours.get(peer.short_name(line[0].address))
-    if silent is None or silent.state == "halted" or leases.describe_loss(peer, line[0]):
+def _can_write(peer: LocalPeer) -> bool:
+    """Return whether the local peer could announce a term. A git remote may only be readable."""
+    if not get_batching(peer.share).is_rate_limited:
         return True
-    # A synchronised folder still works while it is offline. All members then fall silent together.
-    missed_at = silent.seen_wall_ms + silent.next_tick_ms
-    if any(other.seen_wall_ms > missed_at for other in neighbours.values()):
-        return True
-    return not any(
-        (witness := neighbours.get(peer.short_name(rank.address)))
-        and not leases.describe_loss(peer, rank)
-        and witness.seen_wall_ms + 2 * witness.next_tick_ms > silent.seen_wall_ms
-        for rank in line[1:]
-        if rank.address != peer.address
-    )
+    try:
+        return peer_folder.probe_write(peer.share, peer.name, b"failover")
+    except ShareError:
+        _forget_silence(peer)
+        return False
 
 
 def _may_overspend(peer: LocalPeer, line: _Line, tasks: Sequence[Task]) -> bool:

@@ -19,6 +19,7 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
+from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.extensions.tasks.transfer import allowances, artifacts, borrowing
 from peer.extensions.tasks.wire.task_messages import TaskSubmission
 from peer.extensions.tasks.wire.task_records import MergeQueueState
@@ -57,7 +58,7 @@ def take_over(peer: LocalPeer, due: Sequence[StandbyEntry], reason: str) -> list
             continue
         with peer.home.db.atomic(durable=True):
             for entry, submission in _list_movable(peer, submitter, former):
-                own_term = entry.succession.find_term(peer.address)
+                own_term = entry.succession.find_next_term(peer.address, entry.term)
                 try:
                     with peer.home.db.savepoint():
                         _accept_entry(peer, entry, submission, reason)
@@ -105,28 +106,31 @@ def _accept_entry(
     """Begin the local peer's term for one task, or raise SomaError."""
     store = peer.home[TaskStore]
     succession = entry.succession
-    term = succession.find_term(peer.address)
+    term = succession.find_next_term(peer.address, entry.term)
     # A thief can copy a succession that an earlier key has signed.
     is_stolen = is_stolen_message(peer, entry.submitter, entry.submission)
     if is_stolen or not is_genuine(peer, succession, entry.submitter, entry.task_id):
         raise UsageError("its submitter's key is no longer valid")
     is_outdated = replica.find_known_term(peer, entry.submitter, entry.task_id) >= term
     is_removed = submission.task.options.squad not in list_own_squads(peer)
-    if is_outdated or is_removed or not standby.is_waiting(peer, entry):
+    if is_outdated or is_removed or not standby.has_rank(peer, entry):
         raise UsageError(f"{peer.name} is no longer one of its standbys")
     earlier = [rank.address for rank in succession.ranks[: entry.term - succession.term + 1]]
     allowances.receive_allowance(peer, entry.submitter, submission.allowance, earlier[0])
     item = standby.load_item(peer, entry.submission)
+    assert isinstance(item.body, TaskSubmission)
     coordinator.accept_task(peer, replace(item, body=_resume_submission(peer, entry, submission)))
     task = store.get(entry.task_id)
-    if standby.load_checkpoint(peer, entry) is not None:
-        assert isinstance(item.body, TaskSubmission)
+    if entry.own_record and submission.task.code != item.body.task.code:
+        peer.home[TransferStore].replace_claims(task.id, ())  # It has verified these commits.
+    elif entry.checkpoint and standby.load_checkpoint(peer, entry) is not None:
         checkpoint = standby.load_item(peer, entry.checkpoint)
         artifacts.record_checkpoint(peer, task, checkpoint, item.body.task.code)
     origin = replace(task.origin, inherited_cost=limits.sum_cost(peer, task))
     store.update(task.row_id, origin=origin)
     borrowing.stop_ceding(peer, task)
-    for address in earlier:  # They count as authors of the work, and step down when they return.
+    # They count as authors of the work, and step down when they return.
+    for address in sorted(set(earlier) - {peer.address}):
         peer.home[TaskSyncStore].subscribe(task.row_id, address)
     takeover.announce_term(peer, task, peer.address, term)
     record_incident(peer, task, "failover", f"took over because {reason}")
@@ -151,7 +155,7 @@ def _resume_submission(
     if queue is not None and checkpoint is not None and checkpoint.queue is not None:
         merge_state.accept_submission(peer, entry.submitter, queue, "")
         _inherit_baseline(peer, queue.id, checkpoint.queue)
-    term = entry.succession.find_term(peer.address)
+    term = entry.succession.find_next_term(peer.address, entry.term)
     origin = replace(record.origin, moved_from=entry.succession.find_owner(entry.term))
     return replace(
         submission, task=replace(record, origin=origin, term=term, state=state, queue=queue)

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from peer.extensions.tasks.dispatch import assignee
 from peer.extensions.tasks.policy import stolen_keys
 from peer.extensions.tasks.replication import (
-    adoption,
     coordinator,
+    late_reports,
     lost_tasks,
     replica,
     standby,
@@ -39,11 +39,10 @@ from peer.extensions.tasks.wire.task_messages import (
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.messages import Item
+from soma_protocol.records import replace
 
 # These actions are valid even if the task is unknown here.
 _REQUEST_HANDLERS = {
-    "poll": adoption.answer_poll,
-    "offer": adoption.receive_offer,
     "settle": settlement.store_request,
     "settled": settlement.receive_answer,
     "release": settlement.receive_release,
@@ -82,8 +81,8 @@ def receive_task_message(
 
 def _route_message(peer: LocalPeer, item: Item) -> str | None:
     body = item.body
-    if isinstance(body, TaskSubmission | TaskState) and standby.is_for_standby(peer, body):
-        return standby.store_message(peer, item, body)
+    if isinstance(body, TaskSubmission | TaskState) and standby.is_for_standby(body):
+        return _receive_copy(peer, item, body)
     if isinstance(body, TaskSubmission):
         return coordinator.receive_submission(peer, item, body)
     if isinstance(body, TaskState) and body.is_recalled:
@@ -98,6 +97,25 @@ def _route_message(peer: LocalPeer, item: Item) -> str | None:
         return (live_output.receive_event if is_live else _receive_event)(peer, item, body)
     assert isinstance(body, TaskRequest)
     return "this kind is valid only inside an approval request"
+
+
+def _receive_copy(peer: LocalPeer, item: Item, body: TaskSubmission | TaskState) -> str | None:
+    """Keep a message for a later term, and apply the commands that were sent to an earlier one."""
+    if (problem := standby.store_message(peer, item, body)) or isinstance(body, TaskState):
+        return problem
+    store = peer.home[TaskStore]
+    for command in body.commands if store.is_coordinated_here(body.task.id) else ():
+        task = store.get(body.task.id)
+        is_same = (task.submitter, task.succession) == (
+            item.head.author,
+            body.task.origin.succession,
+        )
+        # A rebase names another queue, and a missed command calls for a new submission.
+        is_next = command.action != "rebase" and command.seq == task.processed_commands + 1
+        if is_same and is_next and command.term < task.term:
+            event = replace(command, task=task.id, term=task.term)
+            coordinator.apply_command_event(peer, task, event, task.submitter)
+    return None
 
 
 def _check_signer(peer: LocalPeer, item: Item) -> str | None:
@@ -128,6 +146,8 @@ def _refuse_message(peer: LocalPeer, item: Item, reason: str) -> None:
 def _receive_event(peer: LocalPeer, item: Item, event: TaskEvent) -> str | None:
     author = item.head.author
     task = peer.home[TaskStore].get(event.task) if peer.home[TaskStore].exists(event.task) else None
+    if event.assigner is not None:
+        return late_reports.store_report(peer, item, event)
     if task is not None and event.action in coordinator.WORKER_ACTIONS:
         return coordinator.apply_worker_event(peer, task, item, event)
     if task is not None and event.action == "rebase" and _is_commanded(task, author, event):

@@ -11,7 +11,7 @@ import json
 import re
 
 from peer.extensions.tasks.dispatch import assignee
-from peer.extensions.tasks.lifecycle import kept_work, merge_state, offers, reviews, updates
+from peer.extensions.tasks.lifecycle import kept_work, merge_state, reviews, updates
 from peer.extensions.tasks.lifecycle.credit import credit_verified_result
 from peer.extensions.tasks.policy import acceptance, permissions
 from peer.extensions.tasks.policy.workers import (
@@ -71,8 +71,12 @@ def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
         peer.home.attachments.release([item.id])
         return None
     is_assigned = message.assignment is not None
-    kept_work.discard_if_obsolete(peer, task, record, record.attempts)
-    is_new_attempt = _is_new_attempt(peer, task, message)
+    kept_work.review_work(peer, task, record, record.attempts)
+    # A coordinator with an old record may assign the very attempt that is running here.
+    is_carried = is_assigned and bool(task.carried_term) and record.attempt == task.attempt
+    is_new_attempt = (
+        is_assigned and not is_carried and (task.revision < 0 or record.attempt > task.attempt)
+    )
     if task.is_own:
         _confirm_commands(peer, task, message)
     _store_queue(peer, task, record)
@@ -82,6 +86,8 @@ def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
     if not keeps_state:
         assignee.report_stopped_attempt(peer, task)
         _store_state(peer, task, record)
+    elif is_carried:
+        store.set_code(task, replace(task.code, queue=record.code.queue))
     current = store.get_by_row_id(task.row_id)
     purpose: artifacts.Purpose = "assignment" if is_assigned else "replica"
     artifacts.record_received(peer, current, item, purpose, keeps_code=keeps_state)
@@ -123,13 +129,13 @@ def _keeps_local_work(peer: LocalPeer, task: Task, message: TaskState) -> bool:
     """Return whether a record must not replace the row of an attempt from an earlier term."""
     record = message.task
     if message.assignment is not None:
-        is_adopted = message.assignment.adopts == "running" and record.attempt == task.attempt
-        return is_adopted and kept_work.load_kept_work(peer, task) is not None
+        is_continued = message.assignment.is_continued and record.attempt == task.attempt
+        return is_continued and kept_work.load_kept_work(peer, task) is not None
     if not task.carried_term or record.state in ("running", "cancelled") or record.code.merged:
         return False
     is_open = record.state in ("waiting", "open")
     return record.attempt < task.attempt or (
-        is_open and offers.is_unjudged(record.attempts, task.attempt)
+        is_open and kept_work.is_unjudged(record.attempts, task.attempt)
     )
 
 
@@ -142,16 +148,8 @@ def _store_beside_local_work(peer: LocalPeer, task: Task, item: Item, message: T
         peer.home.attachments.release([item.id])
     if task.carried_term and message.assignment is not None:
         records.import_history(peer, task, message.task)  # The agent gets any new notes.
-
-
-def _is_new_attempt(peer: LocalPeer, task: Task, message: TaskState) -> bool:
-    if message.assignment is None:
-        return False
-    # Adopted work keeps the number of its attempt, which an earlier record may have shown.
-    work = kept_work.load_kept_work(peer, task)
-    is_undelivered = work is not None and work.offer.term < task.term and not task.runs_here
-    is_adopted = message.assignment.adopts == "finished" and is_undelivered
-    return is_adopted or task.revision < 0 or message.task.attempt > task.attempt
+        if message.task.reason_code == "taking_back":
+            assignee.stop_assignment(peer, task, message.task.reason)
 
 
 def _add_replica(peer: LocalPeer, record: TaskRecord, coordinator: str) -> Task:
@@ -292,7 +290,7 @@ def _store_state(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
 def begin_term(peer: LocalPeer, submitter: str, event: TaskEvent) -> str | None:
     """Follow an authorised announcement that a task has a new coordinator (the action `move`).
 
-    A former coordinator stops, and a worker offers its work. Call inside a transaction.
+    A former coordinator stops, and a worker reports its work again. Call inside a transaction.
 
     Returns:
         The reason if the announcement was refused, otherwise None.
@@ -320,8 +318,10 @@ def begin_term(peer: LocalPeer, submitter: str, event: TaskEvent) -> str | None:
 def _follow_coordinator(
     peer: LocalPeer, task: Task, coordinator: str, term: int, reason: str
 ) -> None:
-    """Enter a new term of another peer's task, and offer any work to its coordinator."""
+    """Enter a new term of another peer's task, and report any work to its coordinator."""
     store = peer.home[TaskStore]
+    if task.is_coordinated_here:
+        standby.keep_own_record(peer, task)
     carried_term = kept_work.prepare_for_term(peer, task).carried_term
     usage.send_late_usage(peer, task, task.term)
     # Without a squad, a task that leaves its worker is meant to run on its new coordinator.
@@ -334,7 +334,6 @@ def _follow_coordinator(
     else:
         assignee.report_stopped_attempt(peer, task)
         abandon_task(peer, task, coordinator, term, reason)
-    kept_work.offer_in_new_term(peer, task)
 
 
 def abandon_task(peer: LocalPeer, task: Task, coordinator: str, term: int, reason: str) -> None:
@@ -378,16 +377,9 @@ def _load_early_terms(peer: LocalPeer, submitter: str) -> dict[str, tuple[int, s
 
 
 def handle_denial(peer: LocalPeer, task: Task, event: TaskEvent) -> None:
-    """Apply a coordinator's refusal of a submission, command or offer, in a transaction."""
+    """Apply a coordinator's refusal of a submission or command, in a transaction."""
     name = peer.short_name(task.coordinator)
     if event.seq:
         commands.report_denied_command(peer, task, one_line(event.text, 300))
-    elif task.carried_term and task.is_own:
-        kept_work.end_carried_attempt(peer, task)
-        request = TaskEvent(task=task.id, term=task.term, action="sync")
-        updates.send_update(peer, task.coordinator, request)
-    elif task.carried_term:
-        usage.send_late_usage(peer, task, task.carried_term)
-        abandon_task(peer, task, task.coordinator, task.term, f"{name} did not adopt the attempt")
     elif task.state == "submitted":
         submissions.fail_submission(peer, task, f"{name} refused: {event.text}")

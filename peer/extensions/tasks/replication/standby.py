@@ -1,6 +1,6 @@
 """Keep what a standby needs to replace a coordinator; `transfer.checkpoints` sends it.
 
-For each task, a standby keeps the submitter's latest submission and the coordinator's latest
+For each task, every rank keeps the submitter's latest submission and the coordinator's latest
 checkpoint, with their attachments. Only the progress is ever taken from a checkpoint. Every
 function that writes must be called inside a transaction.
 """
@@ -14,10 +14,12 @@ from peer.extensions.tasks.policy.forge_rights import combine_origins
 from peer.extensions.tasks.policy.succession import is_genuine, may_coordinate
 from peer.extensions.tasks.policy.workers import accepts_tasks
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
+from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.extensions.tasks.storage.transfers import PendingTransfer, TransferStore
 from peer.extensions.tasks.transfer import commit_transfer, records
 from peer.extensions.tasks.transfer.artifacts import release_items
+from peer.extensions.tasks.transfer.checkpoints import build_checkpoint
 from peer.extensions.tasks.wire.task_messages import (
     ForgeOrigin,
     TaskProgress,
@@ -29,6 +31,7 @@ from peer.extensions.tasks.wire.task_records import MergeQueueState
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.item_kinds import load_stored_item
+from soma_protocol import canonical, wire
 from soma_protocol.messages import Item
 from soma_protocol.records import field_names, replace
 
@@ -46,12 +49,9 @@ _PROGRESS_FIELDS = (
 )
 
 
-def is_for_standby(peer: LocalPeer, message: TaskSubmission | TaskState) -> bool:
-    """Return whether a message addresses the local peer as a standby."""
-    if isinstance(message, TaskState):
-        return message.is_checkpoint
-    succession = message.task.origin.succession
-    return succession is not None and succession.find_term(peer.address) > succession.term
+def is_for_standby(message: TaskSubmission | TaskState) -> bool:
+    """Return whether a message is only kept for a later term of the local peer."""
+    return message.is_checkpoint if isinstance(message, TaskState) else message.batch is None
 
 
 def store_message(peer: LocalPeer, item: Item, message: TaskSubmission | TaskState) -> str | None:
@@ -67,7 +67,7 @@ def store_message(peer: LocalPeer, item: Item, message: TaskSubmission | TaskSta
             entry = StandbyEntry(
                 record.submitter, record.id, succession, record.term, roots=succession.root or ""
             )
-        if entry.succession == succession and is_waiting(peer, entry):
+        if entry.succession == succession and has_rank(peer, entry):
             _save_entry(peer, _add_message(peer, entry, item, message))
     release_items(peer, item.id, *earlier_ids)
     return problem and f"task {record.id[:8]}: {problem}"
@@ -81,7 +81,10 @@ def _find_problem(peer: LocalPeer, message: TaskSubmission | TaskState, author: 
     is_shared = record.options.squad in permissions.list_shared_squads(peer, record.submitter)
     if (
         not (is_shared and accepts_tasks(peer, peer.name, record.submitter))
-        or not succession.term <= record.term < succession.find_term(peer.address)
+        or not (
+            succession.find_owner(record.term)
+            and succession.find_next_term(peer.address, record.term)
+        )
         or peer.home[StandbyStore].count(record.submitter) >= _MAX_ENTRIES
     ):
         return f"{peer.name} is not one of its standbys"
@@ -94,12 +97,12 @@ def _find_problem(peer: LocalPeer, message: TaskSubmission | TaskState, author: 
     return records.find_inconsistency(record, author)
 
 
-def is_waiting(peer: LocalPeer, entry: StandbyEntry) -> bool:
-    """Return whether the local peer's term is still to come, and it has not forfeited its rank."""
-    succession = entry.succession
-    own_term = succession.find_term(peer.address)
-    epoch = succession.ranks[own_term - succession.term].epoch
-    return entry.term < own_term and not leases.is_lost_epoch(peer, epoch)
+def has_rank(peer: LocalPeer, entry: StandbyEntry) -> bool:
+    """Return whether an entry's succession is in force, and the local peer still has its rank."""
+    return entry.succession.find_owner(entry.term) is not None and any(
+        rank.address == peer.address and not leases.is_lost_epoch(peer, rank.epoch)
+        for rank in entry.succession.ranks
+    )
 
 
 def _add_message(
@@ -110,15 +113,17 @@ def _add_message(
     if isinstance(message, TaskState):
         known = load_checkpoint(peer, entry)
         is_newer = known is None or _get_version(record) > _get_version(known)
-        return entry._replace(checkpoint=item.id) if is_newer else entry
+        return entry._replace(checkpoint=item.id, own_record=b"") if is_newer else entry
     if record.queue is not None:
-        _receive_repository(peer, item, record.queue)
+        _receive_repository(peer, item, record.queue, is_copy=message.batch is None)
         roots = [*dict.fromkeys([*entry.roots.split(), record.queue.root])][-_MAX_ROOTS:]
         entry = entry._replace(queue_id=record.queue.id, roots=" ".join(roots))
     return entry._replace(submission=item.id)
 
 
-def _receive_repository(peer: LocalPeer, item: Item, state: MergeQueueState) -> None:
+def _receive_repository(
+    peer: LocalPeer, item: Item, state: MergeQueueState, *, is_copy: bool
+) -> None:
     """Have the user's commits imported now, because later submissions leave them out."""
     queues = peer.home[MergeQueueStore]
     submitter = item.head.author
@@ -126,7 +131,7 @@ def _receive_repository(peer: LocalPeer, item: Item, state: MergeQueueState) -> 
         initial = replace(state, tip=state.root, revision=0, baseline=state.initial_baseline)
         queues.put(MergeQueue(submitter, "", "", initial))
     queues.set_received_state(state)
-    if peer.folder is not None:
+    if is_copy and peer.folder is not None:
         channel = commit_transfer.name_channel(peer, queues.get(state.id), submitter)
         peer.home[TransferStore].add_pending(
             PendingTransfer(
@@ -142,8 +147,8 @@ def _receive_repository(peer: LocalPeer, item: Item, state: MergeQueueState) -> 
 
 def _save_entry(peer: LocalPeer, entry: StandbyEntry) -> None:
     is_active = False
-    if not is_waiting(peer, entry):
-        entry = entry._replace(submission="", checkpoint="", queue_id="")
+    if not has_rank(peer, entry):
+        entry = entry._replace(submission="", checkpoint="", own_record=b"", queue_id="")
     elif entry.submission:
         submission = combine_messages(peer, entry)
         actions = {command.action for command in submission.commands} - {"merged"}
@@ -154,16 +159,33 @@ def _save_entry(peer: LocalPeer, entry: StandbyEntry) -> None:
             peer, submission.task.state, submission.task.origin.notifiers
         )
         if submission.task.code.merged:
-            entry = entry._replace(checkpoint="")
+            entry = entry._replace(checkpoint="", own_record=b"")
+    is_active = is_active and entry.succession.find_owner(entry.term) != peer.address
     peer.home[StandbyStore].put(entry._replace(is_active=is_active, day=peer.home.state.age_days))
 
 
 def record_term(peer: LocalPeer, submitter: str, task_id: str, term: int) -> None:
-    """Watch the owner of a term that has begun, or stop if the local peer's turn has passed."""
+    """Watch the owner of a term that has begun, or stop if it belongs to a new succession."""
     entry = peer.home[StandbyStore].find(submitter, task_id)
     if entry is not None and term >= entry.term:
         _save_entry(peer, entry._replace(term=term))
         release_items(peer, entry.submission, entry.checkpoint)
+
+
+def keep_own_record(peer: LocalPeer, task: Task) -> None:
+    """Keep a task's state before stepping down, since the successor may never send a checkpoint."""
+    entry = peer.home[StandbyStore].find(task.submitter, task.id)
+    # Commits that are still unverified must remain the claims of the peer that named them.
+    if (
+        entry
+        and entry.succession == task.succession
+        and not peer.home[TransferStore].list_claims(task.id)
+    ):
+        record = canonical.encode(wire.dump(build_checkpoint(peer, task, peer.address).task))
+        known = load_checkpoint(peer, entry)
+        if known is None or known.term < task.term:
+            _save_entry(peer, entry._replace(checkpoint="", own_record=record))
+            release_items(peer, entry.checkpoint)
 
 
 def load_item(peer: LocalPeer, item_id: str) -> Item:
@@ -173,6 +195,8 @@ def load_item(peer: LocalPeer, item_id: str) -> Item:
 
 def load_checkpoint(peer: LocalPeer, entry: StandbyEntry) -> TaskRecord | None:
     """Return the untrusted record in an entry's checkpoint, or None without a usable one."""
+    if entry.own_record:
+        return wire.trusted(TaskRecord, canonical.decode(entry.own_record))
     item = load_item(peer, entry.checkpoint) if entry.checkpoint else None
     if item is None or stolen_keys.is_stolen_message(peer, item.head.author, item.id):
         return None

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from peer.extensions.tasks.lifecycle import leases
 from peer.extensions.tasks.policy.succession import is_genuine, may_coordinate
-from peer.extensions.tasks.replication import adoption, coordinator, replica, takeover
+from peer.extensions.tasks.replication import coordinator, replica, takeover
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.succession import Succession
@@ -94,9 +94,6 @@ def receive_record(peer: LocalPeer, item: Item, message: TaskState) -> str | Non
     except UsageError as error:
         peer.home.attachments.release([item.id])
         return str(error)
-    if task.options.on_submitter or task.options.on == peer.name:  # The poll preceded this record.
-        poll = TaskEvent(task=task.id, term=record.term, action="poll")
-        adoption.answer_poll(peer, store.get(task.id), author, poll)
     return None
 
 

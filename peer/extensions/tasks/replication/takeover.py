@@ -11,6 +11,7 @@ from collections.abc import Collection, Sequence
 
 from peer.extensions.tasks.budgets.portions import set_local_portion
 from peer.extensions.tasks.dispatch import assign
+from peer.extensions.tasks.dispatch.eligibility import can_assign_to
 from peer.extensions.tasks.dispatch.engine_offers import can_coordinate
 from peer.extensions.tasks.lifecycle import kept_work, leases, merge_state, updates
 from peer.extensions.tasks.lifecycle.incidents import record_incident
@@ -19,7 +20,7 @@ from peer.extensions.tasks.lifecycle.states import is_unaccepted
 from peer.extensions.tasks.policy.succession import is_eligible_standby
 from peer.extensions.tasks.policy.workers import accepts_tasks, describe_non_worker
 from peer.extensions.tasks.progress.machines import find_absence
-from peer.extensions.tasks.replication import adoption, coordinator, replica
+from peer.extensions.tasks.replication import coordinator, late_reports, replica
 from peer.extensions.tasks.repository.repositories import name_queue
 from peer.extensions.tasks.state_keys import COORDINATOR_EPOCH, RESIGNED_TERM, TASK_EPOCH
 from peer.extensions.tasks.storage.allowances import AllowanceStore
@@ -28,7 +29,7 @@ from peer.extensions.tasks.storage.rows import LOCAL_PEER, LOCAL_WORKERS, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.transfer import artifacts, settlement, submissions
-from peer.extensions.tasks.wire.succession import Succession, start_next_block
+from peer.extensions.tasks.wire.succession import MAX_TERM, Succession, start_next_block
 from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskRecord
 from peer.extensions.tasks.wire.tasks import State
 from peer.kernel.base.caller import require_user
@@ -39,7 +40,7 @@ from peer.trust.governance.squads import is_pool_worker, list_common_squads, lis
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import replace
 
-_MAX_RESIGNED_TERM = 2**39  # Half the range of a term, so that the tasks can still be moved.
+_MAX_RESIGNED_TERM = MAX_TERM // 2  # The tasks must still be able to move.
 
 
 def move_tasks(peer: LocalPeer, source: str, destination: str) -> list[Task]:
@@ -65,7 +66,7 @@ def move_tasks(peer: LocalPeer, source: str, destination: str) -> list[Task]:
         resolve_recipient(peer, get_authorization(peer), destination)
     if old == new:
         raise UsageError("--from and --to name the same peer; choose another coordinator")
-    if new != peer.address and not assign.can_assign_to(peer, new):
+    if new != peer.address and not can_assign_to(peer, new):
         raise UsageError(f"{destination} cannot be sent tasks; check the charter")
     if not accepts_tasks(peer, new):
         raise UsageError(describe_non_worker(destination))
@@ -272,7 +273,7 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
         for address in peer.home[TaskSyncStore].list_subscribers(row_id):
             peer.home[TaskSyncStore].subscribe(row_id, address)
         coordinator.resume_task(peer, store.get_by_row_id(row_id), state)
-        adoption.begin_adoption(peer, before, limit)
+        late_reports.continue_attempt(peer, before, limit)
     for task in tasks if new == peer.address else ():
         for command in task.pending_commands:
             current = store.get_by_row_id(task.row_id)
@@ -416,7 +417,6 @@ def follow_standby(
     store.update(task.row_id, coordinator=new, term=term, revision=-1, origin=origin)
     store.update(task.row_id, carried_term=carried_term)
     peer.home[TaskSyncStore].subscribe(task.row_id, new, 0)
-    kept_work.offer_in_new_term(peer, task)
 
 
 def record_resignation(peer: LocalPeer, task: Task, known_term: int) -> None:
@@ -474,7 +474,7 @@ def _fence_own_task(peer: LocalPeer, task: Task, term: int) -> None:
         return  # No other peer has an attempt, and a new term would discard the local one.
     announce_term(peer, task, peer.address, term)
     peer.home[TaskStore].update(task.row_id, term=term)
-    adoption.begin_adoption(peer, task, (0, 0))
+    late_reports.continue_attempt(peer, task, (0, 0))
 
 
 def resubmit_lost_tasks(peer: LocalPeer) -> list[str]:

@@ -54,7 +54,7 @@ class TaskHistory(Store):
         """Decide a task's current attempt. Call it before `apply_event` to replace its default."""
         is_decided = self._db.write(
             "UPDATE task_attempt SET outcome = ?1 WHERE task_row_id = ?2 AND attempt = ?3"
-            # The work of such an attempt could otherwise be adopted after a retry.
+            # The work of such an attempt could otherwise still count after a retry.
             " AND (outcome IS NULL"
             " OR (?1 = 'cancelled' AND outcome IN ('moved', 'lease_expired')))",
             outcome,

@@ -99,6 +99,8 @@ class TaskOrigin(SharedOrigin):
         model: The model that was expected to run the task, if it was known.
         worker_models: The expected model ("" if unknown) of each possible worker, if these differ.
         lacks: The customisations that its agent was expected to lack.
+        first_attempt: On a coordinator, the number of the first attempt that its own term assigns.
+            It is 0 once the user has made the work of earlier terms obsolete.
         source_session: On the submitter of a handoff, the session that it continues, if any.
         taken_back: On the submitter of a handoff, the work that the user last took back.
         announced_term: On the submitter, a standby's term of which no record has arrived yet.
@@ -115,6 +117,7 @@ class TaskOrigin(SharedOrigin):
     model: str = ""
     worker_models: dict[str, str] | None = None
     lacks: tuple[Lack, ...] = ()
+    first_attempt: int = 0
     source_session: SourceSession | None = None
     taken_back: TakenWork | None = None
     announced_term: int = 0

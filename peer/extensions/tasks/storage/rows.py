@@ -186,7 +186,7 @@ class Task(NamedTuple):
     @property
     def standbys(self) -> tuple[str, ...]:
         """The addresses of the peers that may replace its coordinator, in their order."""
-        ranks = self.succession.list_later_ranks(self.term) if self.succession else ()
+        ranks = self.succession.list_ranks(self.term)[1:] if self.succession else ()
         return tuple(rank.address for rank in ranks)
 
     @property

@@ -13,14 +13,15 @@ from soma_protocol import canonical, wire
 
 
 class StandbyEntry(NamedTuple):
-    """A task for which the local peer is a standby. Fields are column names.
+    """A task whose succession includes the local peer. Fields are column names.
 
     Attributes:
         term: The latest term that is known to have begun.
         submission: The ID of the submitter's latest message, or "" if none has arrived.
         checkpoint: The same for the messages of coordinators.
+        own_record: The record with which the local peer stepped down, until a checkpoint follows.
         roots: The user's commits that came with the submissions, separated by spaces.
-        is_active: Whether the task needs a coordinator now.
+        is_active: Whether the task needs its coordinator now, and that is another peer.
         day: The home's age at the last change, in days.
     """
 
@@ -34,6 +35,7 @@ class StandbyEntry(NamedTuple):
     roots: str = ""
     is_active: bool = False
     day: int = 0
+    own_record: bytes = b""
 
 
 class StandbyStore(Store):
@@ -69,7 +71,7 @@ class StandbyStore(Store):
         """Add or update an entry."""
         changes = ", ".join(f"{name} = excluded.{name}" for name in StandbyEntry._fields[2:])
         self._db.write(
-            "INSERT INTO task_standby VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
+            "INSERT INTO task_standby VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
             f" ON CONFLICT DO UPDATE SET {changes}",
             *entry[:2],
             canonical.encode(wire.dump(entry.succession)),

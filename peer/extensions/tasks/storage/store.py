@@ -378,7 +378,7 @@ class TaskStore(TaskHistory):
         if row is None:
             return None
         sql = "UPDATE task SET state = 'running', slot = ?, since_ms = ?, attempt = attempt"
-        sql += " + (coordinator = '' AND reason_code <> 'adopted')"
+        sql += " + (coordinator = '')"
         self._db.write(f"{sql} WHERE row_id = ?", slot, now_ms, *row)
         task = self.get_by_row_id(*row)
         self.record_attempt(task, TaskAttempt(task.attempt, "", None), now_ms)

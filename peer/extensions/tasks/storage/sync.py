@@ -6,6 +6,7 @@ import json
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.wire.tasks import State
 from peer.kernel.storage.database import Store
 
@@ -53,6 +54,11 @@ class TaskSyncStore(Store):
         self._db.write("DELETE FROM task_subscriber WHERE task_row_id = ? AND is_standby", row_id)
         for address in addresses:
             self.record_standby_update(row_id, address, NEVER_SENT)
+
+    def resend_copies(self, task: Task) -> None:
+        """Have all ranks of one of the user's tasks sent its submission again, after a change."""
+        ranks = task.succession.ranks if task.succession else ()
+        self.set_standbys(task.row_id, [rank.address for rank in ranks])
 
     def record_standby_update(self, row_id: int, address: str, sent_revision: int) -> None:
         """Record the revision that a standby was sent."""

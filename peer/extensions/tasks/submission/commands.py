@@ -11,7 +11,7 @@ from typing import Any
 
 from peer.extensions.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.extensions.tasks.dispatch import assign, assignee
-from peer.extensions.tasks.lifecycle import merge_state, offers, transitions
+from peer.extensions.tasks.lifecycle import kept_work, merge_state, transitions
 from peer.extensions.tasks.lifecycle.states import is_unaccepted
 from peer.extensions.tasks.policy import acceptance, permissions, user_review
 from peer.extensions.tasks.policy.forge_rights import restrict_for_command
@@ -262,7 +262,7 @@ def apply_command(
     if action == "tell":
         store.add_note(task, sender, text, now_ms)
     elif action == "answer":
-        offers.close_adoption(peer, task)
+        kept_work.refuse_earlier_work(peer, task)
         store.apply_event(task, "answered", now_ms)
         store.add_note(task, sender, text, now_ms, task.question or "")
     elif action == "accept":

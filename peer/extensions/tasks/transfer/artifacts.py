@@ -186,6 +186,20 @@ def pack_artifacts(
     return (*attachments, *parts)
 
 
+def pack_late_result(
+    peer: LocalPeer, task: Task, bundle: bundles.Bundle | None
+) -> tuple[Attachment, ...]:
+    """Store a bundle with the files and the log of the attempt that `task` describes."""
+    sources = _list_file_sources(peer, task, is_input=False)
+    if len(sources) + 1 < limits.attachments_max:
+        sources += _pack_transcripts(peer, task, "result")
+    attachments = store_attachments(peer, sources, task.coordinator)
+    if bundle is None:
+        return attachments
+    max_parts = limits.attachments_max - len(attachments)
+    return (*attachments, *commit_transfer.store_bundle(peer, task.coordinator, bundle, max_parts))
+
+
 def pack_checkpoint(peer: LocalPeer, task: Task, standby: str) -> tuple[Attachment, ...]:
     """Store a task's results and commits for a standby, which may lack all earlier checkpoints."""
     sources = _list_file_sources(peer, task, is_input=False)
@@ -589,7 +603,7 @@ def _unpack_transfer(peer: LocalPeer, transfer: PendingTransfer) -> None:
     refusal = None
     try:
         if task is not None:
-            _unpack_files(peer, task, transfer)
+            unpack_files(peer, task, transfer)
         if queue is not None and transfer.purpose == "result":
             saved = _unpack_result(peer, queue, transfer)
         elif queue is not None:
@@ -621,7 +635,7 @@ def release_items(peer: LocalPeer, *item_ids: str) -> None:
     peer.home.attachments.release([item_id for item_id in item_ids if not is_needed(item_id)])
 
 
-def _unpack_files(peer: LocalPeer, task: Task, transfer: PendingTransfer) -> None:
+def unpack_files(peer: LocalPeer, task: Task, transfer: PendingTransfer) -> None:
     """Store a message's input or result files and its transcripts in the task's folder."""
     is_input = transfer.purpose not in ("result", "replica")
     task_folder = get_task_dir(peer, task.id)

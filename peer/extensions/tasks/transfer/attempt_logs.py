@@ -39,7 +39,7 @@ _PREVIEW = "preview.json"
 _FILES = (LOG, TRANSCRIPT)
 _INDEX = "attempts.json"
 _LOCK = "attempts.lock"
-_MEMBER_NAME = re.compile(rf"(\d{{1,13}})\.(\d{{1,13}})/{LOG}")
+_MEMBER_NAME = re.compile(rf"(\d{{1,16}})\.(\d{{1,13}})/{LOG}")
 
 _Index = dict[str, list[int]]
 
@@ -80,16 +80,6 @@ def mark_attempt_start(task_folder: str, name: str) -> None:
     """Record that the following output belongs to an attempt. A failure does not disturb it."""
     with suppress(OSError), _edit_index(task_folder) as index:
         index.setdefault(name, _measure_files(task_folder))
-
-
-def continue_attempt(task_folder: str, former_name: str, name: str) -> None:
-    """Count the output of an adopted attempt as that of the attempt which delivers its work."""
-    with suppress(OSError), _edit_index(task_folder) as index:
-        names = list(index)
-        if former_name in names[:-1] and names[-1] == name:
-            index[name] = index[former_name]
-            for other in names[names.index(former_name) : -1]:
-                del index[other]
 
 
 def list_attempt_names(task_folder: str) -> list[str]:

@@ -1,8 +1,9 @@
 """Keep the standbys of tasks up to date.
 
-The submitter sends each standby its own submission, and a new one after every command. A task's
-definition, input files and base therefore never depend on the coordinator's word. The coordinator
-sends *checkpoints*: records that carry all of a task's work, so that a standby keeps only the last.
+The submitter sends each standby a copy of the submission. After every command it sends one to each
+rank, since it cannot know which of them acts by now. A task's definition, input files and base
+therefore never depend on a coordinator's word. The coordinator sends *checkpoints*: records that
+carry all of a task's work, so that a standby keeps only the last.
 """
 
 from __future__ import annotations
@@ -40,7 +41,8 @@ def list_due_updates(peer: LocalPeer) -> list[tuple[Task, str]]:
         (task, address)
         for task, address in rows
         if task.row_id not in unsubmitted
-        and address in task.standbys
+        and task.succession
+        and address in (task.coordinator, *task.standbys)
         and peer.short_name(address) in list_squad_members(peer, task.options.squad)
         and publish.may_send_to(peer, address)
     ]
@@ -79,7 +81,7 @@ def _send_update(peer: LocalPeer, task: Task, address: str, *, has_files: bool) 
         else:
             if has_files:
                 files = artifacts.pack_checkpoint(peer, task, address)
-            message = records.fit_message(peer, _build_checkpoint(peer, task, address), address)
+            message = records.fit_message(peer, build_checkpoint(peer, task, address), address)
     with peer.home.db.atomic(durable=True):
         is_unsent = (task.row_id, address) in peer.home[TaskSyncStore].list_outdated_standbys()
         if is_unsent and peer.home[TaskStore].get_by_row_id(task.row_id) == task:
@@ -117,7 +119,8 @@ def _build_submission(peer: LocalPeer, task: Task, standby: str) -> TaskSubmissi
     )
 
 
-def _build_checkpoint(peer: LocalPeer, task: Task, standby: str) -> TaskState:
+def build_checkpoint(peer: LocalPeer, task: Task, standby: str) -> TaskState:
+    """Return the state from which a standby would continue a task that is coordinated here."""
     record = records.build_record(peer, task)
     review_cost = task.origin.review_cost + sum_review_cost(peer, task, standby)
     record = replace(record, origin=replace(record.origin, review_cost=review_cost))

@@ -60,6 +60,28 @@ def import_result(
     return commit
 
 
+def import_late_result(peer: LocalPeer, queue: MergeQueue, bundle: Bundle, worker: str) -> str:
+    """Add the output of `detach_saved_work` to the mirror, and return the commit with the work.
+
+    Only the trees of the bundle's head and of its parent count. Both are checked like a result,
+    and only their difference can land.
+
+    Raises:
+        SomaError: The bundle is invalid, or changes a path that is read-only in tasks.
+    """
+    mirror = open_mirror(peer, queue)
+    commit = queue.state.root
+    with commit_transfer.open_staging(peer, mirror, mirror.read_rules()) as staging:
+        git = staging.git
+        bundles.unpack_bundle(staging, bundle, [commit], strict=True)
+        for revision in (f"{bundle.heads[0]}^", bundle.heads[0]):
+            _check_change(staging, queue, commit, revision)
+            message = f"Apply the result of {worker}"
+            commit = git.create_commit(git.resolve_tree(revision), [commit], worker, message)
+        mirror.fetch_from_staging(staging, commit)
+    return commit
+
+
 def verify_claims(peer: LocalPeer, queue: MergeQueue, claims: Sequence[CommitClaim]) -> None:
     """Verify the commits that other peers have named for a merge queue or one of its tasks.
 

@@ -244,7 +244,7 @@ def _choose_pace(peer: LocalPeer, address: str) -> Pace:
 
 
 def _load_preview(peer: LocalPeer, task: Task, worker: str) -> attempt_logs.Preview:
-    """Return the current attempt's preview. An adopted attempt keeps it in the next term."""
+    """Return the current attempt's preview. A running attempt keeps it in the next term."""
     preview = attempt_logs.load_preview(get_task_dir(peer, task.id)) if peer.folder else None
     if preview and (preview.worker, preview.attempt) == (worker, task.attempt):
         return preview

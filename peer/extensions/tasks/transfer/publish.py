@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from peer.extensions.tasks.budgets.portions import get_reserved_portion
 from peer.extensions.tasks.hooks import TaskHooks
-from peer.extensions.tasks.lifecycle import faults, leases, offers, transitions, updates
+from peer.extensions.tasks.lifecycle import faults, leases, transitions, updates
 from peer.extensions.tasks.lifecycle.context_files import (
     collect_context_files,
 )
@@ -97,6 +97,10 @@ def _is_assigned(task: Task, address: str) -> bool:
     return (task.state, task.assignee) == ("running", address)
 
 
+def _is_continued(task: Task) -> bool:
+    return task.attempt < task.origin.first_attempt
+
+
 def _is_awaited(task: Task, address: str, *, is_push_coming: bool) -> bool:
     """Return whether a record's recipient has to act on it, or its user may be waiting for it."""
     if address != task.submitter or _is_assigned(task, address):
@@ -107,8 +111,7 @@ def _is_awaited(task: Task, address: str, *, is_push_coming: bool) -> bool:
 
 def _needs_packing(peer: LocalPeer, task: Task, address: str) -> bool:
     if _is_assigned(task, address):
-        is_running = offers.get_adopted_stage(peer, task) == "running"
-        return not is_running and artifacts.needs_packing(peer, task, "assignment")
+        return not _is_continued(task) and artifacts.needs_packing(peer, task, "assignment")
     return address == task.submitter and artifacts.needs_packing(peer, task, "replica")
 
 
@@ -208,7 +211,7 @@ def _build_assignment(peer: LocalPeer, task: Task, worker: str) -> Assignment:
         lease_ms=leases.lease_duration_ms(peer, peer.home.neighbours.all().get(name), name),
         micro_usd=micro_usd,
         tokens=tokens,
-        adopts=offers.get_adopted_stage(peer, task),
+        is_continued=_is_continued(task),
         epoch=leases.get_assigned_epoch(peer, task),
         context_files=dict(list(collect_context_files(peer, task).items())[-_MAX_CONTEXT_FILES:]),
     )

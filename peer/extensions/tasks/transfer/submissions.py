@@ -123,7 +123,7 @@ def send_submissions(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
 
 
 def build_submission(peer: LocalPeer, task: Task, recipient: str) -> TaskSubmission:
-    """Return the message that gives a task to its coordinator or a standby, as a batch of one."""
+    """Return the message that gives a task to its coordinator or a standby, without a batch."""
     state = task.state
     if state == "submitted":
         state = peer.home[TaskSyncStore].get_resume_state(task.row_id)
@@ -131,7 +131,6 @@ def build_submission(peer: LocalPeer, task: Task, recipient: str) -> TaskSubmiss
     predecessors = peer.home[TaskStore].list_dependencies(task)
     return TaskSubmission(
         task=replace(records.build_record(peer, task), state=state, revision=0, queue=origin),
-        batch=task.id,
         epoch=leases.find_epoch(peer, recipient),
         requires=tuple(other.id for other in predecessors if other.state != "done"),
     )
@@ -230,7 +229,7 @@ def queue_command(
         at=peer.clock.wall_ms(),
     )
     was_open = allowances.is_open(peer, task.allowance_holder)
-    peer.home[TaskSyncStore].set_standbys(task.row_id, task.standbys)
+    peer.home[TaskSyncStore].resend_copies(task)
     peer.home[TaskStore].update(task.row_id, pending_commands=(*pending, command))
     if (task.row_id, task.coordinator) not in peer.home[TaskSyncStore].list_unsent_submissions():
         if limits.can_restart(task, action):

@@ -1,8 +1,9 @@
 """The signed order in which peers may coordinate a task, and the terms that they own.
 
 Terms come in blocks of `TERMS_PER_BLOCK`. A submitter always begins the first term of a new block,
-and rank r of its succession owns the r-th term after that one. No term therefore has two owners,
-and no election is needed.
+and the ranks of its succession own the block's terms in turn: rank r of n has the terms r, r + n,
+r + 2n and so on. No term therefore has two owners, no election is needed, and a coordinator that
+was replaced can coordinate again.
 """
 
 from __future__ import annotations
@@ -17,7 +18,8 @@ from soma_protocol.signing import pre_auth_encode, verify_signature
 from soma_protocol.wire import AddressText, AtMost, Between, Count, Epoch, ItemId, Key, Signature
 
 MAX_RANKS = 3
-TERMS_PER_BLOCK = 4
+TERMS_PER_BLOCK = 2**16  # Enough for a failover every three minutes for four months.
+MAX_TERM = 2**52
 _SIGNED_TYPE = "soma/succession/1"
 
 
@@ -34,7 +36,7 @@ Ranks = Annotated[tuple[Rank, ...], AtMost(MAX_RANKS)]
 
 @record(kw_only=True)
 class Succession:
-    """A task's first coordinator, followed by the *standbys* that may replace it.
+    """The peers that coordinate a task in turn. All but the acting one are its *standbys*.
 
     Attributes:
         term: The term of the first coordinator.
@@ -45,7 +47,7 @@ class Succession:
     """
 
     task: ItemId
-    term: Annotated[int, Between(1, 2**40 - TERMS_PER_BLOCK)]
+    term: Annotated[int, Between(1, MAX_TERM - TERMS_PER_BLOCK)]
     ranks: Ranks
     root: Commit | None = None
     plan_cost: Count = 0
@@ -55,16 +57,19 @@ class Succession:
     def find_owner(self, term: int) -> str | None:
         """Return the address of the only peer that may coordinate in a term, if there is one."""
         index = term - self.term
-        return self.ranks[index].address if 0 <= index < len(self.ranks) else None
+        if not self.ranks or not 0 <= index < TERMS_PER_BLOCK:
+            return None
+        return self.ranks[index % len(self.ranks)].address
 
-    def find_term(self, address: str) -> int:
-        """Return the term that a peer owns, or 0 if it has no rank."""
-        addresses = [rank.address for rank in self.ranks]
-        return self.term + addresses.index(address) if address in addresses else 0
+    def find_next_term(self, address: str, term: int) -> int:
+        """Return the first term after `term` that a peer owns, or 0 if there is none."""
+        later = range(term + 1, term + 1 + len(self.ranks))
+        return next((each for each in later if self.find_owner(each) == address), 0)
 
-    def list_later_ranks(self, term: int) -> tuple[Rank, ...]:
-        """Return the standbys that can replace the owner of one of these terms."""
-        return self.ranks[term - self.term + 1 :]
+    def list_ranks(self, term: int) -> tuple[Rank, ...]:
+        """Return the owner of one of these terms, followed by its standbys in their order."""
+        index = (term - self.term) % len(self.ranks)
+        return self.ranks[index:] + self.ranks[:index]
 
     def encode_signed_part(self, network: str, submitter: str) -> bytes:
         """Return the signed bytes, which bind the succession to one network and submitter."""

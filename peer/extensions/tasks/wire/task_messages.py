@@ -12,7 +12,7 @@ from dataclasses import field
 from typing import Annotated, Any, ClassVar, Literal
 
 from peer.extensions.engines.wire import Level, Refusals
-from peer.extensions.tasks.wire.succession import Ranks, Succession
+from peer.extensions.tasks.wire.succession import MAX_TERM, Ranks, Succession
 from peer.extensions.tasks.wire.task_records import MergeQueueState, TaskCode
 from peer.extensions.tasks.wire.tasks import Outcome, ReasonCode, State, Verdict
 from soma_protocol import limits
@@ -49,9 +49,10 @@ MAX_STANDBY_COMMANDS = 100
 
 # Counters stay far below the largest JSON integer, so that they can always be raised.
 Counter = Annotated[int, Between(0, 2**40)]
+Term = Annotated[int, Between(0, MAX_TERM)]
 FileName = Annotated[str, Matches(r"[^/\\\x00]+", limits.line_chars_max)]
 Unset = Literal[""]
-IncidentKind = Literal["failover", "adoption", "restart", "departure", "silence", "fault", "limit"]
+IncidentKind = Literal["failover", "restart", "departure", "silence", "fault", "limit"]
 Predecessors = Annotated[tuple[ItemId, ...], AtMost(MAX_PREDECESSORS)]
 
 
@@ -434,7 +435,7 @@ class TaskProgress:
         question: The agent's unanswered question.
     """
 
-    term: Counter
+    term: Term
     reason: Text = ""
     reason_code: ReasonCode = ""
     attempt: Counter = 0
@@ -495,7 +496,7 @@ class Assignment:
         epoch: The worker's epoch as the coordinator last saw it. In a later epoch, the worker may
             have no record of running the attempt.
         context_files: Texts that the agent receives as files, by file name.
-        adopts: The stage of the offered work that the attempt continues or delivers, if any.
+        is_continued: Whether an earlier term assigned the attempt, so that it must not start again.
     """
 
     lease_ms: Count
@@ -503,26 +504,15 @@ class Assignment:
     tokens: Count = 0
     epoch: Epoch | None = None
     context_files: dict[str, Text] = field(default_factory=dict)
-    adopts: Literal["running", "finished"] | None = None
+    is_continued: bool = False
 
 
-@record(kw_only=True)
-class WorkOffer:
-    """A worker's attempt that a coordinator can adopt.
+@record
+class Assigner:
+    """The coordinator that assigned an attempt, and its term at that time."""
 
-    Attributes:
-        term: The term in which it was assigned.
-        coordinator: The peer that assigned it.
-        reserved_tokens: The tokens that a running attempt may still use, or 0 without a limit.
-        reserved_micro_usd: The same for its cost, in millionths of a dollar.
-    """
-
-    stage: Literal["running", "finished"]
-    term: Counter
-    attempt: Counter
-    coordinator: AddressText
-    reserved_tokens: Counter = 0
-    reserved_micro_usd: Counter = 0
+    address: AddressText
+    term: Term
 
 
 @record(kw_only=True)
@@ -533,17 +523,17 @@ class TaskSubmission:
     all, once every message has arrived.
 
     Attributes:
-        batch: The id of the batch.
+        batch: The id of the batch. Without one, the message is a copy for a later term.
         size: The number of its tasks.
         epoch: The recipient's epoch as the submitter last saw it.
         requires: The predecessors that are not done yet. The recipient must know these.
         allowance: The latest terms of the recipient's allowance.
-        commands: For a standby, the commands that the coordinator has not confirmed.
+        commands: In a copy, the commands that the coordinator has not confirmed.
     """
 
     kind: ClassVar[str] = "task-submit"
     task: TaskRecord
-    batch: ItemId
+    batch: ItemId | None = None
     size: Annotated[int, Between(1, MAX_BATCH_TASKS)] = 1
     epoch: Epoch | None = None
     requires: Predecessors = ()
@@ -576,9 +566,9 @@ class TaskEvent:
 
     Attributes:
         action: From a worker: `result`, `question`, `error`, `give-up`, `refuse` (permanently),
-            `decline`, `hold`, `start` or `offer`. From the submitter: a command of
+            `decline`, `hold` or `start`. From the submitter: a command of
             the user, `sync`, or `move`, which announces a new term. From a coordinator: `deny` (a
-            batch, command or offer), `poll` or `resign`. From a former coordinator or worker
+            batch or command) or `resign`. From a former coordinator or worker
             to the submitter: `usage`. Between a coordinator and a standby:
             `borrow` and `cede`.
             From a submitter that has lost tasks: `recall` or `recover`.
@@ -593,7 +583,7 @@ class TaskEvent:
         engine: The last engine that a worker has run in this attempt.
         model: That engine's model.
         started_at: The Unix time, in milliseconds, at which a worker started this attempt.
-        offer: For `offer`, the work, or absent if the worker has none.
+        assigner: Set in a late report, whose attempt has outlived its term or its lease.
         pools: For `settle`, the budgets of the ended term.
         task_carryover: For `release`, the new value of this field of the task's origin.
         plan_carryover: The same.
@@ -605,12 +595,12 @@ class TaskEvent:
 
     kind: ClassVar[str] = "task-event"
     task: ItemId
-    term: Counter
+    term: Term
     attempt: Counter = 0
     action: Word
     text: Text = ""
     reason_code: ReasonCode = ""
-    seq: Counter = 0
+    seq: Term = 0
     data: dict[str, Any] = field(default_factory=dict)
     result_metadata: SharedMetadata = SharedMetadata()
     tokens: Count = 0
@@ -618,7 +608,7 @@ class TaskEvent:
     engine: EngineName | None = None
     model: ModelName | None = None
     started_at: Count | None = None
-    offer: WorkOffer | None = None
+    assigner: Assigner | None = None
     pools: Annotated[tuple[BudgetPool, ...], AtMost(3)] | None = None
     task_carryover: Carryover | None = None
     plan_carryover: Carryover | None = None

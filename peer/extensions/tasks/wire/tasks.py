@@ -59,7 +59,7 @@ Outcome = Literal[
     "error",
     "declined",
     "lease_expired",
-    "moved",  # A new term began, or other work was adopted in its place.
+    "moved",  # A new term began, or a late result took its place.
     "cancelled",
 ]
 # The reasons for a task's state on which programs act. Every other reason has the code "".
@@ -80,7 +80,6 @@ ReasonCode = Literal[
     "daily_budget",  # A daily budget is spent or reserved.
     "start_unconfirmed",  # The worker has yet to report whether it needs an approval.
     "result_sent",  # The local attempt's result or question was sent to the coordinator.
-    "adopted",  # The next local attempt delivers finished work, and already has its number.
     "overlap",  # The task was cancelled because another peer does the same work.
     "taking_back",  # The attempt must stop and deliver its work, or was cancelled after that.
     "stopped",  # The user cancelled it without giving a reason.
@@ -96,7 +95,7 @@ Lifecycle = Literal["warm", "busy", "idle", "paused", "dead", "stuck", "compacte
 TRANSITIONS: Final[dict[tuple[State, Event], State]] = {
     ("waiting", "ready"): "open",
     ("open", "claimed"): "running",
-    ("waiting", "claimed"): "running",  # A running attempt is adopted.
+    ("waiting", "claimed"): "running",  # An attempt of an earlier term continues.
     ("open", "released"): "waiting",  # A dependency is being run again.
     ("running", "released"): "waiting",  # Halted or rate-limited; not a failed attempt.
     ("running", "failed"): "waiting",  # It waits for the retry backoff.

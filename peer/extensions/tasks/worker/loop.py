@@ -43,8 +43,6 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.tool_servers.approvals import list_task_requests
 from peer.extensions.tasks.tool_servers.offers import list_needed_keys
 from peer.extensions.tasks.transfer import artifacts
-from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
-from peer.extensions.tasks.worker.adopted_work import find_adopted_outcome
 from peer.extensions.tasks.worker.attempt import format_attempt_id
 from peer.extensions.tasks.worker.fault_handling import repeat_after_faults
 from peer.extensions.tasks.worker.hooks import AttemptHooks
@@ -181,9 +179,7 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner) -> int:
         if task.uses_daily_budget and not _reserve_daily_portion(peer, task):
             continue
         assignee.report_start(peer, task)
-        has_files = peer.folder is not None and task.method not in BUILTIN_METHODS
-        adopted = None if has_files else find_adopted_outcome(peer, task)
-        outcome = adopted or runner(peer, task)
+        outcome = runner(peer, task)
         repeat_after_faults(peer, task, partial(commit_outcome, peer, task, outcome))
         is_pushed_with_result = task.options.is_remote and get_batching(peer.share).is_rate_limited
         if get_authorization(peer).policy.list_cluster_budgets() and not is_pushed_with_result:

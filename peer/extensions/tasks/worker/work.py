@@ -31,7 +31,6 @@ from peer.extensions.tasks.transfer import artifacts, attempt_logs
 from peer.extensions.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.extensions.tasks.wire.task_messages import MAX_LACKS, Lack
 from peer.extensions.tasks.wire.tasks import PLAN
-from peer.extensions.tasks.worker.adopted_work import deliver_adopted_work
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.fault_handling import (
     attribute_outcome,
@@ -63,20 +62,18 @@ def run_and_save(attempt: Attempt, work: Work) -> AttemptOutcome:
             task = join_merge_queue(peer, task)
         attempt.task = attempt.task._replace(code=get_attempt_code(peer, task))
         if (interruption := attempt.check_interrupt()) is None:
-            adopted = repeat_after_faults(
-                peer, attempt.task, partial(deliver_adopted_work, attempt)
-            )
+            stopped = None
         elif peer.home[TaskStore].get(task.id).is_stopping and attempt.has_workspace():
             # A worker that died may have left the files for which the user is waiting.
             _prepare_directory(attempt, "")
-            adopted = _save_work(attempt, interruption, was_refused=False)
+            stopped = _save_work(attempt, interruption, was_refused=False)
         else:
             return interruption
     except CommitsMissingError as error:
         return AttemptOutcome(error=str(error), retry_at_ms=peer.clock.wall_ms() + HOUR_MS)
     except (OSError, SomaError) as error:
         return attribute_outcome(attempt, _describe_error(attempt, error))
-    outcome = adopted or _run_until_finished(attempt, work)
+    outcome = stopped or _run_until_finished(attempt, work)
     if attempt.task.is_coordinated_here and attempt.task.is_own:
         return outcome
     try:
@@ -238,7 +235,7 @@ def _pack_result(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutcome:
     if not attempt.store_result(result, metadata):
         return outcome
     task = peer.home[TaskStore].get_by_row_id(attempt.task.row_id)
-    if task.carried_term:  # It is packed once the new coordinator has chosen its base.
+    if task.carried_term:  # The new coordinator lacks its base, and gets a late report.
         return outcome
     packed = artifacts.pack_artifacts(peer, task, task.coordinator, "result")
     outcome = replace(outcome, metadata=replace(metadata, packed=packed))

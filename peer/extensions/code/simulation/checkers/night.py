@@ -114,10 +114,8 @@ class FencingChecker(Checker):
             is_current = (author, body.task.term) == (row.coordinator, row.term)
             is_current = is_current and body.task.revision > revision
             if body.task.term > row.term and (succession := body.task.origin.succession):
-                standbys = enumerate(succession.ranks[1:], succession.term + 1)
-                is_current = (body.task.term, author) in [
-                    (term, rank.address) for term, rank in standbys
-                ]
+                rank = (body.task.term - succession.term) % len(succession.ranks)
+                is_current = author == succession.ranks[rank].address
             is_current = is_current and not body.is_checkpoint
             return "" if is_current else f"a record of {author} in term {body.task.term}"
         is_current = not row.coordinator and body.term == row.term

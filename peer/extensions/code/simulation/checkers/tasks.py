@@ -131,11 +131,9 @@ class TaskChecker(Checker):
                 f"task {short_id} wrongly changed to {after.state} after it was {before.state}",
             )
         if after.result is not None and after.result != before.result:
-            if before.state != "running":  # A worker delivers adopted work in one operation.
-                lease_id = f"{before.id}:{before.term}:{after.attempt}"
-            if after.result != format_result(
-                lease_id, before.assignee or instance.identity.address
-            ):
+            worker = instance.home[TaskStore].get(before.id).result_metadata.by
+            expected = format_result(lease_id, before.assignee or instance.identity.address)
+            if after.result != expected and not self._is_late_result(instance, after, worker):
                 self.fail(
                     instance.name,
                     f"task {short_id} finished with the wrong result {after.result!r}, which does "
@@ -153,6 +151,24 @@ class TaskChecker(Checker):
                 )
         elif before.state == "running" and before.assignee:
             self._check_lease_expiry(instance, lease_id, strip_cluster(before.assignee))
+
+    def _is_late_result(self, instance: Instance, row: TaskRow, worker: str | None) -> bool:
+        """Return whether a task has its worker's result of an earlier term or an expired lease."""
+        lease_id = (row.result or "").partition(" ")[0]
+        task_id, term, attempt = lease_id.split(":")
+        if (task_id, row.result) != (
+            row.id,
+            format_result(lease_id, worker or instance.identity.address),
+        ):
+            return False
+        store = instance.home[TaskStore]
+        attempts = store.list_attempts(store.get(row.id))
+        is_expired = (int(attempt), worker, "lease_expired") in attempts
+        # An attempt that was resumed after a crash names the term into which it was carried.
+        is_carried = int(attempt) < store.get(row.id).origin.first_attempt
+        return (int(term) < row.term or is_expired or is_carried) and attempts[-1].worker == (
+            worker or ""
+        )
 
     def _check_lease_expiry(self, instance: Instance, lease_id: str, worker: str) -> None:
         """Fail if a lease expired although a recent, visible heartbeat renewed it."""

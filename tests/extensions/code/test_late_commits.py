@@ -1,4 +1,4 @@
-"""A new coordinator adopts the commits of finished and running attempts."""
+"""A new coordinator imports the commits of finished and running attempts."""
 
 from __future__ import annotations
 
@@ -8,8 +8,11 @@ import pytest
 
 from peer.extensions.code.attempts.attempt import RepositoryAttempt
 from peer.extensions.code.workspace import worktree
+from peer.extensions.tasks.dispatch.assign import dispatch_pending
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
-from peer.extensions.tasks.replication import takeover
+from peer.extensions.tasks.lifecycle.updates import flush_outbox
+from peer.extensions.tasks.replication import late_reports, takeover
+from peer.extensions.tasks.transfer import artifacts
 from peer.extensions.tasks.worker.loop import recover_task
 from peer.kernel.tick.phases import run_tick
 from tests.support.homes import tasks as homes
@@ -69,7 +72,7 @@ def test_rebooted_worker_keeps_its_directory_when_it_becomes_the_coordinator(
 
 
 @pytest.mark.integration
-def test_agent_resolves_a_conflict_of_adopted_work(squad: RemoteSquad) -> None:
+def test_agent_resolves_a_conflict_of_a_late_result(squad: RemoteSquad) -> None:
     first = squad.submit("echo 1 >price")
     second = squad.submit("grep -q '<<<' price && touch resolved; echo 2 >price")
     squad.step(squad.coordinator, squad.worker)
@@ -80,4 +83,24 @@ def test_agent_resolves_a_conflict_of_adopted_work(squad: RemoteSquad) -> None:
         homes.add_dependencies(squad.worker, rows[1], rows[:1])
     squad.step(*[squad.worker] * 3)
     current = homes.get_task(squad.worker, second.id)
-    assert (current.attempt, current.result_metadata.changed) == (1, ("price", "resolved"))
+    assert (current.attempt, current.result_metadata.changed) == (2, ("price", "resolved"))
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_repetition_stops_only_for_a_result_that_was_imported(
+    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch, is_damaged: bool
+) -> None:
+    """LATE-2."""
+    task = squad.submit("echo 1 >first")
+    squad.step(squad.coordinator, squad.worker)
+    monkeypatch.setattr(late_reports, "_iter_running_attempts", lambda *_: ())
+    if is_damaged:
+        monkeypatch.setattr(artifacts, "pack_late_result", lambda *_: ())
+    takeover.move_tasks(squad.submitter, "scout", "core")
+    squad.step(squad.submitter)
+    assert squad.shop.reload(task).state == "running"
+    run_tick(squad.worker)
+    flush_outbox(squad.worker, dispatch_pending(squad.worker))
+    squad.step(squad.submitter)
+    assert squad.shop.list_outcomes(task) == [None if is_damaged else "landed"]

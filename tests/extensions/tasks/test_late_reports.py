@@ -5,14 +5,13 @@ from __future__ import annotations
 import pytest
 
 from peer.extensions.tasks.dispatch import assign
-from peer.extensions.tasks.lifecycle.offers import load_adoption
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.progress.machines import find_absence
 from peer.extensions.tasks.replication import takeover
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import commands, submit
-from peer.extensions.tasks.wire.task_messages import TaskEvent, WorkOffer
+from peer.extensions.tasks.wire.task_messages import Assigner, TaskEvent
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.loop import commit_outcome, recover_task
 from peer.kernel.base.tick_report import TickReport
@@ -93,7 +92,7 @@ class Scene:
     def get(self, name: str = "core") -> Task:
         return homes.get_task(self.peers[name], self.task.id)
 
-    def assert_adopted(self) -> None:
+    def assert_counted_once(self) -> None:
         assert (self.get().state, self.get().result) == ("review", "painted")
         assert homes.sum_usage(self.peers["core"], self.get())[0] == TOKENS
 
@@ -109,18 +108,22 @@ class Scene:
         ("librarian", True, True),
     ],
 )
-def test_attempt_is_adopted(destination: str, is_running: bool, is_stale: bool) -> None:
-    """ADOPT-1, ADOPT-2."""
+def test_attempt_survives_a_move(destination: str, is_running: bool, is_stale: bool) -> None:
+    """LATE-1, LATE-2."""
     scene = Scene(is_stale=is_stale)
     if not is_running:
         scene.finish()
+    else:
+        scene.tick("librarian")  # Its heartbeat lists the attempt.
+        core = scene.peers["core"]
+        read_member_heartbeats(core, get_authorization(core), TickReport(core.address))
     scene.move("scout", destination)
     if is_running:
         assert scene.count_runs(*SURVIVORS) == 0
         assert scene.get().state == "running"
         scene.finish()
     assert scene.count_runs(*SURVIVORS) == 0
-    scene.assert_adopted()
+    scene.assert_counted_once()
     assert scene.get().attempt == 1
 
 
@@ -135,13 +138,13 @@ def test_attempt_survives_two_terms(first: str, rounds: int) -> None:
     assert scene.count_runs(*SURVIVORS, rounds=rounds) == 0
     scene.finish()
     assert scene.count_runs(*SURVIVORS) == 0
-    scene.assert_adopted()
+    scene.assert_counted_once()
 
 
 @pytest.mark.integration
 @pytest.mark.parametrize("worker", SURVIVORS)
 @pytest.mark.parametrize("is_running", [False, True])
-def test_standby_adopts_an_attempt(worker: str, is_running: bool) -> None:
+def test_attempt_survives_a_failover(worker: str, is_running: bool) -> None:
     scene = Scene(worker)
     if not is_running:
         scene.finish()
@@ -149,8 +152,8 @@ def test_standby_adopts_an_attempt(worker: str, is_running: bool) -> None:
     if is_running:
         scene.finish()
     assert scene.count_runs(*SURVIVORS) == 0
-    scene.assert_adopted()
-    assert {incident.kind for incident in scene.get().incidents} == {"failover", "adoption"}
+    scene.assert_counted_once()
+    assert {incident.kind for incident in scene.get().incidents} == {"failover"}
 
 
 def test_attempt_that_a_reboot_has_interrupted_is_resumed_in_the_new_term() -> None:
@@ -163,7 +166,7 @@ def test_attempt_that_a_reboot_has_interrupted_is_resumed_in_the_new_term() -> N
 
 
 def test_rejection_applies_to_a_result_that_the_new_coordinator_has_not_seen() -> None:
-    """ADOPT-3."""
+    """LATE-3."""
     scene = Scene()
     scene.finish()
     scene.move("scout", "kay")
@@ -180,7 +183,7 @@ def test_former_coordinator_continues_as_a_worker() -> None:
     assert scene.count_runs("scout", *SURVIVORS) == 0
     scene.finish()
     assert scene.count_runs("scout", *SURVIVORS) == 0
-    scene.assert_adopted()
+    scene.assert_counted_once()
 
 
 def test_question_of_a_rebooting_worker_is_awaited() -> None:
@@ -208,13 +211,13 @@ def test_late_result_replaces_its_repetition() -> None:
     commit_outcome(scene.worker, scene.attempt.task, RESULT)
     scene.tick(rounds=3)
     assert scene.count_runs("scout", *SURVIVORS) == 0
-    scene.assert_adopted()
+    scene.assert_counted_once()
 
 
 @pytest.mark.parametrize("actions", [("reject",), ("cancel", "retry")])
 @pytest.mark.parametrize("is_confirmed", [False, True])
-def test_unwanted_work_is_not_adopted(actions: tuple[str, ...], is_confirmed: bool) -> None:
-    """ADOPT-3."""
+def test_unwanted_work_does_not_count(actions: tuple[str, ...], is_confirmed: bool) -> None:
+    """LATE-3."""
     scene = Scene()
     scene.finish()
     if "reject" in actions:
@@ -236,30 +239,43 @@ def test_cancellation_stops_an_attempt_of_the_earlier_term() -> None:
     assert scene.attempt.check_interrupt() is not None
 
 
-@pytest.mark.parametrize(("author", "assigner"), [("core", "scout"), ("librarian", "stranger")])
-def test_offer_needs_an_eligible_worker_and_coordinator(author: str, assigner: str) -> None:
-    """ADOPT-3."""
-    scene = Scene("scout")
-    scene.move("scout", "kay")
-    scene.tick("kay")
-    kay = scene.peers["kay"]
-    offer = WorkOffer(stage="running", term=1, attempt=2, coordinator=kay.full_address(assigner))
-    event = TaskEvent(task=scene.task.id, term=scene.get().term, action="offer", offer=offer)
+def forge_report(scene: Scene, author: str, assigner: str, action: str, attempt: int) -> None:
+    event = TaskEvent(
+        task=scene.task.id,
+        term=scene.get().term,
+        attempt=attempt,
+        action=action,
+        text="forged",
+        assigner=Assigner(scene.peers["kay"].full_address(assigner), 1),
+    )
     queue_forged_item(scene.peers[author], "kay", event)
     scene.tick(author)
     scene.tick("kay")
-    assert (scene.get("kay").state, scene.get("kay").attempt) == ("open", 1)
 
 
-def test_hostile_worker_cannot_take_a_task_back_with_further_offers() -> None:
-    """ADOPT-3."""
+@pytest.mark.parametrize(
+    ("author", "assigner", "counts"),
+    [("core", "scout", False), ("librarian", "stranger", False), ("librarian", "scout", True)],
+)
+def test_report_needs_an_eligible_worker_and_coordinator(
+    author: str, assigner: str, counts: bool
+) -> None:
+    """LATE-3."""
+    scene = Scene("scout")
+    scene.move("scout", "kay")
+    scene.tick("kay")
+    forge_report(scene, author, assigner, "result", 2)
+    assert (scene.get("kay").result == "forged") == counts
+
+
+@pytest.mark.parametrize("action", ["start", "result"])
+def test_hostile_worker_cannot_take_a_task_back_with_further_reports(action: str) -> None:
+    """LATE-3."""
     scene = Scene()
     scene.finish()
     scene.move("scout", "kay")
     scene.count_runs(*SURVIVORS)
-    kay = scene.peers["kay"]
-    offer = WorkOffer(stage="finished", term=1, attempt=5, coordinator=kay.address)
-    event = TaskEvent(task=scene.task.id, term=scene.get().term, action="offer", offer=offer)
-    queue_forged_item(scene.worker, "kay", event)
-    scene.tick("librarian", "kay", rounds=2)
-    assert load_adoption(kay, scene.get("kay")).offer is None
+    scene.command("reject")
+    scene.tick("kay")
+    forge_report(scene, "librarian", "kay", action, 5)
+    assert (scene.get("kay").attempt, scene.get("kay").result) == (2, None)

@@ -1,0 +1,1 @@
+ALTER TABLE task_standby ADD COLUMN own_record BLOB NOT NULL DEFAULT x'';
