@@ -16,7 +16,6 @@ from peer.extensions.code.simulation.merge_queue import FILES
 from peer.extensions.code.simulation.repository import Edit, RepositoryModel, has_defect
 from peer.extensions.code.simulation.state import TaskLedger
 from peer.extensions.code.simulation.workers import SQUAD
-from peer.extensions.tasks.budgets.limits import is_held
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.lifecycle.merge_records import list_user_queues
@@ -156,12 +155,10 @@ def _list_needed_commands(peer: LocalPeer) -> list[tuple[Task, str]]:
     return [
         (
             task,
-            "retry"
-            if merge_state.is_paused_by_baseline(task)
-            else actions.get(task.state, "retry"),
+            "retry" if merge_state.is_paused_by_baseline(task) else actions[task.state],
         )
         for task in _list_tasks(peer)
-        if (task.state in actions or is_held(task))
+        if task.state in actions
         and not task.pending_action
         and not any(
             other.state in ("failed", "cancelled") and task.state == "failed"

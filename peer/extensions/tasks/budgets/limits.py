@@ -7,6 +7,9 @@ Each occurrence of a recurring task gets the full budget. The tasks of a plan sh
 A coordinator cannot see the charter of a task's submitter. It spends from an *allowance* instead,
 which the submitter has reserved there; see `allowances`.
 
+Spending is the sum of the reported usage of all terms. A coordinator may spend the whole remainder
+that it knows of, so during a partition each side may spend it.
+
 Each attempt gets a *portion* of the budgets; see `portions`.
 The tasks of watched issues also spend from a daily budget; see `daily`.
 The budgets of the whole cluster are not divided into portions; see `cluster`.
@@ -15,12 +18,10 @@ The budgets of the whole cluster are not divided into portions; see `cluster`.
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from fractions import Fraction
-from math import ceil
 
 from peer.agents.turns.limits import sum_own_usage
 from peer.extensions.engines.settings import WORK
-from peer.extensions.tasks.budgets import daily, escrow, unsettled
+from peer.extensions.tasks.budgets import daily
 from peer.extensions.tasks.budgets.portions import (
     Portion,
     has_local_portion,
@@ -31,8 +32,6 @@ from peer.extensions.tasks.state_keys import HAS_SHARED_BOT
 from peer.extensions.tasks.storage.allowances import AllowanceStore, Amounts, StoredAllowance
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.wire.succession import Rank
-from peer.extensions.tasks.wire.task_messages import Carryover
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS, SETTLED_STATES, SHELL, ReasonCode
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_usd
@@ -45,8 +44,6 @@ from soma_protocol.records import record
 MAX_BUDGET_DOLLARS = 1_000_000
 RESOURCES = ("tokens", "money")  # In the order of `Amounts`.
 _MONEY = RESOURCES.index("money")
-_MIN_UNSPENT_PORTIONS = 4  # With fewer, a coordinator asks its standbys for more.
-_HELD_CODES = ("budget_held", "plan_budget_held")
 _RESERVED_RETRY_MS = 2 * 60_000
 
 
@@ -64,7 +61,6 @@ class Budget:
         keeps_last_portion: Whether the last portion is left for local agents.
         retry_ms: How long a local task waits if this budget is exhausted and refills.
         reason_code: The code of `exhausted_reason`.
-        pool: Set if a standby may still cede a part of this budget; see `escrow`.
     """
 
     resource: str
@@ -76,7 +72,6 @@ class Budget:
     keeps_last_portion: bool = False
     retry_ms: int = HOUR_MS
     reason_code: ReasonCode = ""
-    pool: escrow.Pool | None = None
 
 
 def find_exhausted_budget(peer: LocalPeer, task: Task) -> Budget | None:
@@ -109,73 +104,10 @@ def compute_portion(peer: LocalPeer, task: Task) -> Amounts:
 def is_fully_reserved(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task must wait because too much of its budget is promised to others."""
     return any(
-        (budget.reserved or budget.pool)
+        budget.reserved
         and budget.remaining < _compute_portion(peer, task, budget) + budget.keeps_last_portion
         for budget in _list_budgets(peer, task)
     )
-
-
-def list_depleted_pools(peer: LocalPeer, task: Task) -> list[tuple[escrow.Pool, int]]:
-    """Return the budgets of which a task needs more from the standbys, with the missing amounts."""
-    pools = []
-    for budget in _list_budgets(peer, task):
-        portion = max(_compute_portion(peer, task, budget), 1)
-        is_low = budget.remaining + budget.reserved < _MIN_UNSPENT_PORTIONS * portion
-        if budget.pool and budget.remaining < portion and is_low:
-            # A task gets all the rest of its own budget, because each portion interrupts its agent.
-            wanted = portion if budget.share else budget.pool.amount
-            pools.append((budget.pool, wanted - budget.remaining))
-    return pools
-
-
-def list_pools(peer: LocalPeer, task: Task) -> list[escrow.Pool]:
-    """Return the budgets that the coordinator of another peer's task shares with standbys."""
-    allowance = peer.home[AllowanceStore].find(task.submitter, task.allowance_holder)
-    pools = [_get_allowance_pool(peer, allowance)] if allowance else []
-    if task.options.plan_budget and task.succession:
-        pools.append(get_pool(task, "plan"))
-    if task.options.budget and task.succession:
-        pools.append(get_pool(task, "task"))
-    return pools
-
-
-def _get_allowance_pool(peer: LocalPeer, allowance: StoredAllowance) -> escrow.Pool:
-    ranks = allowance.terms.ranks or (Rank(allowance.coordinator or peer.address),)
-    return escrow.Pool(allowance.submitter, name_allowance(allowance), ranks)
-
-
-def name_allowance(allowance: StoredAllowance) -> str:
-    """Return the subject of an allowance's pool."""
-    return f"allowance {allowance.terms.opened_at}"
-
-
-def get_pool(task: Task, kind: str, plan_id: str | None = None) -> escrow.Pool:
-    """Return the pool of a task's own budget (`task`) or its plan's. It may have no ranks.
-
-    The submitter passes `plan_id`, the ID by which the coordinators know the plan.
-    """
-    succession = task.succession
-    subject = f"task {task.id} {succession.term if succession else task.term}"
-    if kind == "plan":
-        subject = f"plan {plan_id or task.plan} {succession.plan_cost if succession else 0}"
-    return escrow.Pool(task.submitter, subject, succession.ranks if succession else ())
-
-
-def get_carryover(task: Task, kind: str) -> Carryover:
-    """Return what earlier terms take from a task's own budget (`task`) or its plan's."""
-    if kind == "task":
-        return task.origin.task_carryover or Carryover()
-    plan_cost = task.succession.plan_cost if task.succession else 0
-    return task.origin.plan_carryover or Carryover(plan_cost)
-
-
-def is_held(task: Task) -> bool:
-    """Return whether a task waits for a part of a budget that is unaccounted for."""
-    return task.state == "open" and task.reason_code in _HELD_CODES
-
-
-def _describe_part(part: Fraction) -> str:
-    return "" if part == 1 else f", of which other coordinators hold {float(1 - part):.0%}"
 
 
 def _compute_portion(peer: LocalPeer, task: Task, budget: Budget) -> int:
@@ -286,14 +218,7 @@ def _sum_reserved(peer: LocalPeer, index: int, since_ms: int, exempt_coordinator
         is_counted = portion.task.is_own and not portion.is_local and portion.counts_since(since_ms)
         if is_counted and portion.allowance_row_id not in open_ids:
             total += portion.amounts[index]
-    covered = {name_allowance(each) for each in store.list_all() if each.row_id in open_ids}
-    terms = [
-        term
-        for term in unsettled.load_terms(peer)
-        if term.ended_at >= since_ms
-        if "allowance" not in term.grants or term.grants["allowance"].subject not in covered
-    ]
-    return total + unsettled.sum_held(terms, "allowance", index)
+    return total
 
 
 def _list_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
@@ -367,63 +292,36 @@ def _list_local_limits(peer: LocalPeer, task: Task) -> list[Budget]:
     ]
 
 
-def _subtract_portions(unspent: int, portions: Sequence[Portion], index: int) -> tuple[int, int]:
-    """Return the free and the reserved part of an amount. Unreported portions count as spent."""
-    reserved = sum(portion.amounts[index] for portion in portions if portion.is_running)
-    return unspent - sum(portion.amounts[index] for portion in portions), reserved
-
-
-def sum_cost(peer: LocalPeer, task: Task) -> int:
+def _sum_cost(peer: LocalPeer, task: Task) -> int:
     """Return the micro-USD that a task has cost, with its subtasks and reviews."""
     return peer.home[TaskStore].sum_task_usage(task)[_MONEY] + task.origin.review_cost
 
 
-def _compute_own_amount(
-    peer: LocalPeer, members: Sequence[Task], kind: str, amount: int
-) -> tuple[int, Fraction, escrow.Pool | None]:
-    """Return the local peer's unspent amount and part of a budget, and the pool if it has more."""
-    spent = sum(sum_cost(peer, member) for member in members)
-    local = [member for member in members if member.is_coordinated_here]
-    divided = [member for member in local if member.succession]
-    # A release counts once it has arrived for all members, each with its own late usage.
-    earlier = max(
-        (get_carryover(member, kind) for member in divided or local),
-        key=lambda carryover: carryover.held,
-        default=Carryover(),
+def _build_budget(
+    resource: str, unspent: int, portions: Sequence[Portion], exhausted_reason: str, share: int = 0
+) -> Budget:
+    """Return the state of a fixed budget, which recovers only when portions return unspent."""
+    index = RESOURCES.index(resource)
+    reserved = sum(portion.amounts[index] for portion in portions if portion.is_awaited)
+    refills = reserved > 0 and unspent > 0
+    reason = (
+        "the rest of the budget is reserved for other attempts" if refills else exhausted_reason
     )
-    unspent = amount - earlier.held - max(spent, earlier.cost)
-    if not divided:
-        return unspent, Fraction(1), None
-    pool = get_pool(divided[0], kind)._replace(amount=amount)
-    part = escrow.compute_own_part(peer, pool)
-    inherited = sum(member.origin.inherited_cost for member in members)
-    if pool.ranks[0].address == peer.address:
-        inherited = earlier.cost
-    own = int((amount - earlier.cost - earlier.held) * part) - max(spent - inherited, 0)
-    has_more = unspent > 0 and escrow.list_lenders(peer, pool)
-    return min(unspent, own), part, pool if has_more else None
-
-
-def _hold_budget(owner: str, amount: int, code: ReasonCode) -> Budget:
-    reason = f"the rest of the {owner}'s budget ({format_dollars(amount)}) is unaccounted for"
-    return Budget("money", 0, reason, True, retry_ms=_RESERVED_RETRY_MS, reason_code=code)
+    return Budget(
+        resource, unspent - reserved, reason, refills, share, reserved, retry_ms=_RESERVED_RETRY_MS
+    )
 
 
 def _compute_task_budget(peer: LocalPeer, task: Task) -> Budget:
     """Return the state of a task's own budget."""
     amount = task.options.budget
-    remaining, _, pool = _compute_own_amount(peer, [task], "task", amount)
-    remaining -= sum(
-        portion.amounts[_MONEY]
+    portions = [
+        portion
         for portion in list_portions(peer)
         if task.id in (portion.task.id, portion.task.cause) and not portion.is_running
-    )
-    if remaining <= 0 and not pool and sum_cost(peer, task) < amount:
-        return _hold_budget("task", amount, "budget_held")
+    ]
     reason = _describe_task_budget(task, format_dollars(amount))
-    if pool:
-        reason = "the standbys have yet to cede their parts of the task's budget"
-    return Budget("money", remaining, reason, refills=bool(pool), pool=pool)
+    return _build_budget("money", amount - _sum_cost(peer, task), portions, reason)
 
 
 def _compute_plan_budget(peer: LocalPeer, task: Task) -> Budget:
@@ -432,25 +330,19 @@ def _compute_plan_budget(peer: LocalPeer, task: Task) -> Budget:
     members = {member.id: member for member in tasks.list_by_plan(task.plan or "")}
     # The budget may have been replaced since the caller read the task.
     amount = members.get(task.id, task).options.plan_budget
-    spent = sum(sum_cost(peer, member) for member in members.values())
+    spent = sum(_sum_cost(peer, member) for member in members.values())
     portions = [
         portion
         for portion in list_portions(peer)
         if portion.task.id in members or portion.task.cause in members
         if portion.task.is_foreign or not portion.is_local
     ]
-    unspent, part, open_pool = _compute_own_amount(peer, [*members.values()], "plan", amount)
-    remaining, reserved = _subtract_portions(unspent, portions, _MONEY)
-    refills = bool(open_pool) or (reserved > 0 and remaining + reserved > 0)
-    if remaining <= 0 and not refills and spent < amount:
-        return _hold_budget("plan", amount, "plan_budget_held")
-    reason = f"the plan's budget ({format_dollars(amount)}{_describe_part(part)}) is " + (
-        "reserved for other attempts"
-        if refills
-        else f"exhausted; raise it with `peer task retry {task.id[:8]} --plan --budget DOLLARS`"
+    reason = (
+        f"the plan's budget ({format_dollars(amount)}) is exhausted; raise it with "
+        f"`peer task retry {task.id[:8]} --plan --budget DOLLARS`"
     )
-    share = max(ceil(_compute_share(peer, amount) * part), 1)
-    return Budget("money", remaining, reason, refills, share, reserved, pool=open_pool)
+    share = max(_compute_share(peer, amount), 1)
+    return _build_budget("money", amount - spent, portions, reason, share)
 
 
 def _list_allowance_budgets(
@@ -462,29 +354,18 @@ def _list_allowance_budgets(
     for index, (resource, limit) in enumerate(zip(RESOURCES, terms.limits, strict=True)):
         if limit is None:
             continue
-        pool = _get_allowance_pool(peer, allowance)
-        part = escrow.compute_own_part(peer, pool)
-        open_pool = (
-            pool._replace(amount=limit) if limit and escrow.list_lenders(peer, pool) else None
-        )
-        unspent = int(limit * part) - peer.home[AllowanceStore].sum_spent(allowance)[index]
+        amount = format_dollars(limit) if index == _MONEY else f"{limit} tokens"
+        subject = f"the reserved part of {name}'s charter budget ({amount})"
+        share = max(terms.shares[index], 1)
+        if not limit:  # The submitter tops it up by itself once its charter's budget recovers.
+            yield Budget(resource, 0, f"{subject} is not available yet", True, share)
+            continue
+        unspent = limit - peer.home[AllowanceStore].sum_spent(allowance)[index]
         portions = [
             each for each in list_portions(peer) if each.allowance_row_id == allowance.row_id
         ]
-        remaining, reserved = _subtract_portions(unspent, portions, index)
-        # The submitter tops up an empty allowance by itself once its charter's budget recovers.
-        refills = not limit or bool(open_pool) or (reserved > 0 and remaining + reserved > 0)
-        amount = format_dollars(limit) if index == _MONEY else f"{limit} tokens"
-        reason = (
-            f"the reserved part of {name}'s charter budget ({amount}{_describe_part(part)}) is "
-            + (
-                "not available yet"
-                if refills
-                else f"used up; send a new one with `peer task retry {task.id[:8]}`"
-            )
-        )
-        share = max(ceil(terms.shares[index] * part), 1)
-        yield Budget(resource, remaining, reason, refills, share, reserved, pool=open_pool)
+        reason = f"{subject} is used up; send a new one with `peer task retry {task.id[:8]}`"
+        yield _build_budget(resource, unspent, portions, reason, share)
 
 
 def to_micro_usd(dollars: float) -> int:

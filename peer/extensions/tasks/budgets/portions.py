@@ -1,7 +1,8 @@
 """Reserve a part of the budgets for each attempt, so that no two spend the same money.
 
 A worker reports its usage only when its attempt ends. Each attempt therefore gets a *portion*,
-which is reserved until the report arrives. If no report ever arrives, the portion counts as spent.
+which is reserved until the report arrives. The budgets of tasks, plans and allowances stop waiting
+for a silent worker. Those that recover with time count its portion as spent.
 A local attempt gets a portion too if another peer or the daily budget pays for it.
 
 All portions are rows of `task_reservation`, and every budget subtracts those of `list_portions`.
@@ -14,9 +15,12 @@ from typing import NamedTuple
 
 from peer.extensions.tasks.storage.allowances import AllowanceStore, Amounts, Reservation
 from peer.extensions.tasks.storage.rows import LOCAL_PEER, Task
+from peer.extensions.tasks.storage.statistics import LEASE_EXPIRED
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import limits
+
+_REPORT_TIMEOUT_MS = 10 * 60_000
 
 
 class Portion(NamedTuple):
@@ -25,6 +29,7 @@ class Portion(NamedTuple):
     Attributes:
         is_local: Whether it belongs to the local workers.
         is_running: Whether its attempt has not ended, as far as the local peer knows.
+        is_awaited: Whether it is running, or its report is expected soon.
         allowance_row_id: The allowance that it draws on, if any.
     """
 
@@ -32,6 +37,7 @@ class Portion(NamedTuple):
     amounts: Amounts
     is_local: bool
     is_running: bool
+    is_awaited: bool
     reserved_at: int
     allowance_row_id: int | None
 
@@ -45,14 +51,35 @@ def list_portions(peer: LocalPeer) -> Iterator[Portion]:
     for row in peer.home[AllowanceStore].list_reservations():
         task = peer.home[TaskStore].get_by_row_id(row.task_row_id)
         if row.worker != LOCAL_PEER:
+            if row.term < task.term and not task.uses_daily_budget:
+                continue
             is_running = (task.state, task.term, task.attempt) == ("running", row.term, row.attempt)
+            is_awaited = is_running or _expects_report(peer, task, row)
             yield Portion(
-                task, row.amounts, False, is_running, row.reserved_at, row.allowance_row_id
+                task,
+                row.amounts,
+                False,
+                is_running,
+                is_awaited,
+                row.reserved_at,
+                row.allowance_row_id,
             )
         elif task.is_foreign or task.state == "running":
             tokens, micro_usd = sum_portion_usage(peer, task)
             rest = (max(row.tokens - tokens, 0), max(row.micro_usd - micro_usd, 0))
-            yield Portion(task, rest, True, True, row.reserved_at, _find_allowance_id(peer, task))
+            yield Portion(
+                task, rest, True, True, True, row.reserved_at, _find_allowance_id(peer, task)
+            )
+
+
+def _expects_report(peer: LocalPeer, task: Task, reservation: Reservation) -> bool:
+    """Return whether an attempt was stopped recently, while its worker still held the lease."""
+    return any(
+        (run.engine, run.attempt) == (reservation.worker, reservation.attempt)
+        and run.state != LEASE_EXPIRED
+        and peer.clock.wall_ms() < (run.ended_at or task.since_ms) + _REPORT_TIMEOUT_MS
+        for run in peer.home[TaskStore].list_runs(task)
+    )
 
 
 def sum_portion_usage(peer: LocalPeer, task: Task) -> Amounts:

@@ -19,7 +19,6 @@ from peer.extensions.tasks.budgets.limits import (
     compute_portion,
     find_exhausted_budget,
     is_fully_reserved,
-    is_held,
     list_charter_budgets,
 )
 from peer.extensions.tasks.budgets.portions import reserve_portion, set_local_portion
@@ -47,7 +46,7 @@ from peer.extensions.tasks.storage.spending import SpendingStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.tool_servers.offers import list_needed_keys, select_equipped_members
-from peer.extensions.tasks.transfer import borrowing, checkpoints, publish, settlement, submissions
+from peer.extensions.tasks.transfer import checkpoints, publish, submissions
 from peer.extensions.tasks.wire.heartbeat import Capacity
 from peer.extensions.tasks.wire.task_messages import TaskSubmission
 from peer.extensions.tasks.wire.tasks import (
@@ -202,10 +201,8 @@ def dispatch_pending(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
         # Local workers also promote due tasks, but they may all be busy.
         with peer.home.transaction():
             peer.home[TaskStore].promote_due(now_ms)
-    settled = []
     if get_authorization(peer).may_act:
         reviews.advance_reviews(peer)
-        settled = settlement.answer_requests(peer)
     _explain_waits(peer)
     for pending in _iter_assignable_tasks(peer):
         # Choose again under the write lock, because other processes fill the same slots.
@@ -225,11 +222,9 @@ def dispatch_pending(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
             else:
                 assign_task(peer, task, peer.full_address(name))
     return [
-        *settled,
         *submissions.send_submissions(peer, may_pack=may_pack),
         *publish.publish_records(peer, may_pack=may_pack),
         *checkpoints.update_standbys(peer, may_pack=may_pack),
-        *borrowing.request_budgets(peer),
     ]
 
 
@@ -275,17 +270,16 @@ def is_eligible_worker(peer: LocalPeer, task: Task, address: str) -> bool:
 
 
 def _waits_for_budget(task: Task) -> bool:
-    return is_held(task) or (task.origin.is_from_issue and task.reason_code == "daily_budget")
+    return task.origin.is_from_issue and task.reason_code == "daily_budget"
 
 
 def _explain_waits(peer: LocalPeer) -> None:
-    """Set or clear the reason of each pending task that waits for an engine or a held budget."""
+    """Set or clear the reason of each pending task that waits for an engine or a daily budget."""
     for task in _list_pending_tasks(peer):
         reason = engine_offers.describe_missing_engine(peer, task.options, task.submitter)
         code: ReasonCode = "engine_missing" if reason else ""
-        has_budget = task.options.budget or task.options.plan_budget or task.cause
         is_for_issue = task.uses_daily_budget and task.origin.is_from_issue
-        if not reason and (has_budget or is_for_issue) and uses_agent(peer, task.method):
+        if not reason and is_for_issue and uses_agent(peer, task.method):
             budget = find_exhausted_budget(peer, task)
             if budget and _waits_for_budget(task._replace(reason_code=budget.reason_code)):
                 reason, code = budget.exhausted_reason, budget.reason_code

@@ -35,12 +35,11 @@ def sign_succession(peer: LocalPeer, task: Task) -> Succession | None:
     chosen = sorted(candidates, key=lambda rank: rank.address not in preferred)[: MAX_RANKS - 1]
     ranks = (first, *(rank for rank in candidates if rank in chosen))
     plan = store.list_by_plan(task.plan) if task.plan and options.plan_budget else []
-    plan_cost = sum(store.sum_task_usage(member)[1] for member in plan)
     if shared := next((member.succession for member in plan if member.succession), None):
-        # One budget is divided between one set of peers.
+        # Tasks that share a budget must fail over to the same peer.
         if shared.ranks[0] != first or not set(shared.ranks[1:]) <= set(candidates):
             return None
-        ranks, plan_cost = shared.ranks, shared.plan_cost
+        ranks = shared.ranks
     if len(ranks) == 1:
         return None
     queue = peer.home[MergeQueueStore].find_submitted_state(task.code.queue)
@@ -49,7 +48,6 @@ def sign_succession(peer: LocalPeer, task: Task) -> Succession | None:
         term=task.term,
         ranks=ranks,
         root=queue.root if queue else None,
-        plan_cost=plan_cost,
         key=peer.signer.key,
         signature="",
     )

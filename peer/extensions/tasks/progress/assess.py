@@ -292,19 +292,11 @@ def _find_budget_obstacle(peer: LocalPeer, task: Task) -> Progress | None:
     if task.state not in ("waiting", "open") or not uses_agent(peer, task.method):
         return None
     from peer.extensions.tasks.budgets.funding import lacks_allowance
-    from peer.extensions.tasks.budgets.limits import find_exhausted_budget, is_held
+    from peer.extensions.tasks.budgets.limits import find_exhausted_budget
 
     stall = Progress("stalled", "budget", "", "a budget is used up", "see `peer status spend`")
     if reason := find_exhausted_reason(peer):
         return replace(stall, code="cluster_budget", detail=reason)
-    if is_held(task):
-        scope = " --plan" if task.reason_code == "plan_budget_held" else ""
-        command = (
-            f"peer task retry {(task.origin.review_of or task.id)[:8]}{scope} --budget DOLLARS"
-        )
-        reason = "another machine has not reported what it spent"
-        remedy = f"wait for its report, or raise the budget with `{command}`"
-        return Progress("stalled", "budget_held", "", reason, remedy, task.reason)
     if task.is_replica:
         is_unfunded = task.is_own and lacks_allowance(peer, task)
         return replace(stall, code="allowance") if is_unfunded else None

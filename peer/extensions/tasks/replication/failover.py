@@ -2,15 +2,14 @@
 
 Standbys and submitters watch the owner of the latest term. Each waits one lease for that owner, and
 one more for each available standby before it; the submitter comes last. The highest term wins, and
-nothing fails back. Two coordinators in a partition can repeat work, but each has its own branch and
-its own part of the budgets, and only the submitter changes the user's branch.
+nothing fails back. Two coordinators in a partition can repeat work and spending, but each has its
+own branch, and only the submitter changes the user's branch.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from peer.extensions.tasks.budgets.funding import get_terms
 from peer.extensions.tasks.lifecycle import leases
 from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.extensions.tasks.lifecycle.states import is_unaccepted
@@ -57,7 +56,7 @@ def supervise_coordinators(peer: LocalPeer) -> list[str]:
         if due and not leases.get_own_fault(peer):
             reports += promotion.take_over(peer, due, _describe_failure(peer, line[0]))
     for line, tasks in own.items():
-        is_due = _is_local_turn(peer, line, ages) and not _may_overspend(peer, line, tasks)
+        is_due = _is_local_turn(peer, line, ages)
         if is_due or any(
             _is_separated(peer, task) or _has_left_squad(peer, task) for task in tasks
         ):
@@ -166,14 +165,6 @@ def _is_connected(peer: LocalPeer, line: _Line) -> bool:
         for rank in line[1:]
         if rank.address != peer.address
     )
-
-
-def _may_overspend(peer: LocalPeer, line: _Line, tasks: Sequence[Task]) -> bool:
-    """Return whether a peer that is merely cut off could spend the same budget as the submitter."""
-    if all(leases.has_left(peer, rank.address) for rank in line):
-        return False
-    terms = get_terms(peer, tasks[0].allowance_holder)
-    return bool(terms and any(terms.limits)) or any(task.options.plan_budget for task in tasks)
 
 
 def _describe_failure(peer: LocalPeer, coordinator: Rank) -> str:

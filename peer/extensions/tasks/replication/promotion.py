@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from graphlib import CycleError, TopologicalSorter
 
-from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.lifecycle.incidents import record_incident
 from peer.extensions.tasks.policy.stolen_keys import is_stolen_message
@@ -19,7 +18,7 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
-from peer.extensions.tasks.transfer import allowances, artifacts, borrowing
+from peer.extensions.tasks.transfer import allowances, artifacts
 from peer.extensions.tasks.wire.task_messages import TaskSubmission
 from peer.extensions.tasks.wire.task_records import MergeQueueState
 from peer.kernel.base.local_peer import LocalPeer
@@ -123,9 +122,6 @@ def _accept_entry(
         assert isinstance(item.body, TaskSubmission)
         checkpoint = standby.load_item(peer, entry.checkpoint)
         artifacts.record_checkpoint(peer, task, checkpoint, item.body.task.code)
-    origin = replace(task.origin, inherited_cost=limits.sum_cost(peer, task))
-    store.update(task.row_id, origin=origin)
-    borrowing.stop_ceding(peer, task)
     for address in earlier:  # They count as authors of the work, and step down when they return.
         peer.home[TaskSyncStore].subscribe(task.row_id, address)
     takeover.announce_term(peer, task, peer.address, term)

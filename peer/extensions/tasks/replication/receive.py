@@ -23,10 +23,8 @@ from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import (
     allowances,
     artifacts,
-    borrowing,
     commit_transfer,
     live_output,
-    settlement,
     usage,
 )
 from peer.extensions.tasks.wire.task_messages import (
@@ -44,9 +42,6 @@ from soma_protocol.messages import Item
 _REQUEST_HANDLERS = {
     "poll": adoption.answer_poll,
     "offer": adoption.receive_offer,
-    "settle": settlement.store_request,
-    "settled": settlement.receive_answer,
-    "release": settlement.receive_release,
     "recall": lost_tasks.answer_recall,
     "recover": lost_tasks.return_task,
 }
@@ -137,9 +132,6 @@ def _receive_event(peer: LocalPeer, item: Item, event: TaskEvent) -> str | None:
     peer.home.attachments.release([item.id])
     if event.action == "move":
         return successors.receive_announcement(peer, author, event)
-    if event.action in ("borrow", "cede"):
-        borrowing.receive_budget_event(peer, author, event)
-        return None
     if handle := _REQUEST_HANDLERS.get(event.action):
         handle(peer, task, author, event)
         if task is not None and event.term == task.term:  # A replaced coordinator may be alive.

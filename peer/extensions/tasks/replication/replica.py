@@ -26,7 +26,7 @@ from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import LOCAL_PEER, UNASSIGNED, Task, TaskChanges
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import commands
-from peer.extensions.tasks.transfer import artifacts, records, settlement, submissions, usage
+from peer.extensions.tasks.transfer import artifacts, records, submissions, usage
 from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskRecord, TaskState
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.kernel.base.local_peer import LocalPeer
@@ -243,9 +243,6 @@ def _confirm_commands(peer: LocalPeer, task: Task, message: TaskState) -> None:
     peer.home[TaskStore].update(task.row_id, pending_commands=tuple(pending))
     if task.revision < 0:  # The commands may have overtaken the submission.
         submissions.send_pending_commands(peer, peer.home[TaskStore].get_by_row_id(task.row_id))
-        known, own = message.task.origin, task.origin
-        if (known.task_carryover, known.plan_carryover) != (own.task_carryover, own.plan_carryover):
-            settlement.send_release(peer, task)
     key = COORDINATOR_EPOCH[task.coordinator]
     if peer.home.state.get(key) is None:
         peer.home.state.put(key, message.epoch)

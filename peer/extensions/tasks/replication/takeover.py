@@ -27,7 +27,7 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import LOCAL_PEER, LOCAL_WORKERS, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
-from peer.extensions.tasks.transfer import artifacts, settlement, submissions
+from peer.extensions.tasks.transfer import artifacts, submissions
 from peer.extensions.tasks.wire.succession import Succession, start_next_block
 from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskRecord
 from peer.extensions.tasks.wire.tasks import State
@@ -153,7 +153,7 @@ def _collect_budgeted_plans(tasks: Sequence[Task]) -> set[str]:
 def _complete_plans(peer: LocalPeer, tasks: Sequence[Task]) -> list[Task]:
     """Reload some tasks, and add those that share a budget with them, and their predecessors.
 
-    A coordinator that kept a task of the plan would go on spending the part that it has returned.
+    A coordinator that kept a task of the plan would go on spending the same remainder.
     """
     store = peer.home[TaskStore]
     selected = {task.row_id: store.get_by_row_id(task.row_id) for task in tasks}
@@ -236,7 +236,6 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
     recipients = list[str]()
     opened_queues = set[str]()
     tasks = _complete_plans(peer, tasks)
-    terms = _end_terms(peer, tasks, min_term)
     for task in tasks:
         if task.is_coordinated_here:
             merge_state.withdraw_commits(peer, task)
@@ -247,7 +246,7 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
         before = kept_work.prepare_for_term(peer, task)
         limit = peer.home[AllowanceStore].get_local_limit(row_id)
         state = _get_checkpoint_state(peer, task)
-        term = terms[task.id]
+        term = _choose_term(peer, max(task.term, min_term))
         recipients += announce_term(peer, task, new, term)
         peer.home[TaskStore].update(
             row_id, term=term, slot=None, awaiting_approval=False, revision=0
@@ -288,17 +287,6 @@ def _leave_succession(peer: LocalPeer, task: Task) -> None:
     origin = replace(task.origin, succession=None)
     peer.home[TaskStore].update(task.row_id, pending_commands=tuple(pending), origin=origin)
     peer.home[TaskSyncStore].set_standbys(task.row_id, ())
-
-
-def _end_terms(peer: LocalPeer, tasks: Sequence[Task], min_term: int) -> dict[str, int]:
-    """Hold what the present terms of some tasks can still spend; return the next terms by ID."""
-    terms = {task.id: _choose_term(peer, max(task.term, min_term)) for task in tasks}
-    for task in tasks:
-        grants = settlement.list_grants(peer, task)
-        settlement.end_term(peer, task, terms[task.id], grants, _list_informed_peers(peer, task))
-    for task in tasks:
-        settlement.set_carryovers(peer, task)
-    return terms
 
 
 def _choose_term(peer: LocalPeer, last_term: int) -> int:
@@ -400,11 +388,6 @@ def follow_standby(
 ) -> None:
     """Prepare one of the user's tasks for the first record of a standby, inside a transaction."""
     store = peer.home[TaskStore]
-    # The allowance closes when the standby finishes, but its predecessor may still be spending.
-    if grant := settlement.list_grants(peer, task).get("allowance"):
-        settlement.end_term(
-            peer, task, term, {"allowance": grant}, _list_informed_peers(peer, task)
-        )
     carried_term = kept_work.prepare_for_term(peer, task).carried_term
     if task.is_coordinated_here:  # This home was restored from a backup.
         merge_state.withdraw_commits(peer, task)

@@ -102,7 +102,6 @@ class TaskOrigin(SharedOrigin):
         source_session: On the submitter of a handoff, the session that it continues, if any.
         taken_back: On the submitter of a handoff, the work that the user last took back.
         announced_term: On the submitter, a standby's term of which no record has arrived yet.
-        inherited_cost: On a former standby, the cost before its term, in millionths of a dollar.
     """
 
     account: str = ""
@@ -118,7 +117,6 @@ class TaskOrigin(SharedOrigin):
     source_session: SourceSession | None = None
     taken_back: TakenWork | None = None
     announced_term: int = 0
-    inherited_cost: int = 0
 
     @property
     def parties(self) -> set[Party]:

@@ -47,9 +47,7 @@ def grant_allowance(peer: LocalPeer, coordinator: str, *, was_open: bool) -> All
     stored = store.find("", coordinator)
     revision = max(peer.clock.wall_ms(), stored.terms.revision + 1 if stored else 0)
     if stored is None or not was_open:
-        successions = (task.succession for task in list_spending_tasks(peer, coordinator))
-        ranks = next((succession.ranks for succession in successions if succession), ())
-        store.put("", coordinator, Allowance(opened_at=revision, revision=revision, ranks=ranks))
+        store.put("", coordinator, Allowance(opened_at=revision, revision=revision))
         stored = store.find("", coordinator)
         assert stored is not None
     charter = list(list_charter_budgets(peer, coordinator))
@@ -72,7 +70,6 @@ def grant_allowance(peer: LocalPeer, coordinator: str, *, was_open: bool) -> All
         micro_usd=new_limits[1],
         share_tokens=shares[0],
         share_micro_usd=shares[1],
-        ranks=stored.terms.ranks,
     )
     store.put("", coordinator, terms)
     return terms

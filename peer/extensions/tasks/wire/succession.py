@@ -14,7 +14,7 @@ from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import RuleError
 from soma_protocol.records import record
 from soma_protocol.signing import pre_auth_encode, verify_signature
-from soma_protocol.wire import AddressText, AtMost, Between, Count, Epoch, ItemId, Key, Signature
+from soma_protocol.wire import AddressText, AtMost, Between, Epoch, ItemId, Key, Signature
 
 MAX_RANKS = 3
 TERMS_PER_BLOCK = 4
@@ -39,7 +39,6 @@ class Succession:
     Attributes:
         term: The term of the first coordinator.
         root: A commit of the user that every standby is sent.
-        plan_cost: The cost of the task's plan before `term`, in millionths of a dollar.
         key: The submitter's key.
         signature: Its signature of `encode_signed_part`.
     """
@@ -48,7 +47,6 @@ class Succession:
     term: Annotated[int, Between(1, 2**40 - TERMS_PER_BLOCK)]
     ranks: Ranks
     root: Commit | None = None
-    plan_cost: Count = 0
     key: Key
     signature: Signature
 

@@ -12,7 +12,7 @@ from dataclasses import field
 from typing import Annotated, Any, ClassVar, Literal
 
 from peer.extensions.engines.wire import Level, Refusals
-from peer.extensions.tasks.wire.succession import Ranks, Succession
+from peer.extensions.tasks.wire.succession import Succession
 from peer.extensions.tasks.wire.task_records import MergeQueueState, TaskCode
 from peer.extensions.tasks.wire.tasks import Outcome, ReasonCode, State, Verdict
 from soma_protocol import limits
@@ -96,27 +96,6 @@ class SharedOptions:
     private: bool = False
 
 
-@record
-class Carryover:
-    """The amounts that earlier terms take from a budget, in millionths of a dollar.
-
-    Attributes:
-        cost: The reported cost.
-        held: The amount that is unaccounted for.
-    """
-
-    cost: Count = 0
-    held: Count = 0
-
-
-@record
-class BudgetPool:
-    """A budget that was divided between some ranks. Its subject starts with its kind."""
-
-    subject: Annotated[str, Matches(r"[ -~]+", 100)]
-    ranks: Ranks
-
-
 @record(kw_only=True)
 class ForgeOrigin:
     """The repository on a forge, such as GitHub, whose issues or comments instruct a task.
@@ -158,8 +137,6 @@ class SharedOrigin:
         succession: The peers that may coordinate the task without another word from the submitter.
         notifiers: The submitter's machines that may notify its user and pass on replies.
         moved_from: The coordinator of the previous term.
-        task_carryover: What earlier terms take from the task's own budget.
-        plan_carryover: The same for its plan's budget.
     """
 
     by_agent: bool = False
@@ -174,8 +151,6 @@ class SharedOrigin:
     succession: Succession | None = None
     notifiers: Annotated[tuple[AddressText, ...], AtMost(MAX_NOTIFIERS)] = ()
     moved_from: AddressText | None = None
-    task_carryover: Carryover | None = None
-    plan_carryover: Carryover | None = None
 
 
 @record(kw_only=True)
@@ -361,7 +336,6 @@ class Allowance:
         micro_usd: The same for the cost, in millionths of a dollar.
         share_tokens: The usual token limit of one attempt.
         share_micro_usd: The same for its cost.
-        ranks: The coordinator and the standbys between which it is divided, if there are any.
     """
 
     opened_at: Count
@@ -370,7 +344,6 @@ class Allowance:
     micro_usd: Count | None = None
     share_tokens: Count = 0
     share_micro_usd: Count = 0
-    ranks: Ranks = ()
 
     @property
     def limits(self) -> tuple[int | None, int | None]:
@@ -579,10 +552,8 @@ class TaskEvent:
             `decline`, `hold`, `start` or `offer`. From the submitter: a command of
             the user, `sync`, or `move`, which announces a new term. From a coordinator: `deny` (a
             batch, command or offer), `poll` or `resign`. From a former coordinator or worker
-            to the submitter: `usage`. Between a coordinator and a standby:
-            `borrow` and `cede`.
+            to the submitter: `usage`.
             From a submitter that has lost tasks: `recall` or `recover`.
-            About the budgets of an ended term: `settle`, `settled` and `release`.
         reason_code: For `decline` and `hold`, the code of the reason in `text`.
         seq: The position of a command among the submitter's commands on this task. For `resign`,
             the highest term that the sender knows.
@@ -594,9 +565,6 @@ class TaskEvent:
         model: That engine's model.
         started_at: The Unix time, in milliseconds, at which a worker started this attempt.
         offer: For `offer`, the work, or absent if the worker has none.
-        pools: For `settle`, the budgets of the ended term.
-        task_carryover: For `release`, the new value of this field of the task's origin.
-        plan_carryover: The same.
         incidents: From a worker, the incidents of its own machine.
         succession: With a standby's `move`, its right to the term. `data.submitter` signed it.
         usage: For `usage`, all that the sender knows of.
@@ -619,9 +587,6 @@ class TaskEvent:
     model: ModelName | None = None
     started_at: Count | None = None
     offer: WorkOffer | None = None
-    pools: Annotated[tuple[BudgetPool, ...], AtMost(3)] | None = None
-    task_carryover: Carryover | None = None
-    plan_carryover: Carryover | None = None
     incidents: Annotated[tuple[Incident, ...], AtMost(MAX_INCIDENTS)] = ()
     usage: Annotated[tuple[UsageRecord, ...], AtMost(MAX_RECORD_USAGE)] = ()
     allowance: Allowance | None = None
