@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from graphlib import CycleError, TopologicalSorter
 
-from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.lifecycle.incidents import record_incident
 from peer.extensions.tasks.policy.stolen_keys import is_stolen_message
@@ -20,7 +19,7 @@ from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.storage.transfers import TransferStore
-from peer.extensions.tasks.transfer import allowances, artifacts, borrowing
+from peer.extensions.tasks.transfer import allowances, artifacts
 from peer.extensions.tasks.wire.task_messages import TaskSubmission
 from peer.extensions.tasks.wire.task_records import MergeQueueState
 from peer.kernel.base.local_peer import LocalPeer
@@ -126,9 +125,6 @@ def _accept_entry(
     elif entry.checkpoint and standby.load_checkpoint(peer, entry) is not None:
         checkpoint = standby.load_item(peer, entry.checkpoint)
         artifacts.record_checkpoint(peer, task, checkpoint, item.body.task.code)
-    origin = replace(task.origin, inherited_cost=limits.sum_cost(peer, task))
-    store.update(task.row_id, origin=origin)
-    borrowing.stop_ceding(peer, task)
     # They count as authors of the work, and step down when they return.
     for address in sorted(set(earlier) - {peer.address}):
         peer.home[TaskSyncStore].subscribe(task.row_id, address)

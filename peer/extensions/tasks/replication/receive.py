@@ -15,7 +15,6 @@ from peer.extensions.tasks.replication import (
     successors,
     takeover,
 )
-from peer.extensions.tasks.state_keys import PRESUMED_SILENT_AT
 from peer.extensions.tasks.storage.rows import LOCAL_PEER, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
@@ -23,10 +22,8 @@ from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import (
     allowances,
     artifacts,
-    borrowing,
     commit_transfer,
     live_output,
-    settlement,
     usage,
 )
 from peer.extensions.tasks.wire.task_messages import (
@@ -43,9 +40,6 @@ from soma_protocol.records import replace
 
 # These actions are valid even if the task is unknown here.
 _REQUEST_HANDLERS = {
-    "settle": settlement.store_request,
-    "settled": settlement.receive_answer,
-    "release": settlement.receive_release,
     "recall": lost_tasks.answer_recall,
     "recover": lost_tasks.return_task,
 }
@@ -157,13 +151,8 @@ def _receive_event(peer: LocalPeer, item: Item, event: TaskEvent) -> str | None:
     peer.home.attachments.release([item.id])
     if event.action == "move":
         return successors.receive_announcement(peer, author, event)
-    if event.action in ("borrow", "cede"):
-        borrowing.receive_budget_event(peer, author, event)
-        return None
     if handle := _REQUEST_HANDLERS.get(event.action):
         handle(peer, task, author, event)
-        if task is not None and event.term == task.term:  # A replaced coordinator may be alive.
-            peer.home.state.delete(PRESUMED_SILENT_AT[author])
         return None
     if event.action in (*commands.ACTIONS, "sync"):
         return _receive_command(peer, task, author, event)
