@@ -24,6 +24,8 @@ OPT_IN_FAULTS = (
     "lost-home",
     "sleep",
     "tight-budget",
+    "server-down",
+    "forged-task",
     *BRIDGE_FAULTS,
     *BATCH_FAULTS,
 )

@@ -114,7 +114,7 @@ def test_each_fault_can_be_injected_and_is_undone_by_the_end_of_the_simulation(
     scenario = replace(make_scenario(8), links=(("lab", "eu"),) if fault in BRIDGE_FAULTS else ())
     if fault in BATCH_FAULTS:
         scenario = replace(scenario, drive="git")
-    if fault == "tight-budget":  # It needs a user who has yet to submit a plan.
+    if fault in ("tight-budget", "forged-task"):  # They need a user who submits plans.
         scenario = replace(scenario, traffic={**scenario.traffic, "plan": 8})
         rates[fault] = 1_000
     for seed in range(1, 5):  # Some faults need another one to have been injected first.

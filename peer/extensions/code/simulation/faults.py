@@ -3,12 +3,21 @@
 from __future__ import annotations
 
 from peer.extensions.code.simulation.state import TaskLedger
+from peer.extensions.tasks.lifecycle.updates import send_update
+from peer.extensions.tasks.replication.standby import combine_messages
+from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
+from peer.extensions.tasks.wire.task_messages import Assigner, TaskEvent, TaskState
+from peer.kernel.base.local_peer import LocalPeer
 from peer.simulation.faults import register_fault
 from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
 from soma_protocol import DAY_MS
 from soma_protocol.governance.documents import Budget
+from soma_protocol.messages import Body
+from soma_protocol.records import replace
+
+DOWN_ROUNDS = 6  # Two leases.
 
 
 @register_fault("tight-budget")
@@ -37,3 +46,61 @@ def inject_tight_budget(world: World, instance: Instance, rng: SeededRng) -> str
     ledger.charter_budget = budget.amount
     world.schedule_recovery(budget.window_ms, lambda: world.steward.amend_charter(budgets=()))
     return f"the charter allows ${dollars}"
+
+
+@register_fault("server-down")
+def inject_server_down(world: World, instance: Instance, rng: SeededRng) -> str | None:
+    """Turn a machine off for just long enough to be replaced, and describe that."""
+    instance.kill_processes()
+    instance.powered_on = False
+    world.schedule_recovery(
+        DOWN_ROUNDS * world.every_ms, lambda: setattr(instance, "powered_on", True)
+    )
+    return f"off for {DOWN_ROUNDS} rounds"
+
+
+@register_fault("forged-task")
+def inject_forged_task(world: World, instance: Instance, rng: SeededRng) -> str | None:
+    """Let a standby send all members a message that only another role may write.
+
+    Returns:
+        A description of the fault, or None if the peer stands by for no task.
+    """
+    entries = instance.home[StandbyStore].list_active()
+    if not entries:
+        return None
+
+    def send_forgery() -> None:
+        peer = instance.get_local()
+        body = rng.choice(_list_forgeries(peer, rng.choice(entries)))
+        with peer.home.transaction():
+            for name in sorted(world.instances.keys() - {peer.name}):
+                send_update(peer, peer.full_address(name), body)
+        world.totals["forged_task_messages"] += 1
+
+    world.run_operation(instance, "forge", send_forgery)
+    return "forged a message about a task"
+
+
+def _list_forgeries(peer: LocalPeer, entry: StandbyEntry) -> list[Body]:
+    """Return commands, results, records and announcements in the terms of other peers."""
+    submission = combine_messages(peer, entry)
+    record = replace(
+        submission.task, term=entry.term, revision=10_000, state="done", result="forged"
+    )
+    later_term = entry.term + len(entry.succession.ranks)
+    event = TaskEvent(
+        task=record.id, term=entry.term, attempt=record.attempt, action="move", seq=100
+    )
+    data = {"submitter": entry.submitter, "coordinator": peer.address}
+    stranger = Assigner(peer.full_address("stranger"), 1)
+    return [
+        *(replace(event, action=action) for action in ("cancel", "retry", "accept", "merged")),
+        replace(event, action="result", attempt=1_000, text="forged"),
+        replace(event, action="result", text="forged", assigner=stranger),
+        replace(event, term=later_term, data=data),
+        replace(event, term=later_term, data=data, succession=entry.succession),
+        replace(submission, task=record, batch=None),
+        TaskState(task=record, epoch=peer.home.state.epoch, is_checkpoint=True),
+        TaskState(task=replace(record, term=later_term), epoch=peer.home.state.epoch),
+    ]

@@ -115,7 +115,7 @@ def _iter_running_attempts(peer: LocalPeer, task: Task) -> Iterator[tuple[int, s
     for name, neighbour in peer.home.neighbours.all().items():
         worker = peer.full_address(name)
         has_failed = task.has_failed_over and worker == task.origin.moved_from
-        if has_failed or neighbour.state == "dead":
+        if has_failed or neighbour.state in ("suspect", "dead"):
             continue
         if (task.attempt, worker, "moved") in attempts:
             yield task.attempt, worker

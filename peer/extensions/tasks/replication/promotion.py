@@ -11,6 +11,7 @@ from graphlib import CycleError, TopologicalSorter
 
 from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.lifecycle.incidents import record_incident
+from peer.extensions.tasks.lifecycle.leases import presume_silent
 from peer.extensions.tasks.policy.stolen_keys import is_stolen_message
 from peer.extensions.tasks.policy.succession import is_genuine
 from peer.extensions.tasks.replication import coordinator, replica, standby, takeover
@@ -128,6 +129,7 @@ def _accept_entry(
     # They count as authors of the work, and step down when they return.
     for address in sorted(set(earlier) - {peer.address}):
         peer.home[TaskSyncStore].subscribe(task.row_id, address)
+        presume_silent(peer, address)
     takeover.announce_term(peer, task, peer.address, term)
     record_incident(peer, task, "failover", f"took over because {reason}")
     for command in submission.commands:

@@ -6,6 +6,7 @@ runs 10. For 300:
 
     python -m tests.simulation soak --scenario night --seeds 300 --from 1
     python -m tests.simulation soak --scenario failover --seeds 300 --from 1
+    python -m tests.simulation soak --scenario relay --seeds 300 --from 1
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from collections import Counter
 
 import pytest
 
+from peer.extensions.tasks.replication import promotion
 from peer.simulation.plan import Plan
 from peer.simulation.run import run_simulation
 from peer.simulation.scenario import load_scenario
@@ -68,3 +70,19 @@ def test_night_ends_within_its_budget_without_its_coordinator(first: int, count:
 @pytest.mark.slow
 def test_nights_that_once_failed(seed: int) -> None:
     assert not run_simulation(Plan(load_scenario("failover"), seed)).violations
+
+
+@pytest.mark.integration
+def test_coordinators_take_turns_despite_a_forger() -> None:
+    """FAILOVER-1, FAILOVER-2."""
+    result = run_simulation(Plan(load_scenario("relay"), 1))
+    assert not result.violations
+    assert result.totals["forged_task_messages"]
+
+
+@pytest.mark.slow
+def test_checker_notices_a_night_without_failover(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(promotion, "take_over", lambda *_: [])
+    scenario = load_scenario("relay")
+    results = (run_simulation(Plan(scenario, seed, faults={"sleep": 100})) for seed in range(BATCH))
+    assert any("task-liveness" in repr(result.violations) for result in results)

@@ -9,9 +9,12 @@ import orjson
 
 from peer.extensions.code.simulation.repository import RepositoryModel
 from peer.extensions.code.simulation.state import TaskLedger, WorkerProcess
+from peer.extensions.tasks.replication.standby import combine_messages
 from peer.extensions.tasks.state_keys import TASK_EPOCH
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.standby import StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskState
+from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskRecord, TaskState
 from peer.kernel.storage import Home
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
@@ -31,6 +34,9 @@ _WORKER_ACTIONS = (
     "start",
 )
 _COMMANDS = ("tell", "answer", "accept", "reject", "retry", "cancel", "rebase", "merged")
+
+
+MAX_STALLED_ROUNDS = 12  # Two leases for the turn of the last standby, and two for workers.
 
 
 class TaskRow(NamedTuple):
@@ -295,6 +301,44 @@ class BranchChecker(Checker):
                 f"the replica of task {row.id[:8]} never converged: it is "
                 f"{_describe_row(replica)}, but {coordinator.name} has {_describe_row(row)}",
             )
+
+
+class LivenessChecker(Checker):
+    """Check that work continues without the user while any one of its coordinators is running.
+
+    Every such machine is also a worker. Tasks for one named machine, and budgets, may wait.
+    """
+
+    name = "task-liveness"
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._unchanged: dict[Instance, tuple[object, int]] = {}  # A view, and its first round.
+
+    def on_round_end(self) -> None:
+        """Fail if a running machine has seen runnable tasks without any change for too long."""
+        world = self.world
+        if not world.user_name or world[TaskLedger].budget:
+            return
+        for instance in world.list_honest_members():
+            view = self._list_runnable_tasks(instance) if instance.powered_on else []
+            earlier, since = self._unchanged.get(instance, (None, 0))
+            if not view or view != earlier:
+                self._unchanged[instance] = view, world.round
+            elif world.round - since > MAX_STALLED_ROUNDS:
+                self.fail(instance.name, f"never continued the stalled tasks {view}")
+
+    def _list_runnable_tasks(self, instance: Instance) -> list[tuple[str, int, int]]:
+        entries = instance.home[StandbyStore].list_active()
+        tasks: list[Task | TaskRecord] = [
+            *instance.home[TaskStore].list_coordinated_for_others(),
+            *(combine_messages(instance.get_local(), entry).task for entry in entries),
+        ]
+        return [
+            (task.id[:8], task.term, task.attempt)
+            for task in tasks
+            if task.state in ("open", "running") and not task.options.on
+        ]
 
 
 class BudgetChecker(Checker):
