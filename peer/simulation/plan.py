@@ -25,6 +25,7 @@ OPT_IN_FAULTS = (
     "sleep",
     "tight-budget",
     "server-down",
+    "off-all-night",
     "forged-task",
     *BRIDGE_FAULTS,
     *BATCH_FAULTS,

@@ -51,12 +51,21 @@ def inject_tight_budget(world: World, instance: Instance, rng: SeededRng) -> str
 @register_fault("server-down")
 def inject_server_down(world: World, instance: Instance, rng: SeededRng) -> str | None:
     """Turn a machine off for just long enough to be replaced, and describe that."""
+    _power_off(world, instance, DOWN_ROUNDS * world.every_ms)
+    return f"off for {DOWN_ROUNDS} rounds"
+
+
+@register_fault("off-all-night")
+def inject_off_all_night(world: World, instance: Instance, rng: SeededRng) -> str | None:
+    """Turn a machine off until the quiet phase, and describe that."""
+    _power_off(world, instance, 30 * DAY_MS)
+    return "off until the morning"
+
+
+def _power_off(world: World, instance: Instance, duration_ms: int) -> None:
     instance.kill_processes()
     instance.powered_on = False
-    world.schedule_recovery(
-        DOWN_ROUNDS * world.every_ms, lambda: setattr(instance, "powered_on", True)
-    )
-    return f"off for {DOWN_ROUNDS} rounds"
+    world.schedule_recovery(duration_ms, lambda: setattr(instance, "powered_on", True))
 
 
 @register_fault("forged-task")

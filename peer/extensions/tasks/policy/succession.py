@@ -29,10 +29,14 @@ def sign_succession(peer: LocalPeer, task: Task) -> Succession | None:
         return None
     store = peer.home[TaskStore]
     first = Rank(task.coordinator, leases.find_epoch(peer, task.coordinator))
+    # A machine that is down gets any rank that is left, because it may be the last one running.
     candidates = [rank for rank in _list_candidates(peer, options) if rank != first]
     # Tasks that share a queue or depend on each other should fail over to the same peer.
     preferred = peer.home[TaskSyncStore].list_latest_standbys()
-    chosen = sorted(candidates, key=lambda rank: rank.address not in preferred)[: MAX_RANKS - 1]
+    chosen = sorted(
+        candidates,
+        key=lambda rank: (not leases.is_available(peer, rank), rank.address not in preferred),
+    )[: MAX_RANKS - 1]
     # All successions follow one cycle, so that they agree on who replaces a given coordinator.
     appointed = find_squad_coordinator(peer, options.squad)
     cycle = sorted(
@@ -78,7 +82,7 @@ def is_eligible_standby(peer: LocalPeer, options: TaskOptions, address: str) -> 
 
 
 def _list_candidates(peer: LocalPeer, options: TaskOptions) -> list[Rank]:
-    """Return the live members that could be assigned a task, the user's own machines first."""
+    """Return the members that could be assigned a task, the user's own machines first."""
     neighbours = peer.home.neighbours.all()
     names = set(list_squad_members(peer, options.squad)) & set(neighbours) - {peer.name}
     ranks = []
@@ -87,7 +91,8 @@ def _list_candidates(peer: LocalPeer, options: TaskOptions) -> list[Rank]:
         rank = Rank(address, leases.find_epoch(peer, address))
         decision = evaluate_policy(peer, TaskSubmission.kind, address, by_user=True)
         if (
-            leases.is_available(peer, rank)
+            not leases.has_left(peer, address)
+            and not get_authorization(peer).get_halts_for(address)
             and accepts_tasks(peer, name)
             and accepts_labels(
                 leases.get_advertised_capacity(neighbours[name]).labels, options.labels
@@ -116,7 +121,7 @@ def find_acting_coordinator(peer: LocalPeer, squad: str) -> str:
     if leases.is_available(peer, Rank(appointed)):
         return appointed
     candidates = _list_candidates(peer, TaskOptions(squad=squad))
-    return candidates[0].address if candidates else appointed
+    return next((rank.address for rank in candidates if leases.is_available(peer, rank)), appointed)
 
 
 def is_genuine(peer: LocalPeer, succession: Succession, submitter: str, task_id: str) -> bool:

@@ -84,5 +84,5 @@ def test_coordinators_take_turns_despite_a_forger() -> None:
 def test_checker_notices_a_night_without_failover(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(promotion, "take_over", lambda *_: [])
     scenario = load_scenario("relay")
-    results = (run_simulation(Plan(scenario, seed, faults={"sleep": 100})) for seed in range(BATCH))
+    results = (run_simulation(Plan(scenario, seed)) for seed in range(BATCH))
     assert any("task-liveness" in repr(result.violations) for result in results)
