@@ -28,6 +28,7 @@ from peer.extensions.engines.sandbox.policy import (
     SandboxAdditions,
 )
 from peer.extensions.tasks.git.path_text import format_paths
+from peer.extensions.tasks.git.read_only import ChangeRefusedError
 from peer.extensions.tasks.git.saved_work import add_changes, limit_file_list, summarize_changes
 from peer.extensions.tasks.lifecycle.methods import (
     uses_agent,
@@ -160,6 +161,8 @@ class RepositoryAttempt(Attempt):
     def save_workspace(self, outcome: AttemptOutcome, *, was_refused: bool) -> AttemptOutcome:
         """Save the working directory as a commit, and describe that in the outcome's metadata."""
         peer, task, metadata = self.peer, self.task, outcome.metadata
+        if task.discards_changes:
+            return self._discard_changes(outcome)
         with self._confine_snapshot() as confine:
             saved, state = worktree.save_workspace(peer, task, confine)
         with peer.home.transaction():
@@ -189,6 +192,21 @@ class RepositoryAttempt(Attempt):
         )
         return replace(outcome, metadata=metadata)
 
+    def _discard_changes(self, outcome: AttemptOutcome) -> AttemptOutcome:
+        """Delete the checkout of a report, and name any changed files at the end of its result."""
+        mirror = open_mirror(self.peer, self.peer.home[MergeQueueStore].get(self.task.code.queue))
+        try:
+            with self._confine_snapshot() as confine:
+                saved, _ = worktree.save_workspace(self.peer, self.task, confine)
+            changed = format_paths(summarize_changes(mirror, [saved]).paths)
+        except ChangeRefusedError:
+            changed = "the repository"
+        self.delete_workspace()
+        if not (changed and outcome.result):
+            return outcome
+        note = f"[This task is a report, so its changes to {changed} were discarded.]"
+        return replace(outcome, result=f"{outcome.result}\n\n{note}")
+
     def delete_workspace(self) -> None:
         """Delete the checkout and its state."""
         worktree.delete_workspace(self.folder)
@@ -201,7 +219,9 @@ class RepositoryAttempt(Attempt):
         is_result = not (first.error or first.question or first.metadata.gave_up)
         if not is_result or not uses_agent(self.peer, task.method):
             return first
-        # Plans and reviews have no checkout at this point.
+        if task.options.reports_on_repository and first.ending == "cut_off":
+            return build_question("cut_off", "", [self.mask_secrets(first)])
+        # Plans, reviews and reports have no checkout at this point.
         state = worktree.load_state(self.folder)
         earlier = self._list_earlier_attempts()
         if state is None or (shortfall := find_shortfall(first, state, earlier)) is None:
@@ -225,7 +245,7 @@ class RepositoryAttempt(Attempt):
             return combine_results(first, second)
         # A secret would no longer be recognised once the text has been shortened.
         return build_question(
-            remaining, state, [self.mask_secrets(turn) for turn in (first, second)]
+            remaining, state.stray_work, [self.mask_secrets(turn) for turn in (first, second)]
         )
 
     def _list_earlier_attempts(self) -> list[TaskAttempt]:

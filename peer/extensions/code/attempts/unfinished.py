@@ -134,7 +134,7 @@ def combine_results(first: AttemptOutcome, second: AttemptOutcome) -> AttemptOut
 
 
 def build_question(
-    shortfall: Shortfall, state: WorkspaceState, turns: Sequence[AttemptOutcome]
+    shortfall: Shortfall, stray_work: str, turns: Sequence[AttemptOutcome]
 ) -> AttemptOutcome:
     """Return the outcome that gives the submitter the last message of each turn, oldest first."""
     # After a reminder, an agent often only refers to its previous message.
@@ -142,7 +142,7 @@ def build_question(
         f"Its next turn failed: {turn.error}" if turn.error else turn.result.strip()
         for turn in turns
     )
-    question = "\n\n".join([_HEADINGS[shortfall].format(state.stray_work), *messages])
+    question = "\n\n".join([_HEADINGS[shortfall].format(stray_work), *messages])
     if len(question) > MAX_QUESTION_CHARS:
         gap = "\n[… the task's log has the whole text …]\n"
         kept_chars = (MAX_QUESTION_CHARS - len(gap)) // 2

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import Any, get_args
 
 import click
 from click.core import ParameterSource
@@ -37,7 +37,7 @@ from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.turns.tasks import add_task
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.questions import describe_early_acceptance
-from peer.extensions.tasks.wire.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS
+from peer.extensions.tasks.wire.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS, TaskKind
 from peer.interfaces.cli.arguments import TextCommand, text_options
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import print_operation_result
@@ -63,7 +63,7 @@ _Preparer = Callable[[LocalPeer, NewTask], PreparedTasks]
         'peer do "audit all plans for stale version numbers"',
         "peer do --plan plan.toml --squad dev",
         'peer do --wait --attach page.py "which inputs does this module reject?"',
-        'peer do --wait --uncommitted --engine codex "review my change"',
+        'peer do --wait --kind report --uncommitted --engine codex "review my change"',
         'peer do "sleep 5 seconds"',
         'peer do --repo ./shop --check "make test" "fix the failing tests"',
         'peer do --after k3vab2c7,q7rmz2ab --method aggregate "one report of both"',
@@ -77,6 +77,12 @@ _Preparer = Callable[[LocalPeer, NewTask], PreparedTasks]
     metavar="FILE",
     type=parse_path,
     help="Submit all tasks of this TOML file instead of TEXT",
+)
+@click.option(
+    "--kind",
+    type=click.Choice(get_args(TaskKind)),
+    default="change",
+    help="A report, such as a review, changes no file  [default: change]",
 )
 @click.option("--wait", is_flag=True, help="Wait for the result and print only that")
 @WAIT_START_OPTION

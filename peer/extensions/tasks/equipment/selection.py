@@ -60,7 +60,7 @@ def load_task_equipment(peer: LocalPeer, task: Task) -> Equipment:
             repository.lacks.append(Lack("invalid", "the repository's rules and skills", reason))
     personal = Equipment()
     if task.origin.forbids(Action.USE_PRIVATE_FILES):
-        tools = queue.state.config.tools if queue and not task.discards_changes else None
+        tools = queue.state.config.tools if queue and not task.is_auxiliary else None
         reason = "a task with text from a forge gets no MCP servers"
         repository.lacks += [Lack("server", name, reason) for name in tools or ()]
     elif task.is_foreign:

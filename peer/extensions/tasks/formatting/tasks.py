@@ -545,7 +545,8 @@ def _format_next_actions(task: TaskSummary) -> Iterator[str]:
     actions = task.list_actions()
     if "reject" in actions and task.state != "reviewing":  # Only the likely steps fit on the line.
         unlikely = ("cancel", "merge" if "accept" in actions else "")
-        has_diff = task.details["options"].get("repo") and task.method != PLAN
+        options = task.details["options"]
+        has_diff = options.get("repo") and options.get("kind") != "report" and task.method != PLAN
         actions = ["diff"] * bool(has_diff) + [each for each in actions if each not in unlikely]
     commands = [
         "peer task " + _COMMANDS.get(action, action + " {}").format(task.id[:ID_CHARS])

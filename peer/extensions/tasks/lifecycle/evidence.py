@@ -28,11 +28,13 @@ def derive_evidence(task: Task) -> Evidence | None:
     """Return the evidence for a task's result.
 
     Returns:
-        None if the task has no result yet, or if there is nothing to check: it is a plan or a
-        review, or it has neither a repository nor a check.
+        None if the task has no result yet, or if there is nothing to check: it is a plan, a
+        review or a report, or it has neither a repository nor a check.
     """
-    if task.state not in ("done", "review", "reviewing") or task.discards_changes:
+    if task.state not in ("done", "review", "reviewing") or task.is_auxiliary:
         return None
+    if task.discards_changes and not task.code.landed:
+        return None  # Commits that a coordinator claims for a report still need evidence.
     if task.is_foreign and task.is_replica and task.state != "done":
         return None  # A worker is not told what a result under review has changed.
     if not (task.code.queue or task.options.check):

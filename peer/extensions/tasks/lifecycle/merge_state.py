@@ -261,7 +261,7 @@ def rebase_queue(peer: LocalPeer, state: MergeQueueState) -> None:
 def _hold_for_baseline(peer: LocalPeer, queue: MergeQueue) -> None:
     if is_baseline_due(queue):
         for task in peer.home[TaskStore].list_by_queue(queue.id):
-            if task.state in ("waiting", "open") and not task.discards_changes:
+            if task.state in ("waiting", "open") and not task.is_auxiliary:
                 _update_code(peer, task, needs_baseline=True)
                 peer.home[TaskStore].apply_event(task, "baseline pending", peer.clock.wall_ms())
 

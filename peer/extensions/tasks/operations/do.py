@@ -49,7 +49,8 @@ def do(
         text: The task description.
         method: The method that runs the task. Inferred from the text by default.
         options: Where, when and how the task runs. For example, `TaskOptions(repo=".",
-            uncommitted=True)` starts it from the working tree.
+            uncommitted=True)` starts it from the working tree, and `kind="report"` asks only for a
+            text, such as a review.
         origin: The facts about its creation, if the user is not its author.
         key: An idempotency key. Submitting the same key again does not create a second task.
         priority: From 0 (most urgent) to 4.

@@ -30,13 +30,6 @@ from soma_protocol import wire
 from soma_protocol.records import record, replace
 
 STRANGER_DESCRIPTION = "an untrusted person wrote the issue"
-_REVIEW_REQUEST = r"(please )?review (it|my|our|the|this|these|uncommitted)\b"
-_READ_ONLY_CLAUSE = r"(please )?(report|list|explain|tell me|look for|focus on|do not|don't)\b"
-# A clause ends at punctuation, a conjunction, the "to" of an infinitive, or the verb "fix".
-_CLAUSE_BOUNDARY = (
-    r"[\n,;:!?&+(\u2013\u2014]|[.-](?:\s|$)|\b(?:and|or|then|but|so|also|plus|while|before|after|by)\b"
-    r"|\bto (?!the |my |\S+\.\w)|(?<!my)(?<!the) (?=fix)"
-)
 FileReason = Literal[
     "hook",
     "ci",
@@ -122,8 +115,6 @@ def has_unaccepted_evidence(peer: LocalPeer, task: Task) -> bool:
     is_sufficient = evidence == "checked" and not task.origin.is_from_stranger
     if evidence is None or is_sufficient or task.is_foreign:
         return False
-    if evidence == "no_change" and _is_finished_review(peer, task):
-        return False
     if evidence == "no_change" or not list_shown_commits(task):
         return digest_empty_result(task, evidence) not in _load_accepted(peer, task)
     paths = _list_pending_paths(peer, task)
@@ -188,21 +179,6 @@ def record_command(peer: LocalPeer, task: Task, action: str) -> None:
     if action in ("answer", "reject", "retry") and not get_agent_name(peer.caller):
         peer.home.state.delete(FINDINGS[task.id])
         peer.home[ApprovalStore].delete(kind="finding", subject=task.id)
-
-
-def _is_finished_review(peer: LocalPeer, task: Task) -> bool:
-    """Return whether a task was asked only to review uncommitted work, and has finished.
-
-    Any clause that is not known to be read-only, and any later note, may ask for a change.
-    """
-    if not task.options.uncommitted or task.options.check or task.plan or task.state != "done":
-        return False
-    clauses = [part.strip() for part in re.split(_CLAUSE_BOUNDARY, task.text.lower())]
-    return (
-        bool(re.match(_REVIEW_REQUEST, clauses[0]))
-        and all(re.match(_READ_ONLY_CLAUSE, clause) for clause in clauses[1:] if clause)
-        and not peer.home[TaskStore].list_notes(task)
-    )
 
 
 def _add_combined_digests(digests: Iterable[str]) -> list[str]:

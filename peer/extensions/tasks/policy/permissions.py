@@ -343,7 +343,7 @@ def get_access_level(peer: LocalPeer, task: Task) -> AccessLevel:
     Returns:
         `own` to act as the local peer, or `folder` for only its directory and public knowledge.
     """
-    if task.discards_changes:  # Otherwise, its agent could land changes through a subtask.
+    if task.is_auxiliary:  # Otherwise, its agent could land changes through a subtask.
         return "folder"
     squads = set() if task.origin.by_agent else {*peer.settings[WORK].trusted_squads.split()}
     addresses = list_involved_peers(peer, task)

@@ -273,7 +273,7 @@ def _describe_standbys(peer: LocalPeer, tasks: Sequence[Task]) -> tuple[tuple[st
 def _find_stage(peer: LocalPeer, task: Task, local_names: set[str]) -> StartStatus:
     """Return the status of an accepted task that has no obstacle."""
     name = peer.short_name(task.coordinator or peer.address)
-    queue = None if task.discards_changes else peer.home[MergeQueueStore].find(task.code.queue)
+    queue = None if task.is_auxiliary else peer.home[MergeQueueStore].find(task.code.queue)
     baseline = queue.state.baseline if queue else "passed"
     if queue and baseline == "repairing" and not baselines.find_active_repair(peer, queue.id):
         baseline = "pending"

@@ -41,6 +41,11 @@ class TaskOptions(SharedOptions):
         return bool(self.on or self.squad)
 
     @property
+    def reports_on_repository(self) -> bool:
+        """Whether the task has a repository, of which it keeps no change."""
+        return self.kind == "report" and bool(self.repo)
+
+    @property
     def review_event(self) -> Event | None:
         """The event that holds a checked result for its first review, or None if it needs none."""
         if self.reviewer:

@@ -103,4 +103,4 @@ def _is_evidence(task: Task) -> bool:
     """Return whether the local peer submitted or coordinates a task, and it is ordinary work."""
     if task.is_foreign and task.is_replica:
         return False
-    return not task.discards_changes
+    return not task.is_auxiliary

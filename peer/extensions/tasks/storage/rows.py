@@ -268,9 +268,14 @@ class Task(NamedTuple):
         return not self.origin.review_of
 
     @property
-    def discards_changes(self) -> bool:
-        """Whether only its text counts, so that it has no baseline, commits or subtasks."""
+    def is_auxiliary(self) -> bool:
+        """Whether it plans or judges other tasks, so that it has no baseline or subtasks."""
         return bool(self.origin.review_of) or self.method == tasks.PLAN
+
+    @property
+    def discards_changes(self) -> bool:
+        """Whether only its text counts, so that it has no check and no commits."""
+        return self.is_auxiliary or self.options.reports_on_repository
 
     @property
     def is_stopped_short(self) -> bool:

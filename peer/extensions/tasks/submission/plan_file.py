@@ -22,6 +22,7 @@ from peer.extensions.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_us
 from peer.extensions.tasks.repository.toml_source import decode_source, find_line, parse_toml
 from peer.extensions.tasks.storage.options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.extensions.tasks.submission.request import NewTask
+from peer.extensions.tasks.wire.tasks import TaskKind
 from peer.kernel.base.validation import validate_text, validate_topics
 from peer.trust.governance.secret_screening import refuse_closed_path
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
@@ -30,6 +31,7 @@ from soma_protocol.wire import AtMost, Between, Matches
 
 MAX_PLAN_BYTES = 1 << 20
 MAX_PLAN_TASKS = 200
+CHANGE_KEYS = ("check", "reviewer")  # They judge a change, so their defaults skip reports.
 
 # A shorter prefix could be a misspelt name that happens to match an unrelated task.
 _is_task_id = re.compile(r"[a-z2-7]{8,26}").fullmatch
@@ -50,6 +52,7 @@ class _SharedKeys:
 
     __pydantic_config__: ClassVar = {"extra": "forbid", "allow_inf_nan": False}
 
+    kind: TaskKind = "change"
     on: str = ""
     squad: str = ""
     method: str = ""
@@ -160,6 +163,8 @@ def parse_plan(
         given = {*values["task"][index], "budget"}
         if "squad" in given:  # A task's own `on` keeps the default squad, and pins its worker.
             given.add("on")
+        if values["task"][index].get("kind", document.kind) == "report":
+            given.update(CHANGE_KEYS)
         defaults = {key: value for key, value in shared.items() if key not in given}
         merged = _TaskTable(**vars(table) | defaults)
         plan.tasks[table.name] = _build_request(merged, options, os.path.dirname(path))

@@ -51,11 +51,11 @@ from peer.extensions.tasks.submission.destination import (
 )
 from peer.extensions.tasks.submission.eligibility import describe_blocker, describe_reviewer_problem
 from peer.extensions.tasks.submission.equipment import EquipmentPreview
-from peer.extensions.tasks.submission.plan_file import Plan
+from peer.extensions.tasks.submission.plan_file import CHANGE_KEYS, Plan
 from peer.extensions.tasks.submission.request import SHELL_CHANNELS, Channel, NewTask
 from peer.extensions.tasks.terminal.tmux import require_tmux
 from peer.extensions.tasks.wire.task_messages import Lack
-from peer.extensions.tasks.wire.tasks import PLAN, SHELL, infer_method
+from peer.extensions.tasks.wire.tasks import PLAN, SHELL, TaskKind, infer_method
 from peer.kernel.base.caller import TURN_PROGRAM, get_agent_name, is_called_by_agent, require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import find_repository
@@ -204,6 +204,7 @@ def prepare_tasks(
                 _require_present(peer, task.options)
             tasks[name] = _complete_task(peer, task, prepared)
     notes = _add_current_repository(peer, tasks) if use_current_repository else []
+    _validate_reports(prepared)
     _check_request(peer, prepared)
     if plan is not None or not prepared.list_existing(peer):
         _add_snapshots(peer, prepared)
@@ -244,6 +245,8 @@ def _complete_task(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> N
     options = task.options
     if options.level not in get_args(Level):
         raise UsageError(f"unknown level; choose from {', '.join(get_args(Level))}")
+    if options.kind not in get_args(TaskKind):
+        raise UsageError(f"unknown kind; choose from {', '.join(get_args(TaskKind))}")
     if prepared.channel == "agent" and (prepared.parent or options.is_remote):
         check_tool_choice(peer, options, prepared.origin)
     if method == PLAN:
@@ -269,9 +272,27 @@ def _validate_plan_request(peer: LocalPeer, options: TaskOptions, prepared: Prep
         raise UsageError("a plan cannot request another plan; use `peer task plan TEXT`")
     if not uses_agent(peer, PLAN):
         raise UsageError("the setting methods.plan hides the built-in method plan; rename it")
+    if options.kind == "report":
+        raise UsageError("a drafted plan states the kind of each task; remove the option kind")
     for name in ("check", "reviewer", "every"):
         if getattr(options, name):
             raise UsageError(f"drafting a plan does not support the option {name}; remove it")
+
+
+def _validate_reports(prepared: PreparedTasks) -> None:
+    """Raise UsageError if a report on a repository has an option that needs commits."""
+    reports = {
+        name: task.options
+        for name, task in prepared.tasks.items()
+        if task.options.reports_on_repository
+    }
+    for name, options in reports.items():
+        for key in CHANGE_KEYS:
+            if getattr(options, key):
+                with prepared.locate_errors(name, key):
+                    raise UsageError(f"a report has no change for a {key}; remove the {key}")
+        if options.pull_request and len(reports) == len(prepared.tasks):
+            raise UsageError("a report has no commits for a pull request; use the kind change")
 
 
 def _require_present(peer: LocalPeer, options: TaskOptions) -> None:
@@ -494,7 +515,7 @@ def _list_repository_warnings(task: NewTask, prepared: PreparedTasks) -> list[st
             if omitted and not (options.uncommitted or options.pull_request):
                 hint = "" if options.every or prepared.parent else "; --uncommitted includes them"
                 warnings.append(omitted + hint)
-    if task.method != PLAN:
+    if task.method != PLAN and options.kind == "change":
         warnings += list_missing_check_warnings(repository, options, start)
     return warnings
 

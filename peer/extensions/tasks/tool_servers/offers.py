@@ -41,7 +41,7 @@ def list_needed_keys(peer: LocalPeer, task: Task, *, as_agent: bool = False) -> 
         Action.USE_PRIVATE_FILES
     ):  # A server may act with its owner's credentials (FORGE-52).
         return []
-    if task.discards_changes or not uses_agent(peer, task.method):
+    if task.is_auxiliary or not uses_agent(peer, task.method):
         return []
     origin = (
         queue.coordinator or peer.address,

@@ -42,6 +42,7 @@ def get_draft_details(peer: LocalPeer, task: Task) -> Row:
 def _describe_task(name: str, task: NewTask) -> Row:
     options = task.options
     settings = {
+        "kind": "" if options.kind == "change" else options.kind,
         "level": options.level,
         "after": " and ".join(task.after),
         "method": "" if task.method == AGENT else task.method,
@@ -54,6 +55,7 @@ def _describe_task(name: str, task: NewTask) -> Row:
     return {
         "name": name,
         "text": task.text.strip(),
+        "kind": options.kind,
         "after": list(task.after),
         "level": options.level,
         "check": options.check,

@@ -14,7 +14,7 @@ from typing import Annotated, Any, ClassVar, Literal
 from peer.extensions.engines.wire import Level, Refusals
 from peer.extensions.tasks.wire.succession import Ranks, Succession
 from peer.extensions.tasks.wire.task_records import MergeQueueState, TaskCode
-from peer.extensions.tasks.wire.tasks import Outcome, ReasonCode, State, Verdict
+from peer.extensions.tasks.wire.tasks import Outcome, ReasonCode, State, TaskKind, Verdict
 from soma_protocol import limits
 from soma_protocol.messages import RunRequest
 from soma_protocol.names import address_pattern, session_pattern
@@ -60,6 +60,7 @@ class SharedOptions:
     """The part of the user's request that other peers get. Empty values mean the default.
 
     Attributes:
+        kind: Whether the task changes its repository, or only reports on it.
         on: The only peer that may run the task.
         squad: The squad whose members may run it.
         on_submitter: Whether its submitter may be one of them.
@@ -78,6 +79,7 @@ class SharedOptions:
         private: Whether the task is kept out of the announcements in heartbeats.
     """
 
+    kind: TaskKind = "change"
     on: AddressText | Unset = ""
     squad: Word | Unset = ""
     on_submitter: bool = False

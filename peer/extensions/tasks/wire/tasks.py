@@ -47,6 +47,8 @@ Event = Literal[
     "retried",
     "merged",
 ]
+# The product of a task in a repository: commits to merge, or only a text such as a review.
+TaskKind = Literal["change", "report"]
 # The reason why an attempt ended.
 Outcome = Literal[
     "landed",

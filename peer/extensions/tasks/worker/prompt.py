@@ -106,6 +106,7 @@ _PLAN_FORMAT = f"""The plan is TOML, with one table for each task:
 name = "short-name"
 text = '''A title line
 The instructions and the acceptance criteria.'''
+kind = "change"  # Or "report", such as a review: it changes no file and has no check.
 level = "normal"  # light, normal or hard
 after = ["other-name"]  # Optional: tasks of this plan that must be done first.
 check = 'a shell command'  # Optional: it must succeed on the task's result.
@@ -116,7 +117,7 @@ exists before its task does. The limits are {MAX_AGENT_PLAN_TASKS} tasks and \
 _NO_QUESTIONS = "No one can answer questions while you work."
 _QUESTIONS = (
     "If you cannot continue without a decision that only the submitter can make, {}. Your files are"
-    " kept, and you continue when the answer arrives, which may take hours. Decide minor points"
+    " {}, and you continue when the answer arrives, which may take hours. Decide minor points"
     " yourself."
 )
 _ASK_WITH_TOOL = "call the tool `ask_submitter` and end your turn"
@@ -228,7 +229,10 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     if attempt.sandbox_mode in _CONFINEMENT:
         yield _CONFINEMENT[attempt.sandbox_mode]
     failure = _FAILURE_WITH_TOOL if has_tools else _FAILURE_WITH_OUTPUT
-    questions = _QUESTIONS.format(_ASK_WITH_TOOL if has_tools else _ASK_WITH_OUTPUT)
+    questions = _QUESTIONS.format(
+        _ASK_WITH_TOOL if has_tools else _ASK_WITH_OUTPUT,
+        "discarded" if task.discards_changes else "kept",
+    )
     if task.leaves_lesson:
         yield _LESSON.format(_LESSON_WITH_TOOL if has_tools else _LESSON_WITH_OUTPUT)
     closing = _CLOSING if has_tools else _CLOSING_WITHOUT_TOOLS

@@ -191,7 +191,7 @@ def _save_work(attempt: Attempt, outcome: AttemptOutcome, *, was_refused: bool) 
     if uses_agent(peer, task.method):
         metadata = replace(metadata, lacks=_limit_lacks(attempt.lacks))
     outcome = replace(outcome, metadata=metadata)
-    if task.discards_changes:
+    if task.is_auxiliary:
         attempt.delete_workspace()
         if task.method == PLAN and not (outcome.error or outcome.question or metadata.gave_up):
             outcome = replace(outcome, result=_validate_draft(attempt, outcome.result))
