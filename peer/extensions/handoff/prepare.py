@@ -115,7 +115,8 @@ def prepare_handoff(
     request = prepare_tasks(peer, NewTask(title, AGENT, chosen), channel, origin=origin)
     request.key = _compute_key(peer, source, text, options, request.snapshots[source.root].tree)
     if conversation.entries:
-        request.input_texts[CONVERSATION] = format_conversation(conversation.entries)
+        transcript = format_conversation(conversation.entries)
+        request.input_files[CONVERSATION] = transcript.encode(errors="replace")
     else:
         advice = "" if text else "; add a note that says what to do"
         warnings.append(f"the agent gets no conversation{advice}")

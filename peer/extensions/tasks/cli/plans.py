@@ -36,7 +36,7 @@ from peer.kernel.base.text import format_count
 from peer.kernel.platform.terminal import is_terminal
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
-_PLAN_DEFAULTS = ("on", "squad", "check")
+_PLAN_DEFAULTS = ("on", "squad", "check", "attach")
 
 
 def reject_task_options(text: str | None) -> None:

@@ -51,7 +51,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.validation import validate_timeout
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
-_TURN_PARAMETERS = ("text", "repo", "method", "budget")
+_TURN_PARAMETERS = ("text", "repo", "method", "budget", "kind", "attach")
 # An extension passes one of these if its option supplies the task instead of TEXT.
 _Preparer = Callable[[LocalPeer, NewTask], PreparedTasks]
 
@@ -61,7 +61,7 @@ _Preparer = Callable[[LocalPeer, NewTask], PreparedTasks]
     callers=("agent",),
     examples=[
         'peer do "audit all plans for stale version numbers"',
-        "peer do --plan plan.toml --squad dev",
+        "peer do --plan plan.toml --attach spec.md --squad dev",
         'peer do --wait --attach page.py "which inputs does this module reject?"',
         'peer do --wait --kind report --uncommitted --engine codex "review my change"',
         'peer do "sleep 5 seconds"',
@@ -119,7 +119,7 @@ _Preparer = Callable[[LocalPeer, NewTask], PreparedTasks]
     multiple=True,
     metavar="FILE",
     type=parse_path,
-    help="Give the task a file; repeatable",
+    help="Give the task a file to read; repeatable",
 )
 @click.option(
     "--repo",
@@ -167,7 +167,7 @@ def command(invocation: Invocation, **values: Any) -> None:
     a task other input with --repo or --attach.
 
     A plan has a [[task]] table for each task, with the keys name, text and optionally
-    after = ["NAME"]. --on, --squad and --check set its defaults.
+    after = ["NAME"]. --on, --squad and --check set its defaults, and --attach adds to each task.
 
     The first line of an agent's task is announced to your cluster, unless you add --private.
     """
@@ -176,7 +176,7 @@ def command(invocation: Invocation, **values: Any) -> None:
         return
     allowed = (*_TURN_PARAMETERS, "no_repo", "timeout", "wait_start")
     reject_in_turn([name for name in values if name not in allowed])
-    _add_turn_task(invocation, *(values[name] for name in _TURN_PARAMETERS))
+    _add_turn_task(invocation, **{name: values[name] for name in _TURN_PARAMETERS})
 
 
 def submit_work(
@@ -207,7 +207,7 @@ def submit_work(
     request: NewTask | Plan
     if plan_path is not None:
         reject_task_options(text)
-        request = read_plan(plan_path, options)
+        request = read_plan(plan_path, options, attach)
     elif text is None and prepare is None and method not in TEXTLESS_METHODS:
         raise UsageError("no task text given; pass it as an argument or use --file F")
     elif wait and options.every:
@@ -234,19 +234,21 @@ def reject_in_turn(names: list[str]) -> None:
         if parameter.name in names and source == ParameterSource.COMMANDLINE:
             raise UsageError(
                 f"a turn cannot use {parameter.opts[0]}",
-                "give only the text, --repo, --method and --budget; the task's end starts a turn",
+                "give only the text, --kind, --attach, --repo, --method and --budget; "
+                "the task's end starts a turn",
             )
 
 
 def _add_turn_task(
-    invocation: Invocation, text: str | None, repository: str, method: str, budget: float
+    invocation: Invocation, text: str | None, repo: str, attach: tuple[str, ...], **fields: Any
 ) -> None:
     """Add the task of a turn's command, and print its id."""
     agent = invocation.open_context()
     if not is_agent_home(agent.home):
         raise UsageError(f"a turn cannot add tasks as {agent.name}; remove --as")
-    path = repository and os.path.abspath(repository)
-    task = add_task(agent, text or "", repository=path, method=method, budget=budget)
+    path = repo and os.path.abspath(repo)
+    files = [os.path.abspath(file) for file in attach]
+    task = add_task(agent, text or "", repository=path, attach=files, **fields)
     if invocation.json:
         output.print_json({"id": task.id, "state": task.state})
     else:

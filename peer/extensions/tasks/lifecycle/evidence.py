@@ -33,11 +33,11 @@ def derive_evidence(task: Task) -> Evidence | None:
     """
     if task.state not in ("done", "review", "reviewing") or task.is_auxiliary:
         return None
-    if task.discards_changes and not task.code.landed:
-        return None  # Commits that a coordinator claims for a report still need evidence.
     if task.is_foreign and task.is_replica and task.state != "done":
         return None  # A worker is not told what a result under review has changed.
-    if not (task.code.queue or task.options.check):
+    # Commits that a coordinator claims for a report still need evidence.
+    is_only_text = task.discards_changes and not task.code.landed
+    if is_only_text or not (task.code.queue or task.options.check):
         return None
     is_about_to_land = task.state != "done" and task.result_metadata.changed
     if task.code.queue and not (task.code.landed or is_about_to_land):

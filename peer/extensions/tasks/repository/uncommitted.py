@@ -27,7 +27,7 @@ from soma_protocol.errors import SecretError, UsageError
 
 _MAX_LISTED_FILES = 40
 # Such a file holds bare passwords, which have no recognisable format.
-_ENVIRONMENT_FILE = re.compile(r"(^|/)\.env(\.(?![^/]*(example|sample|template|dist)$)[^/]+)?$")
+ENVIRONMENT_FILE = re.compile(r"(^|/)\.env(\.(?![^/]*(example|sample|template|dist)$)[^/]+)?$")
 
 
 def capture_uncommitted(peer: LocalPeer, path: str) -> TreeSnapshot:
@@ -71,7 +71,7 @@ def _refuse_secrets(peer: LocalPeer, repository: UserRepository, snapshot: TreeS
     if is_user and peer.caller.allows_secrets:
         return
     added = _list_added(snapshot)
-    findings = {path: "passwords" for path in added if _ENVIRONMENT_FILE.search(path)}
+    findings = {path: "passwords" for path in added if ENVIRONMENT_FILE.search(path)}
     detector = SecretDetector(peer, [repository.path])
     for path, content in snapshot.contents.items():
         text = decode_losslessly(content)

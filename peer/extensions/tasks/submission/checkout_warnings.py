@@ -359,7 +359,7 @@ def list_missing_check_warnings(
 
 
 def list_missing_file_warnings(
-    repository: UserRepository, options: TaskOptions, text: str
+    repository: UserRepository, options: TaskOptions, text: str, attached: Sequence[str]
 ) -> list[str]:
     """Warn a session about the files that its tasks will not see, naming those that they mention.
 
@@ -367,9 +367,15 @@ def list_missing_file_warnings(
         repository: The user's repository.
         options: The tasks' options, whose `repo` is the top of a working tree.
         text: The texts of all the tasks.
+        attached: The paths of their attachments, absolute or relative to `repo`.
     """
     ignored = [path for path, state in repository.status.items() if state == "!!"]
-    changed = [path for path, state in repository.status.items() if state != "!!"]
+    given = {Path(options.repo, path) for path in attached}
+    changed = [
+        path
+        for path, state in repository.status.items()
+        if state != "!!" and Path(options.repo, path) not in given
+    ]
     words = {word.rstrip(".") for word in _PATH_WORD.findall(text)}
     basenames = set(map(os.path.basename, words))
     warnings = []
@@ -377,7 +383,10 @@ def list_missing_file_warnings(
         warning = f"uncommitted changes in {format_count(len(changed), 'file')} are left out"
         if named := [path for path in changed if os.path.basename(path) in basenames]:
             warning += f", including {_format_paths(named)}, which the text mentions"
-        warnings.append(f"{warning}; if they are needed, cancel and resubmit with `uncommitted`")
+        warnings.append(
+            f"{warning}; if they are needed, cancel and resubmit with `attach` for files to "
+            "read, or `uncommitted` for work to review or continue"
+        )
     unavailable = []
     for word in sorted(words):
         path = Path(os.path.normpath(Path(options.repo, os.path.expanduser(word))))

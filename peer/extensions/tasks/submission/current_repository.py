@@ -7,6 +7,7 @@ and its user may have permitted `peer do` only without `--repo`.
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
 
 from peer.extensions.tasks.git.user_repository import UserRepository
@@ -60,14 +61,16 @@ def select_repository(peer: LocalPeer, root: str | None, *, is_remote: bool) -> 
     return root, f"the history of {shown} goes into the shared folder (--no-repo opts out)"
 
 
-def describe_uncommitted_files(repository: UserRepository, *, plan_path: str = "") -> str:
+def describe_uncommitted_files(repository: UserRepository, given: Sequence[str] = ()) -> str:
     """Return a warning that a task cannot see the uncommitted changes, or "" if there are none.
 
-    The submitted plan file does not count, because its tasks do not need it.
+    The `given` paths, which are those of the attachments and of the plan file, do not count.
     """
     top = Path(repository.working_tree or "").resolve()
-    plan = Path(plan_path).resolve() if plan_path else None
-    count = sum(state != "!!" and top / path != plan for path, state in repository.status.items())
+    exempt = {Path(path).resolve() for path in given}
+    count = sum(
+        state != "!!" and top / path not in exempt for path, state in repository.status.items()
+    )
     if not count:
         return ""
     files = format_count(count, "file")

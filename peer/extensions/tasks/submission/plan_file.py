@@ -10,7 +10,7 @@ from __future__ import annotations
 import json
 import os
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, fields
 from difflib import get_close_matches
@@ -124,18 +124,28 @@ class Plan(NamedTuple):
                 raise UsageError(f"cyclic dependency: {' after '.join(cycle)}") from error
 
 
-def read_plan(path: str, options: TaskOptions = DEFAULT_TASK_OPTIONS) -> Plan:
+def read_plan(
+    path: str, options: TaskOptions = DEFAULT_TASK_OPTIONS, attach: Sequence[str] = ()
+) -> Plan:
     """Read and validate a plan file.
 
     Args:
         path: The file. Attachments are relative to its directory.
         options: The options that a file cannot set, such as `repo`, for every task. Its `on`,
             `squad` and `check` replace the file's top-level keys.
+        attach: Paths of files that every task gets besides its own.
 
     Raises:
         UsageError: The file cannot be read or is invalid.
     """
-    return parse_plan(path, _read_source(path), options)
+    plan = parse_plan(path, _read_source(path), options)
+    for attachment in attach:
+        if not os.path.isfile(attachment):
+            raise UsageError(f"{attachment!r} is not a regular file; correct the path of --attach")
+    for name, task in plan.tasks.items():
+        files = dict.fromkeys([*task.files, *map(os.path.abspath, attach)])
+        plan.tasks[name] = replace(task, files=tuple(files))
+    return plan
 
 
 def parse_plan(

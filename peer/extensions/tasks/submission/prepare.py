@@ -8,7 +8,7 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import field
 from functools import cache, partial
@@ -96,7 +96,7 @@ class PreparedTasks:
         warnings: The ways in which the tasks may not run as the submitter expects.
         blockers: The reasons why they will have to wait.
         snapshots: The uncommitted changes from which tasks start, by absolute repository path.
-        input_texts: The contents of further input files of each task, by file name.
+        input_files: The contents of further input files of each task, by file name.
         base_branch: The remote's branch for a pull request, or "" to follow the current one.
         base_commits: The commit at which a pull request is expected to start, by repository path.
         on_added: Called with each new task in the transaction that adds it.
@@ -118,7 +118,7 @@ class PreparedTasks:
     warnings: list[str] = field(default_factory=list)
     blockers: list[str] = field(default_factory=list)
     snapshots: dict[str, TreeSnapshot] = field(default_factory=dict)
-    input_texts: dict[str, str] = field(default_factory=dict)
+    input_files: dict[str, bytes] = field(default_factory=dict)
     base_branch: str = ""
     base_commits: dict[str, str] = field(default_factory=dict)
     on_added: Callable[[Task], object] | None = None
@@ -137,7 +137,15 @@ class PreparedTasks:
             for reader in (self.runners.get(name) or "the task's agent", task.options.reviewer)
         }
         names = " and ".join(sorted(readers - {""}))
-        return [line for tree in self.snapshots.values() for line in describe_snapshot(tree, names)]
+        trees = self.snapshots.values()
+        lines = [line for tree in trees for line in describe_snapshot(tree, names)]
+        has_change = any(task.options.kind == "change" for task in self.tasks.values())
+        if has_change and not self.origin.is_handoff and any(tree.changes for tree in trees):
+            lines.append(
+                "until you commit these changes, a merge makes no commits; if a file is only to be "
+                "read, attach it instead"
+            )
+        return lines
 
     def locate_errors(self, name: str, key: str = "") -> AbstractContextManager[None]:
         """Add the line in the plan file, if there is one, to the errors that the block raises."""
@@ -162,6 +170,7 @@ def prepare_tasks(
     origin: TaskOrigin = USER_ORIGIN,
     parent: Task | None = None,
     use_current_repository: bool = False,
+    input_files: Mapping[str, bytes] | None = None,
 ) -> PreparedTasks:
     """Fill in the defaults of a task or a plan, check its engines and collect its warnings.
 
@@ -175,6 +184,7 @@ def prepare_tasks(
         parent: The task whose agent submits them. By default it is the task, if any, that started
             this process.
         use_current_repository: Whether agent tasks without a repository get the current one.
+        input_files: The contents of further attachments of each task, by file name.
 
     Raises:
         UsageError: An engine is unknown or not permitted, tasks cannot run in the repository, or
@@ -196,7 +206,9 @@ def prepare_tasks(
         origin = replace(origin, requested_on=options.on, requested_squad=options.squad)
     plan = request if isinstance(request, Plan) else None
     tasks = dict(request.tasks) if isinstance(request, Plan) else {"": request}
-    prepared = PreparedTasks(tasks, channel, origin, plan, key, parent)
+    prepared = PreparedTasks(
+        tasks, channel, origin, plan, key, parent, input_files=dict(input_files or {})
+    )
     for name, task in tasks.items():
         with prepared.locate_errors(name):
             if channel != "internal":
@@ -210,7 +222,8 @@ def prepare_tasks(
         _add_snapshots(peer, prepared)
     if plan is not None:
         trees = "".join(snapshot.tree for snapshot in prepared.snapshots.values())
-        prepared.key = _compute_plan_id(plan._replace(tasks=tasks), (key or "") + trees, parent)
+        inputs = (key or "") + trees + _hash_attachments(prepared)
+        prepared.key = _compute_plan_id(plan._replace(tasks=tasks), inputs, parent)
     if channel != "internal":
         preview = EquipmentPreview(
             peer,
@@ -256,6 +269,8 @@ def _complete_task(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> N
         ancestry = peer.home[TaskStore].list_ancestry(prepared.parent)
         if any(ancestor.origin.is_planned for ancestor in ancestry):
             raise HumanNeededError("a planned task cannot plan again; do the work in this task")
+    if prepared.input_files and not uses_agent(peer, method):
+        raise UsageError(f"method {method} has no agent to read files; remove the attachments")
     if options.terminal:
         _validate_terminal(peer, method, options)
     if prepared.plan and not uses_agent(peer, method):
@@ -400,6 +415,18 @@ def _add_snapshots(peer: LocalPeer, prepared: PreparedTasks) -> None:
             prepared.snapshots[path] = capture_uncommitted(peer, path)
 
 
+def _hash_attachments(prepared: PreparedTasks) -> str:
+    """Return a text that changes with the content of any attachment, or "" if there is none."""
+    digests = [
+        name + hashlib.sha256(content).hexdigest()
+        for name, content in sorted(prepared.input_files.items())
+    ]
+    for path in sorted({path for task in prepared.tasks.values() for path in task.files}):
+        with suppress(OSError), open(path, "rb") as file:  # Submitting the task reports the error.
+            digests.append(hashlib.file_digest(file, "sha256").hexdigest())
+    return "".join(digests)
+
+
 def _compute_plan_id(plan: Plan, key: str, parent: Task | None) -> str:
     """Hash a plan's tasks, commits and submitter. Comments and layout do not count."""
     tasks = {
@@ -509,12 +536,13 @@ def _list_repository_warnings(task: NewTask, prepared: PreparedTasks) -> list[st
             repository, options.check, is_remote=options.is_remote, start=start
         )
         warnings += list_config_warnings(repository, options, start)
-        plan_path = prepared.plan.path if prepared.plan else ""
+        given = [path for other in prepared.tasks.values() for path in other.files]
+        given += [prepared.plan.path] if prepared.plan else []
         with suppress(SomaError):
-            omitted = describe_uncommitted_files(repository, plan_path=plan_path)
+            omitted = describe_uncommitted_files(repository, given)
             if omitted and not (options.uncommitted or options.pull_request):
-                hint = "" if options.every or prepared.parent else "; --uncommitted includes them"
-                warnings.append(omitted + hint)
+                hint = "" if options.every or prepared.parent else ", --uncommitted continues them"
+                warnings.append(f"{omitted}; --attach gives it a file to read{hint}")
     if task.method != PLAN and options.kind == "change":
         warnings += list_missing_check_warnings(repository, options, start)
     return warnings

@@ -115,7 +115,7 @@ def submit_tasks(
         for name, task in authorized.items():
             with prepared.locate_errors(name, "attach"):
                 files = stack.enter_context(
-                    stage_input_files(peer, task.id, task.options.files, prepared.input_texts)
+                    stage_input_files(peer, task.id, task.options.files, prepared.input_files)
                 )
             if files:
                 authorized[name] = task._replace(options=replace(task.options, files=files))
@@ -469,21 +469,21 @@ def copy_task_files(
 
 @contextmanager
 def stage_input_files(
-    peer: LocalPeer, task_id: str, files: Sequence[str], texts: Mapping[str, str] | None = None
+    peer: LocalPeer, task_id: str, files: Sequence[str], contents: Mapping[str, bytes] | None = None
 ) -> Iterator[tuple[str, ...]]:
     """Copy a new task's input files and yield their names; delete them if the task is not added.
 
-    `texts` has the contents of further files, by name.
+    `contents` has further files, by name.
     """
-    texts = texts or {}
+    contents = contents or {}
     try:
-        names = copy_task_files(peer, task_id, FILES, files) if files or texts else ()
-        for name, text in texts.items():
+        names = copy_task_files(peer, task_id, FILES, files) if files or contents else ()
+        for name, content in contents.items():
             with open(os.path.join(get_task_dir(peer, task_id), FILES, name), "xb") as file:
-                file.write(text.encode(errors="replace"))
-        yield (*names, *texts)
+                file.write(content)
+        yield (*names, *contents)
     finally:
-        if (files or texts) and not peer.home[TaskStore].exists(task_id):
+        if (files or contents) and not peer.home[TaskStore].exists(task_id):
             shutil.rmtree(get_task_dir(peer, task_id), ignore_errors=True)
 
 

@@ -45,13 +45,17 @@ from peer.extensions.tasks.storage.session_tasks import SessionTaskStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
+from peer.extensions.tasks.submission.input_files import read_input_files
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.task_paths import EQUIPMENT, INPUTS, get_task_dir
 from peer.extensions.tasks.task_secrets import list_task_directories, select_mask
 from peer.extensions.tasks.terminal.state import take_pending_prompt
 from peer.extensions.tasks.tools.overlap import OverlapGuard
-from peer.extensions.tasks.transfer.result_files import collect_result_files
+from peer.extensions.tasks.transfer.result_files import (
+    collect_result_files,
+    locate_working_directory,
+)
 from peer.extensions.tasks.turns.task_records import find_task_depth
 from peer.extensions.tasks.views.task_notes import format_note
 from peer.interfaces.api.peer import Peer
@@ -316,22 +320,28 @@ class AttemptTools:
         *,
         engine: str = "",
         model: str = "",
+        attach: tuple[str, ...] = (),
     ) -> Iterator[str]:
         """Submit a background task for another agent, which sees only this text.
 
         `after`: IDs of tasks to wait for; it gets their results. `method`: a skill, or empty. `on`:
         a peer to run it. `squad`: a squad to run it. `engine`, `model`: a program, such as codex,
-        and its model. Repeating a call adds no second task.
+        and its model. `attach`: files of your directory for it to read. Repeating a call adds no
+        second task.
         """
         parent = self.task
-        arguments = (text, after, method, on, squad, engine, model)
+        files = read_input_files(peer.local, locate_working_directory(peer.local, parent), attach)
+        hashes = [hashlib.sha256(content).hexdigest() for content in files.values()]
+        arguments = (text, after, method, on, squad, engine, model, *files, *hashes)
         digest = hashlib.sha256("\0".join(arguments).encode()).hexdigest()
         key = f"{parent.id}:{digest}"
         options = TaskOptions(on=on, squad=squad, engine=engine, model=model)
         if model and not engine and not options.is_remote:
             options = replace(options, engine=parent.options.engine.partition(":")[0])
         request = NewTask(text, method, options, after=tuple(after.split()))
-        prepared = prepare_tasks(peer.local, request, "agent", key=key, parent=parent)
+        prepared = prepare_tasks(
+            peer.local, request, "agent", key=key, parent=parent, input_files=files
+        )
         if warning := self._overlap_guard.warn_once(peer.local, prepared):
             yield from warning
             return

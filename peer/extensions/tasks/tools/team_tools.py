@@ -6,6 +6,7 @@ arguments therefore reach nothing that is beyond the session's reach anyway (SES
 - The only repository is the one in which the session started. Any other could be private, or could
   have been written by the agent with a git configuration that runs commands.
 - The repository leaves the user's machines only on request, and only for peers in a common squad.
+- Attachments are files of that repository that git would commit, and go only where it goes.
 - A check is accepted only if the task's agent could run the same command in the same sandbox.
 - A task receives the results of its dependencies, so the session must be able to read those.
 """
@@ -32,6 +33,7 @@ from peer.extensions.tasks.submission.checkout_warnings import (
     list_config_warnings,
     list_missing_file_warnings,
 )
+from peer.extensions.tasks.submission.input_files import read_repository_files
 from peer.extensions.tasks.submission.plan_file import Plan
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
@@ -41,7 +43,7 @@ from peer.extensions.tasks.tools.overlap import OverlapGuard
 from peer.extensions.tasks.tools.task_access import NO_REPOSITORY, TaskAccess
 from peer.extensions.tasks.tools.task_views import TaskViewer
 from peer.extensions.tasks.views.models import TaskSummary
-from peer.extensions.tasks.wire.tasks import AGENT, PLAN, infer_method
+from peer.extensions.tasks.wire.tasks import AGENT, PLAN, TaskKind, infer_method
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
 from peer.interfaces.mcp.toolbox import Toolbox
@@ -61,6 +63,7 @@ class PlannedTask:
 
     name: str
     text: str
+    kind: TaskKind = "change"
     after: tuple[str, ...] = ()
     check: str = ""
     engine: str = ""
@@ -87,6 +90,8 @@ class TaskController:
         peer: Peer,
         text: str,
         *,
+        kind: TaskKind = "change",
+        attach: tuple[str, ...] = (),
         on: str = "",
         squad: str = "",
         engine: str = "",
@@ -99,26 +104,34 @@ class TaskController:
     ) -> Iterator[str]:
         """Give work to a background agent, which sees only `text` and your last commit.
 
+        kind: report for a review or answer. attach: files to read.
         on: a machine; default: your user's workers, else here. engine: claude, codex, etc.
-        uncommitted: include the working tree. repo: "none", or "." to send it to a teammate.
+        uncommitted: start from the working tree. repo: "none", or "." to send it to a teammate.
         check: a command besides the project's tests. after: task IDs. plan: only draft a plan for
         your user.
         """
         method = PLAN if plan else infer_method(text)
         options = TaskOptions(
-            on=on, squad=squad, check=check, engine=engine, model=model, uncommitted=uncommitted
+            kind=kind,
+            on=on,
+            squad=squad,
+            check=check,
+            engine=engine,
+            model=model,
+            uncommitted=uncommitted,
         )
         options, notes = self._complete_options(
             peer.local, options, repo, runs_agent=plan or method == AGENT
         )
         dependencies = tuple(after.lower().replace(",", " ").split())
-        return self._submit(peer, NewTask(text, method, options, after=dependencies), notes)
+        return self._submit(peer, NewTask(text, method, options, after=dependencies), attach, notes)
 
     def submit_plan(
         self,
         peer: Peer,
         tasks: list[PlannedTask],
         *,
+        attach: tuple[str, ...] = (),
         on: str = "",
         squad: str = "",
         uncommitted: bool = False,
@@ -126,11 +139,11 @@ class TaskController:
         """Start several tasks now, as for a night. Show your user first. See add_task.
 
         Each text must stand alone, with acceptance criteria. after: names of tasks that it builds
-        on or shares files with. Set uncommitted if the spec file is.
+        on or shares files with. Attach the spec.
         """
         options = TaskOptions(on=on, squad=squad, uncommitted=uncommitted)
         options, notes = self._complete_options(peer.local, options, os.curdir, runs_agent=True)
-        return self._submit(peer, _build_plan(peer.local, tasks, options), notes)
+        return self._submit(peer, _build_plan(peer.local, tasks, options), attach, notes)
 
     def update_task(
         self,
@@ -181,7 +194,9 @@ class TaskController:
                 reason = str(error)
         return options, [f"it has no repository and sees only your text: {reason}"]
 
-    def _submit(self, peer: Peer, request: NewTask | Plan, notes: list[str]) -> Iterator[str]:
+    def _submit(
+        self, peer: Peer, request: NewTask | Plan, attach: Sequence[str], notes: list[str]
+    ) -> Iterator[str]:
         """Submit a task or a plan, and yield the tasks' states, the warnings and the next step."""
         local = peer.local
         requests = request.tasks if isinstance(request, Plan) else {"": request}
@@ -190,7 +205,8 @@ class TaskController:
                 _require_sandboxed_shell(local, task.options)
             for prefix in set(task.after) - requests.keys():
                 self._access.get_task(local, prefix, with_code=True)
-        prepared = prepare_tasks(local, request, "agent")
+        files = read_repository_files(local, next(iter(requests.values())).options.repo, attach)
+        prepared = prepare_tasks(local, request, "agent", input_files=files)
         if warning := self._overlap_guard.warn_once(local, prepared):
             yield from warning
             return
@@ -198,7 +214,7 @@ class TaskController:
         if options.repo:
             texts = "\n".join(task.text for task in requests.values())
             repository = prepared.open_repository(options.repo)
-            notes += list_missing_file_warnings(repository, options, texts)
+            notes += list_missing_file_warnings(repository, options, texts, attach)
             notes += list_config_warnings(repository, options)
         tasks, is_new = submit_request(peer.local, prepared, notes.append)
         yield from map(format_state, tasks)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from peer.extensions.tasks.turns import tasks
+from peer.extensions.tasks.wire.tasks import TaskKind
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
 from peer.interfaces.mcp.toolbox import Toolbox
@@ -24,16 +25,21 @@ def add_task(
     method: str = "",
     budget: float = 0,
     *,
+    kind: TaskKind = "change",
+    attach: tuple[str, ...] = (),
     risky: bool = False,
 ) -> Iterator[str]:
     """Give long work or a code change to a background agent, which sees only `text`.
 
     repository: its path. goal: the id of the goal it serves. method: a skill. budget: dollars.
+    kind: report if it changes no file, as in a review. attach: files of your directory to read.
     risky: true if it could do lasting harm, so that a person must approve it first.
     """
     task_id = tasks.add_task(
         open_turn(peer).peer.local,
         text,
+        kind=kind,
+        attach=attach,
         repository=repository,
         method=method,
         goal=goal,

@@ -26,10 +26,11 @@ from peer.extensions.tasks.policy.provenance import list_involved_peers
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.submission.input_files import read_input_files
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import submit_tasks
-from peer.extensions.tasks.wire.tasks import AGENT, PLAN, infer_method
+from peer.extensions.tasks.wire.tasks import AGENT, PLAN, TaskKind, infer_method
 from peer.kernel.base import lock
 from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.local_peer import LocalPeer
@@ -72,6 +73,8 @@ def add_task(
     agent: LocalPeer,
     text: str,
     *,
+    kind: TaskKind = "change",
+    attach: Sequence[str] = (),
     repository: str = "",
     method: str = "",
     goal: str = "",
@@ -83,6 +86,8 @@ def add_task(
     Args:
         agent: The agent, which a Python function has as `turn.peer.local`.
         text: The description. The task's agent sees nothing else of this turn.
+        kind: Whether the task changes its repository, or only reports on it.
+        attach: Paths of files in the agent's directory for the task to read.
         repository: The path of a repository that `peer agent add --repo` has granted.
         method: A skill, or `agent`, `echo`, `noop` or `sleep`. By default the text decides.
         goal: The id of the goal that the task serves.
@@ -114,9 +119,12 @@ def add_task(
             _refuse_duplicate(agent, host, turn, text, path)
             _check_counts(agent, host)
             options = TaskOptions(
-                repo=path, labels=tuple(goal.split()), budget=_choose_budget(agent, host, budget)
+                kind=kind,
+                repo=path,
+                labels=tuple(goal.split()),
+                budget=_choose_budget(agent, host, budget),
             )
-            return _submit(agent, host, turn, NewTask(text, method, options), risky=risky)
+            return _submit(agent, host, turn, NewTask(text, method, options), attach, risky=risky)
         except (UsageError, HumanNeededError) as error:
             _record_refusal(agent, turn, text, error)
             raise
@@ -289,7 +297,13 @@ def _choose_budget(agent: LocalPeer, host: LocalPeer, dollars: float) -> int:
 
 
 def _submit(
-    agent: LocalPeer, host: LocalPeer, turn: TurnRecord, request: NewTask, *, risky: bool
+    agent: LocalPeer,
+    host: LocalPeer,
+    turn: TurnRecord,
+    request: NewTask,
+    attach: Sequence[str],
+    *,
+    risky: bool,
 ) -> Task:
     """Apply the agent's own charter, which may be stricter than its host's, and add the task."""
     methods = [request.method, AGENT] if uses_agent(host, request.method) else [request.method]
@@ -305,13 +319,19 @@ def _submit(
         turn_agent=agent.name,
         approval_reason=decision.rule if decision.verdict == "approve" else reason,
     )
+    if attach and origin.approval_reason:
+        raise UsageError(
+            "a steward would approve this task without seeing its attachments",
+            "put their content into the text",
+        )
+    files = read_input_files(agent, load_agent_config(agent.home).directory, attach)
 
     def await_end(task: Task) -> None:
         cause = Cause("task", task.id, "awaited", agent.clock.wall_ms())
         with agent.home.transaction():
             agent.home.turns.add_cause(cause._replace(depth=turn.depth, parent_turn=turn.id))
 
-    prepared = prepare_tasks(host, request, "internal", origin=origin)
+    prepared = prepare_tasks(host, request, "internal", origin=origin, input_files=files)
     return submit_tasks(host, prepared, in_transaction=await_end).tasks[0]
 
 

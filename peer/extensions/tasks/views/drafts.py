@@ -73,6 +73,6 @@ def _describe_terms(peer: LocalPeer, task: Task, budget_micro_usd: int) -> dict[
         "repository": f"{options.repo}{start}" or "none",
         "files": ", ".join(options.files),
         "budget": ", ".join(budgets) or "none set",
-        "check": check and f"{check} (the repository's, for every task)",
+        "check": check and f"{check} (the repository's, for every change)",
     }
     return {name: value for name, value in terms.items() if value}

@@ -21,11 +21,13 @@ from peer.extensions.tasks.policy.user_review import list_shown_commits
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.submission.input_files import read_repository_files
 from peer.extensions.tasks.submission.prepare import PreparedTasks, prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.transfer.attempt_logs import load_preview, read_log_tail
 from peer.extensions.tasks.transfer.live_output import describe_delay
 from peer.extensions.tasks.views.models import TaskSummary
+from peer.extensions.tasks.wire.tasks import TaskKind
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.models import Neighbour
 from peer.interfaces.web import filters
@@ -103,6 +105,7 @@ def submit_task(peer: Peer, form: Form) -> FormResult:
         )
     target_kind, _, target = form.get("target", "").partition(":")
     options = TaskOptions(
+        kind=cast("TaskKind", form.get("kind", "change")),
         on=target if target_kind == "peer" else "",
         squad=target if target_kind == "squad" else "",
         engine=form.get("engine", "").strip(),
@@ -114,7 +117,10 @@ def submit_task(peer: Peer, form: Form) -> FormResult:
         review="review" in form,
     )
     key = f"web:{form['form']}" if "form" in form else None
-    prepared = prepare_tasks(local, NewTask(text, options=options), "interactive", key=key)
+    paths = [line.strip() for line in form.get("attach", "").splitlines() if line.strip()]
+    files = read_repository_files(local, options.repo, paths)
+    request = NewTask(text, options=options)
+    prepared = prepare_tasks(local, request, "interactive", key=key, input_files=files)
     runner = prepared.runners[""] or "This machine"
     command = "peer do TEXT"
     if options.on:

@@ -278,7 +278,7 @@ def _describe_plan_request(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     if queue := attempt.peer.home[MergeQueueStore].find(task.code.queue):
         yield "Your working directory is a copy of the repository. Its setup has not been run."
         if check := queue.state.config.check:
-            yield f"Every task must also pass the repository's check:\n{quote_untrusted(check)}"
+            yield f"Every change must also pass the repository's check:\n{quote_untrusted(check)}"
     yield from describe_equipment(attempt, has_tools=has_tools)
     yield from _describe_insights(attempt, has_tools)
     if attempt.sandbox_mode in _CONFINEMENT:
