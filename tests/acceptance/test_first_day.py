@@ -219,7 +219,15 @@ def review_uncommitted_change(laptop: Machine, claude: Terminal) -> None:
     laptop.user.append(f"project/{MODULE}", "def unfinished(\n")
     before = laptop.user.run("git status --porcelain; git rev-parse HEAD")
     prompt = "have Codex review my uncommitted change"
-    laptop.prompt(claude, prompt, "add_task", text=REVIEW_REQUEST, engine="codex", uncommitted=True)
+    laptop.prompt(
+        claude,
+        prompt,
+        "add_task",
+        text=REVIEW_REQUEST,
+        kind="report",
+        engine="codex",
+        uncommitted=True,
+    )
     session = laptop.script.session
     claude.wait_until(lambda: session.has_read("codex objects"), "the review", TIMEOUT_S)
     assert session.has_read("def unfinished(")

@@ -17,7 +17,6 @@ from peer.extensions.tasks.operations.task import get_task, list_tasks
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.accept import accept_results
-from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.views.report import build_report
@@ -84,38 +83,10 @@ def test_results_with_equal_evidence_share_an_item_but_not_a_notification(core: 
     assert [entry == first for entry in list_notifications(core)] == [True, False]
 
 
-@pytest.mark.parametrize(
-    ("text", "evidence", "is_held"),
-    [
-        ("Review it.", "no_change", False),
-        (
-            "Please review my change to price.py, and report any bugs. Do not edit.",
-            "no_change",
-            False,
-        ),
-        ("Review and fix the parser.", "no_change", True),
-        ("Review my change, then tidy it.", "no_change", True),
-        ("Review my change.\nAdd tests.", "no_change", True),
-        ("Review my change to fix its bugs.", "no_change", True),
-        ("Review my change fixing any bugs.", "no_change", True),
-        ("Review comments need addressing.", "no_change", True),
-        ("Fix it.", "no_change", True),
-        ("Review it.", "flaky", True),
-    ],
-)
-def test_review_of_uncommitted_work_needs_no_acceptance_unless_it_changes_files(
-    core: LocalPeer, text: str, evidence: Evidence, is_held: bool
-) -> None:
-    task = add_result(core, evidence, text)
-    assert needs_acceptance(core, task)
-    assert needs_acceptance(core, task._replace(options=TaskOptions(uncommitted=True))) == is_held
-
-
-def test_review_with_further_instructions_needs_acceptance(core: LocalPeer) -> None:
-    """REPORT-1."""
-    task = add_result(core, "no_change", "Review it.")
-    submit_command(core, task, "reject", "Now fix what you found.")
-    assert needs_acceptance(core, task._replace(options=TaskOptions(uncommitted=True)))
+def test_commits_that_are_claimed_for_a_report_need_acceptance(core: LocalPeer) -> None:
+    """KIND-2."""
+    task = add_result(core, "unchecked")
+    assert needs_acceptance(core, task._replace(options=TaskOptions(kind="report", repo="shop")))
 
 
 def test_checked_result_with_a_self_running_file_is_not_ready_to_merge(core: LocalPeer) -> None:

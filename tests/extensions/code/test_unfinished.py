@@ -115,7 +115,7 @@ def test_an_offer_of_extra_work_passes_only_after_a_reminder(
 
 def test_a_long_message_keeps_its_closing_question() -> None:
     turn = AttemptOutcome(result="word " * 5_000 + "Which one?")
-    question = build_question("no_change", WorkspaceState(mirror=""), [turn]).question
+    question = build_question("no_change", "", [turn]).question
     assert len(question) <= MAX_QUESTION_CHARS
     assert question.endswith("Which one?")
 

@@ -180,7 +180,7 @@ def test_user_gets_the_named_the_open_or_the_last_session(desk: Desk) -> None:
     """HANDOFF-10."""
     with pytest.raises(UsageError):
         desk.preview()
-    assert not desk.preview("finish it").request.input_texts
+    assert not desk.preview("finish it").request.input_files
     first, second = desk.open_session("first"), desk.open_session("second")
     with pytest.raises(UsageError):
         desk.preview()
@@ -404,7 +404,7 @@ def test_password_travels_neither_in_a_note_nor_in_returned_turns(desk: Desk) ->
     apply_return(desk.peer, plan_return(desk.peer, request_stop(desk.peer, task)))
     desk.peer = replace(desk.peer, caller=Caller(session_id))
     request = desk.preview(f"log in with {'Z' * 41}").request
-    texts = [request.tasks[""].text, *request.input_texts.values()]
+    texts = [request.tasks[""].text, *map(bytes.decode, request.input_files.values())]
     assert [("[secret]" in text, "Z" in text) for text in texts] == [(True, False)] * 2
 
 

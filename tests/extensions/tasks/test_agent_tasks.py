@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import count
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -29,6 +30,7 @@ from peer.extensions.tasks.wire.tasks import FINISHED_STATES
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.interfaces.api.turn import run_turn_in_process
 from peer.interfaces.views.agents import list_agent_items, list_agents
+from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.caller import TURN_VARIABLE, UNREGISTERED, Caller
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.stewards.charter_toml import CharterDraft
@@ -107,6 +109,18 @@ def test_task_is_the_hosts_and_its_result_answers_the_open_question(make_team) -
     team.run(3)
     assert team.read_inbox() == [("answer", "done: " + "x" * 3_000)]
     assert [turn.depth for turn in team.list_turns(AGENT)] == [1, 2]
+
+
+def test_turn_states_the_kind_and_attaches_only_files_of_its_directory(team: Team) -> None:
+    """ATTACH-2."""
+    directory = Path(load_agent_config(team[AGENT].home).directory)
+    for folder in (directory, directory.parent):
+        (folder / "spec.md").write_text("Invoices")
+    assert isinstance(add(team, "Count them", attach=["../spec.md"]), UsageError)
+    assert isinstance(add(team, "Count them", attach=["spec.md"], risky=True), UsageError)
+    add(team, "Count them", kind="report", attach=["spec.md"])
+    [task] = list_tasks(team)
+    assert (task.options.kind, task.options.files) == ("report", ("spec.md",))
 
 
 def test_cancellation_causes_a_turn(team: Team) -> None:

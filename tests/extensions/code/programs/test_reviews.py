@@ -60,5 +60,7 @@ def test_agent_reads_the_uncommitted_change_in_both_ways_that_its_prompt_names(
 
     (repo / "price.txt").write_text("draft\n")
     with open_core_peer(account, script) as peer:
-        task = run_task(peer, "Review it.", engine=agent, repo=str(repo), uncommitted=True)
+        task = run_task(
+            peer, "Review it.", kind="report", engine=agent, repo=str(repo), uncommitted=True
+        )
     assert (task.result, task.is_unmerged) == ("Seen 2 times.", False)
