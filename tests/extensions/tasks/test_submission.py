@@ -6,6 +6,7 @@ import io
 from collections.abc import Callable
 from contextlib import redirect_stderr
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -86,7 +87,7 @@ def use_session_tool(api: Peer, text: str, on: str = "", engine: str = "") -> st
     return "\n".join(TaskController(TaskAccess()).add_task(api, text, on=on, engine=engine))
 
 
-def use_task_tool(api: Peer, text: str, **options: str) -> str:
+def use_task_tool(api: Peer, text: str, **options: Any) -> str:
     tools = AttemptTools(f"{list_tasks(api.local)[0].id}:1", lambda: api)
     return "\n".join(tools.add_task(api, text, **options))
 

@@ -10,7 +10,7 @@ from peer.extensions.tasks.lifecycle import merge_state, transitions
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import ResultMetadata
 from peer.extensions.tasks.transfer import records
-from peer.extensions.tasks.wire.task_messages import TaskRecord
+from peer.extensions.tasks.wire.task_messages import SharedOptions, TaskRecord
 from peer.extensions.tasks.wire.tasks import ReasonCode
 from soma_protocol import canonical, wire
 from tests.support.homes import tasks as homes
@@ -80,3 +80,8 @@ def test_coordinator_takes_only_a_workers_own_reason_codes(
         current = homes.get_task(peer, task.id)
         assert "blocked: no" in current.reason
         assert (current.reason_code, current.is_blocked) == (stored, False)
+
+
+def test_task_without_a_kind_is_a_change() -> None:
+    """FORMAT-13."""
+    assert wire.trusted(SharedOptions, {"level": "hard"}).kind == "change"
