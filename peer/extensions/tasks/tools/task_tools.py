@@ -330,7 +330,8 @@ class AttemptTools:
         second task.
         """
         parent = self.task
-        files = read_input_files(peer.local, locate_working_directory(peer.local, parent), attach)
+        directory = locate_working_directory(peer.local, parent) if attach else ""
+        files = read_input_files(peer.local, directory, attach)
         hashes = [hashlib.sha256(content).hexdigest() for content in files.values()]
         arguments = (text, after, method, on, squad, engine, model, *files, *hashes)
         digest = hashlib.sha256("\0".join(arguments).encode()).hexdigest()
