@@ -42,6 +42,7 @@ def get_draft_details(peer: LocalPeer, task: Task) -> Row:
 def _describe_task(name: str, task: NewTask) -> Row:
     options = task.options
     settings = {
+        "kind": "" if options.kind == "change" else options.kind,
         "level": options.level,
         "after": " and ".join(task.after),
         "method": "" if task.method == AGENT else task.method,
@@ -54,6 +55,7 @@ def _describe_task(name: str, task: NewTask) -> Row:
     return {
         "name": name,
         "text": task.text.strip(),
+        "kind": options.kind,
         "after": list(task.after),
         "level": options.level,
         "check": options.check,
@@ -71,6 +73,6 @@ def _describe_terms(peer: LocalPeer, task: Task, budget_micro_usd: int) -> dict[
         "repository": f"{options.repo}{start}" or "none",
         "files": ", ".join(options.files),
         "budget": ", ".join(budgets) or "none set",
-        "check": check and f"{check} (the repository's, for every task)",
+        "check": check and f"{check} (the repository's, for every change)",
     }
     return {name: value for name, value in terms.items() if value}
