@@ -136,11 +136,7 @@ def _poll_worker(world: World, instance: Instance) -> None:
     ):
         submit.enqueue_due_tasks(peer)
         with peer.home.transaction(durable=False):
-            task = peer.home[TaskStore].claim(
-                len(instance[WorkerProcess].agents), peer.clock.wall_ms()
-            )
-            if task is not None and task.is_coordinated_here:
-                task = merge_state.fix_base(peer, task)
+            task = merge_state.claim_task(peer, len(instance[WorkerProcess].agents))
         if task is None:
             return
         if permissions.authorize_start(peer, task):

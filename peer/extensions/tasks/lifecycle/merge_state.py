@@ -25,7 +25,13 @@ from typing import Any, Unpack
 from peer.extensions.tasks.lifecycle.baselines import find_active_repair, has_check_failed
 from peer.extensions.tasks.lifecycle.credit import credit_verified_result
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
-from peer.extensions.tasks.storage.rows import NO_METADATA, ResultMetadata, Task, TaskChanges
+from peer.extensions.tasks.storage.rows import (
+    AWAITING_SLOT,
+    NO_METADATA,
+    ResultMetadata,
+    Task,
+    TaskChanges,
+)
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.wire import tasks
@@ -138,6 +144,18 @@ def is_baseline_due(queue: MergeQueue, task: Task | None = None) -> bool:
         return not (task and task.origin.is_repair)
     has_baseline = bool(state.config.setup or state.config.check or queue.submitter)
     return has_baseline and state.baseline in ("pending", "failed")
+
+
+def claim_task(peer: LocalPeer, slot: int, task_id: str = "") -> Task | None:
+    """Do what `TaskStore.claim` does, and give a new attempt its base.
+
+    A resumed attempt keeps its base, because a branch that is being rebuilt may lack predecessors.
+    """
+    resumable_ids = {task.id for task in peer.home[TaskStore].list_running(AWAITING_SLOT)}
+    task = peer.home[TaskStore].claim(slot, peer.clock.wall_ms(), task_id)
+    if task is None or task.is_replica or task.id in resumable_ids:
+        return task
+    return fix_base(peer, task)
 
 
 def fix_base(peer: LocalPeer, task: Task) -> Task:

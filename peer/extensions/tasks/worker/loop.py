@@ -198,11 +198,9 @@ def _claim_task(peer: LocalPeer, slot: int) -> Task | None:
             peer.home[TaskStore].promote_due(peer.clock.wall_ms())
             if not (task_id := find_builtin_task(peer)):
                 return None
-        task = peer.home[TaskStore].claim(slot, peer.clock.wall_ms(), task_id)
-        if task is not None and task.is_coordinated_here:
-            task = merge_state.fix_base(peer, task)
-            if list_needed_keys(peer, task):
-                peer.home[TaskStore].update(task.row_id, reason_code="start_unconfirmed")
+        task = merge_state.claim_task(peer, slot, task_id)
+        if task is not None and task.is_coordinated_here and list_needed_keys(peer, task):
+            peer.home[TaskStore].update(task.row_id, reason_code="start_unconfirmed")
     return task
 
 

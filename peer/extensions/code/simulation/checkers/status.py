@@ -37,6 +37,13 @@ class StatusChecker(Checker):
         self._isolated_operations: dict[str, tuple[object, int]] = {}  # Partition and time.
         self._states: dict[str, set[tuple[str, int, int, str]]] = {}
         self._active_ms = 0
+        self._user_off_ms = 0
+
+    def on_round_end(self) -> None:
+        """Note until when the user's machine was off, and could not run its own tasks."""
+        user = self.world.instances.get(self.world.user_name)
+        if user is not None and not user.powered_on:
+            self._user_off_ms = self.world.now_ms
 
     def before_operation(self, instance: Instance, operation: str) -> None:
         """Check the status that the user gets without a tick."""
@@ -79,7 +86,7 @@ class StatusChecker(Checker):
             is_silent = silent_ms > MAX_SILENT_ROUNDS * world.every_ms
             if is_silent and (is_cut_off or not machine.powered_on):
                 return f"{name} has been out of reach for {silent_ms // 60_000} min"
-        idle_ms = world.now_ms - self._active_ms
+        idle_ms = world.now_ms - max(self._active_ms, 0 if row.coordinator else self._user_off_ms)
         if idle_ms > MAX_BACKOFF_MS + MAX_IDLE_ROUNDS * world.every_ms:
             return f"nothing has happened for {idle_ms // 60_000} min"
         return ""
