@@ -322,6 +322,7 @@ def test_restored_standby_forfeits_its_rank(squad: Squad) -> None:
         squad.tick(*STANDBYS)
         assert "first" not in squad.list_coordinators(task)
     assert "second" in squad.list_coordinators(task)
+    assert not homes.list_standby_entries(squad["first"])
 
 
 @pytest.mark.parametrize("state", ["retired", "compromised"])

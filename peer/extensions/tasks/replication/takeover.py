@@ -26,6 +26,7 @@ from peer.extensions.tasks.state_keys import COORDINATOR_EPOCH, RESIGNED_TERM, T
 from peer.extensions.tasks.storage.allowances import AllowanceStore
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import LOCAL_PEER, LOCAL_WORKERS, Task
+from peer.extensions.tasks.storage.standby import StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.transfer import artifacts, submissions
@@ -429,6 +430,9 @@ def check_own_epoch(peer: LocalPeer) -> None:
             state.put(TASK_EPOCH, state.epoch)
         if known_epoch is None:
             return
+        for entry in peer.home[StandbyStore].list_all():  # It may have forgotten its own terms.
+            peer.home[StandbyStore].delete(entry)
+            artifacts.release_items(peer, entry.submission, entry.checkpoint)
         for task in peer.home[TaskStore].list_coordinated_for_others():
             reason = f"{peer.name} was restored or reset, and no longer coordinates it"
             replica.abandon_task(peer, task, task.submitter, task.term, reason)
