@@ -14,6 +14,7 @@ COORDINATOR_LEASE_AGES = BytesKey("coordinator_lease_ages")
 COORDINATOR_EPOCH = KeyFamily(TextKey, "coordinator_epoch")  # By coordinator.
 RESIGNED_TERM = KeyFamily(IntKey, "resigned_term")  # By coordinator: its highest term.
 PRESUMED_SILENT_AT = KeyFamily(IntKey, "presumed_silent_at")  # By address.
+ALLOWANCE_USAGE = KeyFamily(TextKey, "allowance_usage")  # By submitter; see `budgets.spending`.
 INCOMPLETE_BATCHES = KeyFamily(TextKey, "incomplete_batches")  # By submitter.
 EARLY_TERMS = KeyFamily(TextKey, "early_terms")  # By submitter, for tasks not yet known.
 KEPT_WORK = KeyFamily(TextKey, "kept_work")  # By task ID: a `KeptWork`.

@@ -117,11 +117,6 @@ def run_agents(peer: LocalPeer, amount: int | None = None) -> None:
     run_slot(peer, 0, run_agent)
 
 
-def get_first_portion(coordinator: str) -> int:
-    """Return the usual portion of an attempt. A standby holds half of an allowance."""
-    return SHARE if coordinator == "core" else SHARE // 2
-
-
 def get_unreserved(peer: LocalPeer) -> int:
     return min(budget.remaining for budget in list_charter_budgets(peer))
 
@@ -139,7 +134,7 @@ def test_cost_counts_once_for_submitter_and_worker_but_not_for_the_coordinator(
     network = make_team(coordinator)
     core, librarian, scout = (network.peers[name] for name in ("core", *OTHERS))
     task = send_task(network, budget=2_000)
-    assert get_limit(scout, task) == (2_000 if coordinator == "core" else 1_000)
+    assert get_limit(scout, task) == 2_000
     assert get_unreserved(core) == CHARTER_AMOUNT - 2_000
     assert get_unreserved(librarian) == CHARTER_AMOUNT
     run_agents(scout, 4_000)
@@ -238,7 +233,7 @@ def test_portion_of_a_cancelled_task_is_freed_by_its_report_or_after_a_day(
     core = network.peers["core"]
     commands.cancel_task(core, send_task(network).id)
     exchange(network, "core", "librarian")
-    assert get_unreserved(core) == CHARTER_AMOUNT - get_first_portion(coordinator)
+    assert get_unreserved(core) == CHARTER_AMOUNT - SHARE
     if is_reported:
         exchange(network)
     else:
@@ -333,7 +328,7 @@ def test_submitter_that_works_on_its_own_task_spends_from_the_allowance() -> Non
     network = make_team("librarian")
     core = network.peers["core"]
     task = send_task(network, on="core", budget=CHARTER_AMOUNT)
-    assert get_limit(core, task) == CHARTER_AMOUNT // 2
+    assert get_limit(core, task) == CHARTER_AMOUNT
     run_agents(core, 700)
     exchange(network)
     assert get_unreserved(core) == CHARTER_AMOUNT - 700
@@ -348,7 +343,7 @@ def test_cost_of_subtasks_reaches_the_submitter(coordinator: str) -> None:
     task = send_task(network)
     subtask = submit.add_task(scout, "help", parent=homes.get_task(scout, task.id))
     spend(scout, subtask, 300)
-    assert get_limit(scout, subtask) == get_first_portion(coordinator) - 300
+    assert get_limit(scout, subtask) == SHARE - 300
     commands.cancel_task(scout, subtask.id)
     run_agents(scout, 200)
     exchange(network)
@@ -430,7 +425,7 @@ def test_moved_plan_keeps_the_cost_of_its_finished_tasks() -> None:
     run_agents(scout, 900)
     exchange(network)
     takeover.move_tasks(network.peers["core"], "librarian", "scout")
-    exchange(network)
+    network.run_rounds(6, hours=1 / 60)
     assert get_limit(network.peers["librarian"], second) == 100
 
 
@@ -448,11 +443,10 @@ def test_takeover_frees_the_allowance_and_the_stale_attempt_still_counts(
     spend(network.peers["scout"], task, 300)
     takeover.move_tasks(core, coordinator, "core")
     commands.cancel_task(core, task.id)
-    silent_part = (CHARTER_AMOUNT - SHARE) // 2  # Librarian is the coordinator or the standby.
-    for awake, held in ((("core", "scout"), silent_part), ((), 0)):
+    for awake in (("core", "scout"), ()):
         exchange(network, *awake)
         assert homes.sum_usage(core)[1] == 300
-        assert get_unreserved(core) == CHARTER_AMOUNT - 300 - held
+        assert get_unreserved(core) == CHARTER_AMOUNT - 300
 
 
 @pytest.mark.integration

@@ -2,36 +2,27 @@
 
 from __future__ import annotations
 
-import tempfile
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from peer.extensions.tasks.budgets.limits import find_exhausted_budget, remaining_micro_usd
 from peer.extensions.tasks.dispatch import assignee
 from peer.extensions.tasks.dispatch.capacity import get_local_capacity
-from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.replication import promotion, standby, successors, takeover
-from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import checkpoints, records
 from peer.extensions.tasks.views.report import build_report
 from peer.extensions.tasks.wire.succession import Rank
 from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskState, TaskSubmission
-from peer.extensions.tasks.worker.loop import run_slot
 from peer.interfaces.views.action_items import list_action_items
 from peer.kernel.base.config import settings
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
-from soma_protocol.governance.documents import Budget
 from soma_protocol.records import replace
 from tests.support.homes import tasks as homes
 from tests.support.links import queue_forged_item
-from tests.support.network import DAY_MS
-from tests.support.tasks.network import submit_plan_file
 from tests.support.tasks.squad import STANDBYS, WORKERS, Squad
 
 
@@ -236,39 +227,6 @@ def test_confirmed_cancellation_prevails_over_a_standby_that_missed_it(
     assert squad.work(*STANDBYS, minutes=10) == ["paint"]
     squad.tick("core", *STANDBYS, minutes=3)
     assert (squad.get(task).state, squad.get(task, "first").state) == ("cancelled", "cancelled")
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("is_plan", [False, True])
-@pytest.mark.parametrize("is_split", [False, True])
-def test_coordinators_together_use_a_budget_without_exceeding_it(
-    monkeypatch: pytest.MonkeyPatch, *, is_plan: bool, is_split: bool
-) -> None:
-    """FAILOVER-5: every agent spends all that it may, and the standbys never learn of it."""
-    total = 8_000_000
-    squad = Squad(() if is_plan else (Budget(resource="money", amount=total, window_ms=DAY_MS),))
-    with tempfile.TemporaryDirectory() as folder:
-        path = Path(folder, "plan.toml")
-        entries = "".join(f'[[task]]\nname = "t{n}"\ntext = "task {n}"\n' for n in range(24))
-        path.write_text(f'squad = "dev"\nbudget = {8 * is_plan}\n{entries}')
-        submit_plan_file(squad["core"], str(path))
-    monkeypatch.setattr(checkpoints, "list_due_updates", lambda peer: [])
-    costs = list[int]()
-
-    def spend(peer: LocalPeer, task: Task) -> AttemptOutcome:
-        if find_exhausted_budget(peer, task) is None:
-            costs.append(remaining_micro_usd(peer, task))
-            with peer.home.transaction():
-                run_id = homes.start_run(peer, task, "mine", peer.clock.wall_ms())
-                homes.set_run_usage(peer, run_id, 0, costs[-1])
-        return AttemptOutcome(result="done")
-
-    for minute in range(30):
-        names = STANDBYS if is_split and minute > 2 else WORKERS
-        squad.tick(*names)
-        for name in names:
-            run_slot(squad[name], 0, spend)
-    assert total * (0.6 if is_split else 0.85) < sum(costs) <= total
 
 
 def test_restored_standby_forfeits_its_rank(squad: Squad) -> None:

@@ -56,7 +56,7 @@ class TaskLedger:
         predecessors: The dependencies that the user gave each repository task, by task ID.
         cancelled_tasks: The IDs of those that the user has tried to cancel.
         unwanted_tasks: The IDs of those whose cancellation succeeded, and was not undone.
-        costs: What the agents of each task have really spent, in millionths of a dollar.
+        costs: The real spending by task ID, term and attempt, in millionths of a dollar.
         plan_budget: The budget that the user gives each plan, in the same unit, or 0 for none.
         task_budget: The same for each task.
         charter_budget: The same for all of the user's tasks together.
@@ -65,7 +65,7 @@ class TaskLedger:
     predecessors: dict[str, tuple[str, ...]] = field(default_factory=dict)
     cancelled_tasks: set[str] = field(default_factory=set)
     unwanted_tasks: set[str] = field(default_factory=set)
-    costs: Counter[str] = field(default_factory=Counter)
+    costs: Counter[tuple[str, int, int]] = field(default_factory=Counter)
     plan_budget: int = 0
     task_budget: int = 0
     charter_budget: int = 0

@@ -164,7 +164,7 @@ def _charge_agent(world: World, peer: LocalPeer, agent: ScriptedAgent) -> Attemp
     agent.micro_usd += cost
     with peer.home.transaction(durable=cost > 0):
         peer.home[TaskStore].update_run(agent.run_id, None, agent.tokens, agent.micro_usd)
-    world[TaskLedger].costs[task.id] += cost
+    world[TaskLedger].costs[task.id, task.term, task.attempt] += cost
     return None
 
 

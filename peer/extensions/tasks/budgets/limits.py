@@ -28,6 +28,7 @@ from peer.extensions.tasks.budgets.portions import (
     list_portions,
     sum_portion_usage,
 )
+from peer.extensions.tasks.budgets.spending import find_limited_allowance, sum_spending
 from peer.extensions.tasks.state_keys import HAS_SHARED_BOT
 from peer.extensions.tasks.storage.allowances import AllowanceStore, Amounts, StoredAllowance
 from peer.extensions.tasks.storage.rows import Task
@@ -44,6 +45,7 @@ from soma_protocol.records import record
 MAX_BUDGET_DOLLARS = 1_000_000
 RESOURCES = ("tokens", "money")  # In the order of `Amounts`.
 _MONEY = RESOURCES.index("money")
+_MOVE_DELAY_MS = 3 * 60_000
 _RESERVED_RETRY_MS = 2 * 60_000
 
 
@@ -108,6 +110,24 @@ def is_fully_reserved(peer: LocalPeer, task: Task) -> bool:
         and budget.remaining < _compute_portion(peer, task, budget) + budget.keeps_last_portion
         for budget in _list_budgets(peer, task)
     )
+
+
+def has_budget(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a task spends from its own budget, its plan's or its submitter's charter's."""
+    if not may_spend(task):
+        return False
+    if task.options.budget or task.options.plan_budget:
+        return True
+    if task.is_own:
+        return any(get_authorization(peer).policy.get_budgets(resource) for resource in RESOURCES)
+    return find_limited_allowance(peer, task) is not None
+
+
+def await_late_usage(peer: LocalPeer, task: Task) -> None:
+    """Delay a moved task with a budget, so that running attempts can report, in a transaction."""
+    if task.origin.moved_from and not task.has_failed_over and has_budget(peer, task):
+        resume_at = peer.clock.wall_ms() + _MOVE_DELAY_MS
+        peer.home[TaskStore].update(task.row_id, not_before_ms=resume_at)
 
 
 def _compute_portion(peer: LocalPeer, task: Task, budget: Budget) -> int:
@@ -360,7 +380,7 @@ def _list_allowance_budgets(
         if not limit:  # The submitter tops it up by itself once its charter's budget recovers.
             yield Budget(resource, 0, f"{subject} is not available yet", True, share)
             continue
-        unspent = limit - peer.home[AllowanceStore].sum_spent(allowance)[index]
+        unspent = limit - sum_spending(peer, allowance, index)
         portions = [
             each for each in list_portions(peer) if each.allowance_row_id == allowance.row_id
         ]

@@ -320,6 +320,8 @@ def _describe(status: StartStatus) -> str:
 def _print_status(peer: LocalPeer, status: StartStatus) -> None:
     if status.standby_summary and not status.is_stopped:
         output.print_note(status.standby_summary)
+    if status.budget_warning:
+        output.print_note(status.budget_warning)
     if status.is_pending or status.is_stopped:
         remedy = status.remedy if status.is_pending else ""
         output.print_note(f"{status.summary}; {remedy or _STATUS_HINT}")

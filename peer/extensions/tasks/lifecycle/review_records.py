@@ -20,18 +20,8 @@ def list_reviews(peer: LocalPeer, task: Task) -> list[Task]:
     return [subtask for subtask in subtasks if subtask.origin.review_of]
 
 
-def sum_review_cost(peer: LocalPeer, task: Task, coordinator: str) -> int:
-    """Return the micro-USD that a task's reviews have cost, as far as a new coordinator lacks them.
-
-    Args:
-        peer: The local peer, which is the task's submitter.
-        task: The task.
-        coordinator: The new coordinator's full address.
-    """
-    if coordinator == peer.address:
-        return 0
+def sum_review_cost(peer: LocalPeer, task: Task) -> int:
+    """Return the micro-USD that the locally stored reviews of a task have cost."""
     return sum(
-        peer.home[TaskStore].sum_task_usage(review)[1]
-        for review in list_reviews(peer, task)
-        if review.coordinator != coordinator
+        peer.home[TaskStore].sum_task_usage(review)[1] for review in list_reviews(peer, task)
     )

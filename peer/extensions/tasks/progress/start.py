@@ -81,6 +81,7 @@ class StartStatus(JsonModel):
             none of it is known to wait for an approval or for this machine.
         standbys: The machines that can take over if the coordinator fails, in their order.
         standby_summary: The same as a clause, or "" if no other machine coordinates the work.
+        budget_warning: A clause if several machines may coordinate work with a budget, or "".
     """
 
     stage: Stage
@@ -91,6 +92,7 @@ class StartStatus(JsonModel):
     may_sleep: bool = False
     standbys: tuple[str, ...] = ()
     standby_summary: str = ""
+    budget_warning: str = ""
 
     @property
     def is_pending(self) -> bool:
@@ -192,7 +194,20 @@ def _combine_stages(peer: LocalPeer, tasks: Sequence[Task]) -> StartStatus:
         statuses, key=lambda status: stages.index(status.stage), default=_make_status("idle")
     )
     standbys, summary = _describe_standbys(peer, tasks)
-    return replace(status, standbys=standbys, standby_summary=summary)
+    warning = _describe_budget_risk(peer, tasks)
+    return replace(status, standbys=standbys, standby_summary=summary, budget_warning=warning)
+
+
+def _describe_budget_risk(peer: LocalPeer, tasks: Sequence[Task]) -> str:
+    """Return a warning if a standby or the submitter can take over a task with a budget, or ""."""
+    shared = [task for task in tasks if task.is_replica and task.options.squad]
+    if not shared:
+        return ""
+    from peer.extensions.tasks.budgets.limits import has_budget  # It is slow to import.
+
+    if any(has_budget(peer, task) for task in shared if not task.is_finished):
+        return "if the machines lose contact, each side may spend the rest of the budget"
+    return ""
 
 
 def _add_awaited_tasks(peer: LocalPeer, tasks: Sequence[Task]) -> list[Task]:

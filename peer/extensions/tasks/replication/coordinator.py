@@ -10,6 +10,7 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 
+from peer.extensions.tasks.budgets.limits import await_late_usage
 from peer.extensions.tasks.lifecycle import kept_work, merge_state, transitions, updates
 from peer.extensions.tasks.lifecycle.incidents import add_incidents
 from peer.extensions.tasks.lifecycle.leases import is_lost_epoch, presume_silent
@@ -213,6 +214,7 @@ def resume_task(peer: LocalPeer, task: Task, state: State) -> None:
         state = "review"
     if state == "waiting":
         store.set_outcome(task, "moved")
+        await_late_usage(peer, task)
     store.set_replica_state(task, state, now_ms)  # Its dependents may be here already.
     peer.home[TaskStore].update(
         task.row_id, state=state, since_ms=now_ms, assignee=UNASSIGNED, awaiting_approval=False

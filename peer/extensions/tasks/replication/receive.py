@@ -139,8 +139,10 @@ def _receive_event(peer: LocalPeer, item: Item, event: TaskEvent) -> str | None:
         return None
     if event.action in (*commands.ACTIONS, "sync"):
         return _receive_command(peer, task, author, event)
-    if task is None:
-        return f"task {event.task[:8]} is not known to this peer"
+    if task is None:  # Late usage may overtake a submission. The submitter then passes it on.
+        return (
+            None if event.action == "usage" else f"task {event.task[:8]} is not known to this peer"
+        )
     return _receive_reply(peer, task, author, event)
 
 

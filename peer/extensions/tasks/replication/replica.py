@@ -320,7 +320,7 @@ def _follow_coordinator(
     """Enter a new term of another peer's task, and offer any work to its coordinator."""
     store = peer.home[TaskStore]
     carried_term = kept_work.prepare_for_term(peer, task).carried_term
-    usage.send_late_usage(peer, task, task.term)
+    usage.send_late_usage(peer, task._replace(coordinator=coordinator), task.term)
     # Without a squad, a task that leaves its worker is meant to run on its new coordinator.
     if carried_term and (task.options.squad or task.is_replica):
         if task.is_coordinated_here:

@@ -8,6 +8,7 @@ function that writes must be called inside a transaction.
 from __future__ import annotations
 
 from peer.extensions.tasks.budgets.limits import awaits_relayed_answer
+from peer.extensions.tasks.budgets.spending import store_allowance_usage
 from peer.extensions.tasks.lifecycle import leases
 from peer.extensions.tasks.policy import permissions, stolen_keys
 from peer.extensions.tasks.policy.forge_rights import combine_origins
@@ -63,6 +64,7 @@ def store_message(peer: LocalPeer, item: Item, message: TaskSubmission | TaskSta
     entry = store.find(record.submitter, record.id)
     earlier_ids = [entry.submission, entry.checkpoint] if entry else []
     if problem is None and succession is not None:
+        store_allowance_usage(peer, record)
         if entry is None or entry.succession.term < succession.term >= entry.term:
             entry = StandbyEntry(
                 record.submitter, record.id, succession, record.term, roots=succession.root or ""

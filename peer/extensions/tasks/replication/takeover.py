@@ -251,7 +251,7 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
         peer.home[TaskStore].update(
             row_id, term=term, slot=None, awaiting_approval=False, revision=0
         )
-        review_cost = sum_review_cost(peer, task, new)
+        review_cost = 0 if new == peer.address else sum_review_cost(peer, task)
         set_local_portion(peer, task, (0, 0))
         moved_from = task.coordinator or peer.address
         origin = replace(task.origin, review_cost=review_cost, moved_from=moved_from)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+from collections.abc import Collection
 from typing import NamedTuple
 
 from peer.extensions.tasks.wire.task_messages import Allowance
@@ -9,6 +11,14 @@ from peer.kernel.storage.database import Store
 from soma_protocol import canonical, wire
 
 Amounts = tuple[int, int]  # Tokens, and millionths of a dollar.
+
+# The tasks whose IDs are in the JSON array ?2, each with the subtasks that local agents have added.
+_WITH_SUBTASKS = (
+    "WITH RECURSIVE tree (root, row_id, id) AS (SELECT id, row_id, id FROM task"
+    " WHERE id IN (SELECT value FROM json_each(?2)) UNION SELECT root, task.row_id, task.id"
+    " FROM task JOIN tree ON task.cause = tree.id"
+    " WHERE json_extract(origin, '$.review_of') IS NULL)"
+)
 
 
 class StoredAllowance(NamedTuple):
@@ -95,6 +105,33 @@ class AllowanceStore(Store):
             allowance.row_id,
         )
         return rows[0][0], rows[0][1]
+
+    def sum_spent_by_task(
+        self, allowance: StoredAllowance, task_ids: Collection[str]
+    ) -> dict[str, Amounts]:
+        """Return the part of `sum_spent` that belongs to each task, with its subtasks."""
+        rows = self._db.read_cached(
+            f"{_WITH_SUBTASKS} SELECT root, sum(tokens), sum(micro_usd) FROM tree CROSS JOIN"
+            " agent_run ON task_row_id = tree.row_id WHERE +allowance_row_id = ?1 GROUP BY root",
+            allowance.row_id,
+            json.dumps(list(task_ids)),
+        )
+        return {task_id: (tokens, micro_usd) for task_id, tokens, micro_usd in rows}
+
+    def list_run_ids(self, allowance: StoredAllowance, task_row_id: int) -> list[int]:
+        """Return the row ids of a task's runs that draw on an allowance."""
+        sql = "SELECT row_id FROM agent_run WHERE task_row_id = ? AND +allowance_row_id = ?"
+        return [row[0] for row in self._db.read(sql, task_row_id, allowance.row_id)]
+
+    def include_run(self, allowance: StoredAllowance, task_id: str, run_id: int) -> None:
+        """Record that a task's run, and the later runs of its subtasks, draw on an allowance."""
+        self._db.write(
+            "UPDATE agent_run SET allowance_row_id = ?1 WHERE row_id = ?3 OR (row_id > ?3"
+            f" AND task_row_id IN ({_WITH_SUBTASKS} SELECT row_id FROM tree WHERE id <> root))",
+            allowance.row_id,
+            json.dumps([task_id]),
+            run_id,
+        )
 
     def exclude_run(self, run_id: int) -> None:
         """Record that a run does not draw on any allowance that is stored here."""

@@ -197,9 +197,11 @@ class Task(NamedTuple):
     @property
     def allowance_holder(self) -> str:
         """The coordinator whose allowance pays for it. A standby spends from its predecessor's."""
-        if self.succession is not None and self.has_failed_over:
-            return self.succession.ranks[0].address
-        return self.coordinator
+        if self.succession is None:
+            return self.coordinator
+        first = self.succession.ranks[0].address
+        # The first coordinator knows itself as `LOCAL_PEER`, also in its later terms.
+        return self.coordinator if self.succession.find_owner(self.term) == first else first
 
     @property
     def runs_here(self) -> bool:

@@ -210,7 +210,7 @@ class TaskController:
             return
         self._access.added_ids.update(task.id for task in tasks)
         status = assess_start(local, [task.id for task in tasks])
-        notes += filter(None, [status.summary, status.standby_summary])
+        notes += filter(None, [status.summary, status.standby_summary, status.budget_warning])
         if status.is_pending or status.is_stopped:
             notes.append("keep this machine awake until `peer status` says otherwise")
         yield "Tell your user:"

@@ -21,7 +21,7 @@ from peer.extensions.tasks.budgets.limits import (
 )
 from peer.extensions.tasks.lifecycle import updates
 from peer.extensions.tasks.storage.allowances import AllowanceStore
-from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.rows import LOCAL_PEER, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.wire.task_messages import Allowance, TaskEvent
@@ -148,6 +148,8 @@ def receive_allowance(
 
     `holder` is the `allowance_holder` of its tasks. Must be called inside a transaction.
     """
+    if holder == peer.address:
+        holder = LOCAL_PEER
     stored = peer.home[AllowanceStore].find(submitter, holder)
     if terms is not None and (stored is None or terms.revision > stored.terms.revision):
         peer.home[AllowanceStore].put(submitter, holder, terms)

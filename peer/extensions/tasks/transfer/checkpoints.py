@@ -119,6 +119,6 @@ def _build_submission(peer: LocalPeer, task: Task, standby: str) -> TaskSubmissi
 
 def _build_checkpoint(peer: LocalPeer, task: Task, standby: str) -> TaskState:
     record = records.build_record(peer, task)
-    review_cost = task.origin.review_cost + sum_review_cost(peer, task, standby)
+    review_cost = task.origin.review_cost + sum_review_cost(peer, task)
     record = replace(record, origin=replace(record.origin, review_cost=review_cost))
     return TaskState(task=record, epoch=peer.home.state.epoch, is_checkpoint=True)

@@ -186,7 +186,7 @@ def _build_message(peer: LocalPeer, task: Task, address: str) -> TaskState:
             record, result=None, result_metadata=SharedMetadata(check=verdict), notes=()
         )
     if address != task.submitter:
-        record = replace(record, usage=())
+        record = replace(record, usage=(), allowance_usage=None)
     return TaskState(task=record, epoch=peer.home.state.epoch, assignment=assignment)
 
 

@@ -10,7 +10,9 @@ from typing import Any, TypeVar, cast
 
 from peer.extensions.engines.wire import MAX_QUESTION_CHARS
 from peer.extensions.tasks.budgets.portions import set_local_portion
+from peer.extensions.tasks.budgets.spending import list_allowance_usage
 from peer.extensions.tasks.lifecycle.incidents import add_incidents
+from peer.extensions.tasks.lifecycle.review_records import sum_review_cost
 from peer.extensions.tasks.lifecycle.updates import truncate_for_message
 from peer.extensions.tasks.policy.forge_rights import restrict_task
 from peer.extensions.tasks.repository.repositories import name_queue
@@ -86,6 +88,7 @@ def build_record(peer: LocalPeer, task: Task) -> TaskRecord:
         result_metadata=metadata,
         attempts=_list_attempt_records(peer, task),
         usage=usage.list_usage_records(peer, task),
+        allowance_usage=list_allowance_usage(peer, task),
         notes=tuple(
             NoteRecord(
                 sender=note.sender or peer.address,
@@ -263,10 +266,12 @@ def adopt_definition(peer: LocalPeer, task: Task, record: TaskRecord, sender: st
         sender: The full address of its author.
     """
     restrict_task(peer, task, record.origin.forge)
+    # A coordinator that returns still has the reviews of its earlier terms.
+    review_cost = max(record.origin.review_cost - sum_review_cost(peer, task), 0)
     peer.home[TaskStore].update(
         task.row_id,
         options=_load_options(peer, record),
-        origin=project(TaskOrigin, record.origin),
+        origin=project(TaskOrigin, record.origin, review_cost=review_cost),
         plan=derive_plan_id(record, sender),
         lease_ms=0,
     )

@@ -308,10 +308,12 @@ class UsageRecord:
         reserved_micro_usd: The same for its cost limit.
         engine: The last engine that ran the attempt, as the worker reports it.
         model: That engine's model.
+        allowance: The `opened_at` of the task's allowance, if the attempt draws on it.
     """
 
     worker: AddressText
     attempt: Counter
+    allowance: Count | None = None
     tokens: Count = 0
     micro_usd: Count = 0
     reserved_tokens: Count = 0
@@ -323,6 +325,16 @@ class UsageRecord:
     def reserved(self) -> tuple[int, int]:
         """The tokens and the money that are reserved."""
         return self.reserved_tokens, self.reserved_micro_usd
+
+
+@record(kw_only=True)
+class AllowanceUsage:
+    """The total that a task or a review has spent from the allowance with this `opened_at`."""
+
+    task: ItemId
+    opened_at: Count
+    tokens: Count = 0
+    micro_usd: Count = 0
 
 
 @record(kw_only=True)
@@ -431,6 +443,7 @@ class TaskRecord(TaskProgress):
         awaiting_approval: Whether the coordinator or the worker is waiting for a steward's
             approval.
         result_metadata: The facts about the latest result.
+        allowance_usage: For a standby, the totals of the task and of each of its reviews.
     """
 
     id: ItemId
@@ -450,6 +463,7 @@ class TaskRecord(TaskProgress):
     result_metadata: SharedMetadata = SharedMetadata()
     attempts: Annotated[tuple[AttemptRecord, ...], AtMost(MAX_RECORD_ATTEMPTS)] = ()
     usage: Annotated[tuple[UsageRecord, ...], AtMost(MAX_RECORD_USAGE)] = ()
+    allowance_usage: Annotated[tuple[AllowanceUsage, ...], AtMost(MAX_RECORD_USAGE)] | None = None
     notes: Annotated[tuple[NoteRecord, ...], AtMost(MAX_RECORD_NOTES)] = ()
     incidents: Annotated[tuple[Incident, ...], AtMost(MAX_INCIDENTS)] = ()
     code: TaskCode = TaskCode()
@@ -551,8 +565,8 @@ class TaskEvent:
         action: From a worker: `result`, `question`, `error`, `give-up`, `refuse` (permanently),
             `decline`, `hold`, `start` or `offer`. From the submitter: a command of
             the user, `sync`, or `move`, which announces a new term. From a coordinator: `deny` (a
-            batch, command or offer), `poll` or `resign`. From a former coordinator or worker
-            to the submitter: `usage`.
+            batch, command or offer), `poll` or `resign`. About an ended term, to the
+            submitter or the coordinator: `usage`.
             From a submitter that has lost tasks: `recall` or `recover`.
         reason_code: For `decline` and `hold`, the code of the reason in `text`.
         seq: The position of a command among the submitter's commands on this task. For `resign`,

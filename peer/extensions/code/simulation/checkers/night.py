@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from typing import Any, NamedTuple
 
 import orjson
@@ -10,6 +10,7 @@ import orjson
 from peer.extensions.code.simulation.repository import RepositoryModel
 from peer.extensions.code.simulation.state import TaskLedger, WorkerProcess
 from peer.extensions.tasks.state_keys import TASK_EPOCH
+from peer.extensions.tasks.storage.statistics import LEASE_EXPIRED
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskState
 from peer.kernel.storage import Home
@@ -19,6 +20,12 @@ from peer.simulation.parsing import strip_cluster
 from peer.simulation.world import World
 from soma_protocol.messages import Item
 
+_UNREPORTED_ATTEMPTS_SQL = (
+    "SELECT id, run.attempt FROM agent_run AS run JOIN task ON task.row_id = task_row_id"
+    " WHERE run.state = ? UNION SELECT id, portion.attempt FROM task_reservation AS portion"
+    " JOIN task ON task.row_id = task_row_id"
+    " WHERE coordinator = '' AND (state <> 'running' OR task.attempt <> portion.attempt)"
+)
 _WORKER_ACTIONS = (
     "result",
     "question",
@@ -300,12 +307,17 @@ class BranchChecker(Checker):
 
 
 class BudgetChecker(Checker):
-    """Check that the agents of all terms together stay within every kind of budget.
+    """Check that the agents stay within every kind of budget, except where that is not promised.
 
-    The user lifts the budgets in the quiet phase.
+    An attempt that has ended without a report is left out. Once a coordinator has been replaced,
+    each term may spend the remainder. The user lifts the budgets in the quiet phase.
     """
 
     name = "budgets"
+
+    def __init__(self, world: World) -> None:
+        super().__init__(world)
+        self._unreported_attempts: set[tuple[str, int]] = set()
 
     def on_round_end(self) -> None:
         """Compare the real costs with the budgets."""
@@ -314,15 +326,23 @@ class BudgetChecker(Checker):
         budget = ledger.budget
         if world.quiet or not budget:
             return
-        costs = Counter[str]()
+        for instance in world.instances.values():
+            rows = instance.home.db.read(_UNREPORTED_ATTEMPTS_SQL, LEASE_EXPIRED)
+            self._unreported_attempts.update((task_id, attempt) for task_id, attempt in rows)
+        subjects = {}
+        terms = defaultdict[str, set[int]](lambda: {1})
         for task in world.instances[world.user_name].home[TaskStore].list_own_remote():
             subject = f"plan {task.plan}" if ledger.plan_budget else "the night"
-            costs[f"task {task.id}" if ledger.task_budget else subject] += ledger.costs[task.id]
+            subjects[task.id] = f"task {task.id}" if ledger.task_budget else subject
+            terms[subjects[task.id]].add(task.term)
+        costs = Counter[str]()
+        for (task_id, term, attempt), cost in ledger.costs.items():
+            if task_id in subjects and (task_id, attempt) not in self._unreported_attempts:
+                costs[subjects[task_id]] += cost
+                terms[subjects[task_id]].add(term)
         for subject, cost in costs.items():
-            if cost > budget:
+            if cost > budget * len(terms[subject]):
                 self.fail("", f"overspent: {subject} cost ${cost / 1e6} of ${budget / 1e6}")
-            if 2 * cost > budget:
-                world.totals["half_spent_budgets"] = 1
 
 
 def _describe_row(row: TaskRow) -> str:

@@ -1,4 +1,4 @@
-"""Money that is unaccounted for counts as spent until it is reported or the budget is raised."""
+"""A coordinator counts the reported usage of all terms, and may spend the remainder."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from peer.extensions.tasks.budgets.limits import remaining_micro_usd
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
-from peer.extensions.tasks.progress.assess import assess_progress
+from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.replication import takeover
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import commands
@@ -37,6 +37,8 @@ class Night(Squad):
         charter = Budget(resource="money", amount=TOTAL, window_ms=DAY_MS)
         super().__init__((charter,) if kind == "charter" else ())
         self.cost = 0
+        # One share of the charter's budget stays for local agents.
+        self.limit = TOTAL * 7 // 8 if kind == "charter" else TOTAL
         if kind == "plan":
             path = folder / "plan.toml"
             entries = (
@@ -51,11 +53,26 @@ class Night(Squad):
 
     def run_agent(self, peer: LocalPeer, task: Task) -> AttemptOutcome:
         while (outcome := check_budget(peer, task)) is None:
-            amount = remaining_micro_usd(peer, task)
-            run_id = homes.start_run(peer, task, "mine", peer.clock.wall_ms())
-            homes.set_run_usage(peer, run_id, 0, amount)
-            self.cost += amount
+            self.charge(peer, task, remaining_micro_usd(peer, task))
         return outcome
+
+    def charge(self, peer: LocalPeer, task: Task, amount: int) -> None:
+        run_id = homes.start_run(peer, task, "mine", peer.clock.wall_ms())
+        homes.set_run_usage(peer, run_id, 0, amount)
+        self.cost += amount
+
+    def end_attempts(self, outcome: AttemptOutcome, *names: str) -> None:
+        """Let the assigned agents spend a little, and deliver their reports."""
+
+        def run(peer: LocalPeer, task: Task) -> AttemptOutcome:
+            self.charge(peer, task, 300_000)
+            return outcome
+
+        before = self.cost
+        for name in names:
+            run_slot(self[name], 0, run)
+        assert self.cost > before
+        self.tick(*names, minutes=3)
 
     def spend(self, *names: str, minutes: int = 25) -> None:
         for _ in range(minutes):
@@ -73,21 +90,90 @@ class Night(Squad):
         return name
 
 
-def test_healthy_night_uses_a_tasks_whole_budget(tmp_path: Path) -> None:
-    night = Night("task", tmp_path)
+@any_budget
+def test_healthy_night_spends_exactly_the_budget(tmp_path: Path, kind: str) -> None:
+    night = Night(kind, tmp_path)
     night.spend(*WORKERS)
-    assert (night.cost, night.get(night.task, "scout").state) == (TOTAL, "failed")
+    assert (night.cost, night.get(night.task, "scout").state) == (night.limit, "failed")
 
 
+@any_budget
+def test_start_warns_that_each_side_may_spend_the_budget(tmp_path: Path, kind: str) -> None:
+    assert assess_start(Night(kind, tmp_path)["core"]).budget_warning
+
+
+def test_start_does_not_warn_without_a_budget_or_a_second_coordinator() -> None:
+    squad = Squad()
+    squad.submit("paint")
+    squad.submit("sweep", squad="", on="scout", budget=TOTAL)
+    assert not assess_start(squad["core"]).budget_warning
+
+
+@any_budget
+def test_standby_counts_inherited_usage_once(tmp_path: Path, kind: str) -> None:
+    """FAILOVER-5."""
+    night = Night(kind, tmp_path)
+    night.end_attempts(AttemptOutcome(error="crashed"), *WORKERS)
+    night.tick(*STANDBYS, minutes=10)
+    night.spend(*STANDBYS)
+    assert night.cost == night.limit
+
+
+def test_standby_counts_a_finished_task_against_the_allowance(tmp_path: Path) -> None:
+    """FAILOVER-5: the finished task does not move."""
+    night = Night("charter", tmp_path)
+    night.end_attempts(AttemptOutcome(result="done"), *WORKERS)
+    night.task = night.submit("sweep")
+    night.tick(*WORKERS, minutes=2)
+    night.tick(*STANDBYS, minutes=10)
+    night.spend(*STANDBYS)
+    assert night.cost == night.limit
+
+
+def test_standby_does_not_count_the_usage_of_an_earlier_allowance(tmp_path: Path) -> None:
+    """FAILOVER-5."""
+    night = Night("charter", tmp_path)
+    night.end_attempts(AttemptOutcome(question="Which colour?"), *WORKERS)
+    night.tick("core")
+    commands.submit_command(night["core"], night.get(night.task), "answer", "Red.")
+    night.tick("core", *WORKERS, minutes=2)
+    night.tick(*STANDBYS, minutes=10)
+    night.spend(*STANDBYS)
+    assert night.cost == night.limit
+
+
+@any_budget
 @pytest.mark.parametrize("is_coordinator_lost", [False, True])
-def test_replacement_does_not_spend_a_tasks_budget_again(
-    tmp_path: Path, *, is_coordinator_lost: bool
+def test_portion_of_a_dead_worker_is_not_held_back(
+    tmp_path: Path, kind: str, *, is_coordinator_lost: bool
 ) -> None:
     """FAILOVER-5."""
-    night = Night("task", tmp_path)
+    night = Night(kind, tmp_path)
     lost = {night.spend_unreported(), "scout" if is_coordinator_lost else ""}
+    unreported = night.cost
     night.spend("core", *(name for name in WORKERS if name not in lost))
-    assert TOTAL / 2 < night.cost <= TOTAL
+    assert night.cost == unreported + night.limit
+
+
+@pytest.mark.parametrize("kind", ["plan", "charter"])
+def test_late_usage_reaches_the_standby_while_the_submitter_sleeps(
+    tmp_path: Path, kind: str
+) -> None:
+    """FAILOVER-6."""
+    night = Night(kind, tmp_path)
+    worker = night.spend_unreported()
+    night.tick("core", *(name for name in STANDBYS if name != worker), minutes=12)
+    night.tick(*WORKERS, minutes=3)
+    night.spend(*WORKERS)
+    assert night.cost == night.limit
+
+
+@any_budget
+def test_submitter_takes_over_a_task_with_a_budget(tmp_path: Path, kind: str) -> None:
+    """TEAM-76."""
+    night = Night(kind, tmp_path)
+    night.tick("core", minutes=25)
+    assert night.get(night.task).is_coordinated_here
 
 
 @any_budget
@@ -103,35 +189,6 @@ def test_move_from_a_live_coordinator_keeps_the_whole_budget(
     assert TOTAL * (7 / 8 if kind == "charter" else 1) <= night.cost <= TOTAL
 
 
-@any_budget
-def test_move_holds_the_part_of_a_silent_coordinator(tmp_path: Path, kind: str) -> None:
-    """FAILOVER-6."""
-    night = Night(kind, tmp_path)
-    takeover.move_tasks(night["core"], "scout", "second")
-    night.spend("core", *STANDBYS)
-    assert TOTAL / 4 < night.cost <= TOTAL * (9 / 16 if kind == "charter" else 1 / 2)
-
-
-@pytest.mark.parametrize("kind", ["task", "plan"])
-def test_held_task_is_stalled_until_a_raise_or_a_report(tmp_path: Path, kind: str) -> None:
-    """FAILOVER-6, PROGRESS-1."""
-    night = Night(kind, tmp_path)
-    core = night["core"]
-    takeover.move_tasks(core, "scout", "second")
-    night.spend("core", *STANDBYS, minutes=16)
-    progress = assess_progress(core, night.get(night.task))
-    assert (progress.state, progress.code) == ("stalled", "budget_held")
-    assert ("--plan" in progress.remedy) == (kind == "plan")
-    if kind == "plan":
-        commands.retry_plan(core, night.task.id, 9)
-    else:
-        commands.submit_command(core, night.get(night.task), "retry", data={"budget": 9_000_000})
-    night.spend("core", *STANDBYS, minutes=6)
-    assert night.cost == 5_000_000
-    night.spend("core", *WORKERS)
-    assert night.cost == 9_000_000
-
-
 def test_move_from_one_worker_does_not_duplicate_a_plans_budget(tmp_path: Path) -> None:
     """FAILOVER-6."""
     night = Night("plan", tmp_path, ['on = "scout"', 'on = "first"'])
@@ -140,8 +197,8 @@ def test_move_from_one_worker_does_not_duplicate_a_plans_budget(tmp_path: Path) 
     assert night.cost == TOTAL
 
 
-def test_new_term_for_one_task_does_not_duplicate_the_standbys_parts(tmp_path: Path) -> None:
-    """FAILOVER-6: the ranks return their parts, so they must not keep a task of the plan."""
+def test_new_term_for_one_task_does_not_duplicate_a_plans_budget(tmp_path: Path) -> None:
+    """FAILOVER-6: the former coordinator must not keep a task of the plan."""
     night = Night("plan", tmp_path, [SQUAD, SQUAD])
     core = night["core"]
     night.tick("core")
