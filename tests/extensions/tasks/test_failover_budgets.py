@@ -119,6 +119,21 @@ def test_standby_counts_inherited_usage_once(tmp_path: Path, kind: str) -> None:
     assert night.cost == night.limit
 
 
+@any_budget
+def test_first_coordinator_counts_all_usage_once_in_a_later_term(tmp_path: Path, kind: str) -> None:
+    """FAILOVER-5."""
+    night = Night(kind, tmp_path)
+    night.end_attempts(AttemptOutcome(error="crashed"), *WORKERS)
+    night.tick(*STANDBYS, minutes=10)
+    night.end_attempts(AttemptOutcome(error="crashed"), *STANDBYS)
+    night.tick(*WORKERS, minutes=2)
+    night.tick("scout", "core", minutes=15)
+    task = night.get(night.task, "scout")
+    assert (task.is_coordinated_here, task.has_failed_over) == (True, True)
+    night.spend("scout")
+    assert night.cost == night.limit
+
+
 def test_standby_counts_a_finished_task_against_the_allowance(tmp_path: Path) -> None:
     """FAILOVER-5: the finished task does not move."""
     night = Night("charter", tmp_path)
