@@ -239,7 +239,7 @@ def send_late_usage(peer: LocalPeer, task: Task, term: int) -> None:
                 updates.send_update(peer, address, event)
 
 
-def _charge_late_entry(peer: LocalPeer, task: Task, entry: UsageRecord) -> bool:
+def charge_late_entry(peer: LocalPeer, task: Task, entry: UsageRecord) -> bool:
     """Charge another worker's total from an ended term, and return whether it has grown."""
     store = peer.home[TaskStore]
     runs = [run for run in store.list_runs(task) if run.engine == entry.worker]
@@ -291,7 +291,7 @@ def receive_late_usage(peer: LocalPeer, task: Task, author: str, event: TaskEven
     for entry in event.usage:
         if entry.worker == peer.address or not (is_trusted or entry.worker == author):
             continue
-        has_grown |= _charge_late_entry(peer, task, entry)
+        has_grown |= charge_late_entry(peer, task, entry)
         if not any(entry.reserved):
             release_portions(peer, task, entry.worker, event.term, entry.attempt)
     release_portions(peer, task, author, event.term, event.attempt)
