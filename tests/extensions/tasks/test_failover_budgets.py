@@ -74,12 +74,13 @@ class Night(Squad):
         assert self.cost > before
         self.tick(*names, minutes=3)
 
-    def spend(self, *names: str, minutes: int = 25) -> None:
-        for _ in range(minutes):
+    def spend(self, *names: str) -> None:
+        """Run until the task ends. Interrupted attempts are retried with a growing delay."""
+        for _ in range(90):
             self.tick(*names)
             for name in names:
                 run_slot(self[name], 0, self.run_agent)
-            if self.get(self.task).is_finished:
+            if self.get(self.task, names[0]).state == "failed":
                 return
 
     def spend_unreported(self) -> str:
