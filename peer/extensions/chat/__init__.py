@@ -4,7 +4,7 @@ Modules:
     content      The text of a notification.
     task_events  The notifications that currently apply.
     stalls       Those about tasks that cannot progress.
-    turns        The choice of the one machine that sends a notification.
+    senders      The notifications that a submitter leaves to a coordinator.
     delivery     Sending each notification once per channel, with retries.
     targets      The services and webhooks in the setting `notify.urls`.
     telegram     The Telegram bot, which also receives commands.

@@ -26,18 +26,16 @@ class Notification(NamedTuple):
         key: Identifies the event. A channel receives each key once.
         text: The plain text, which may quote agents and other peers.
         asking_task: The short ID of the task whose question this is, if any.
-        senders: For a task that several machines see, their addresses in the order of their turns.
-        can_return: Whether the same key stands for a new event after it has been absent.
-        delay_ms: The time for which an event with senders must last before it is sent.
+        is_shared: Whether it also goes to the targets of the user's other machines.
+        tasks: The tasks whose coordinators see the same event.
         alert_id: The short ID of the alert that it quotes, if any.
     """
 
     key: str
     text: str
     asking_task: str = ""
-    senders: tuple[str, ...] = ()
-    can_return: bool = False
-    delay_ms: int = 0
+    is_shared: bool = False
+    tasks: tuple[Task, ...] = ()
     alert_id: str = ""
 
 

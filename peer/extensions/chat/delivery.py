@@ -58,6 +58,15 @@ def list_sent_keys(peer: LocalPeer, channel: Channel) -> list[str]:
     return list(canonical.decode(stored or b"[]"))
 
 
+def is_failing(peer: LocalPeer, target: str) -> bool:
+    """Return whether a notification to the target with a fingerprint waits for a retry."""
+    return bool(_load_backoff(peer, target).error)
+
+
+def _load_backoff(peer: LocalPeer, target: str) -> _Backoff:
+    return _Backoff(*canonical.decode(peer.home.state.get(NOTIFICATION_BACKOFF[target]) or b"[]"))
+
+
 def deliver_notifications(
     peer: LocalPeer, channel: Channel, notifications: Sequence[Notification], *, retry_now: bool
 ) -> int | None:
@@ -79,7 +88,7 @@ def deliver_notifications(
     # Forgetting a resolved problem lets it be notified again if it returns.
     sent = [key for key in list_sent_keys(peer, channel) if key in by_key]
     unsent = [key for key in by_key if key not in sent]
-    backoff = _Backoff(*canonical.decode(state.get(backoff_key) or b"[]"))
+    backoff = _load_backoff(peer, channel.state_key)
     if backoff.failed_key in unsent:  # The service may reject that one text forever.
         position = unsent.index(backoff.failed_key) + 1
         unsent = unsent[position:] + unsent[:position]

@@ -1,4 +1,4 @@
-"""Exchange notification targets, and the record of sent notifications, between machines.
+"""Exchange notification targets between machines.
 
 Each machine publishes only the targets in its own settings, and each message replaces the previous
 one, so a removed target disappears everywhere. Whether their author is one of the user's machines
@@ -12,15 +12,15 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Sequence
 from contextlib import suppress
 from functools import lru_cache
 from urllib.parse import unquote
 
+from peer.extensions.chat.delivery import is_failing
 from peer.extensions.chat.settings import NOTIFY, TELEGRAM
-from peer.extensions.chat.state_keys import NOTIFIER_STAMP, NOTIFIER_THROTTLED, NOTIFIER_UPDATES
+from peer.extensions.chat.state_keys import NOTIFIER_STAMP, NOTIFIER_UPDATES
 from peer.extensions.chat.wire import (
-    MAX_SENT,
+    MAX_SERVED_TARGETS,
     MAX_TARGET_CHARS,
     MAX_TARGETS,
     NotifierState,
@@ -36,7 +36,6 @@ from peer.extensions.tasks.state_keys import (
     NOTIFIER_STATE,
     SENT_NOTIFICATION_TARGETS,
 )
-from peer.extensions.tasks.transfer.publish import THROTTLE_PAGES
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.config.settings import Settings, load_settings
 from peer.kernel.base.encryption.decryption import decrypt_pairwise_field
@@ -151,20 +150,12 @@ def _record_bot(peer: LocalPeer) -> None:
     peer.home.state.put(HAS_SHARED_BOT, int(has_bot))
 
 
-def publish_state(
-    peer: LocalPeer,
-    sent: Sequence[str] = (),
-    ongoing: Sequence[str] | None = None,
-    *,
-    lacks_standby: bool | None = None,
-) -> list[str]:
+def publish_state(peer: LocalPeer, *, lacks_standby: bool | None = None) -> list[str]:
     """Queue the local state for the machines that lack it, and return their addresses.
 
     Args:
         peer: The local peer.
-        sent: The fingerprints to add to `NotifierState.sent`.
-        ongoing: The new value of `NotifierState.ongoing`, or None to keep it.
-        lacks_standby: The same for the field of that name.
+        lacks_standby: The new value of `NotifierState.lacks_standby`, or None to keep it.
     """
     recipients = _list_recipients(peer)
     own_key = find_encryption_key(peer, peer.address) if recipients else None
@@ -177,15 +168,13 @@ def publish_state(
             _read_targets(peer, previous),
             epoch=empty.epoch,
             lacks_standby=previous.lacks_standby if lacks_standby is None else lacks_standby,
-            sent=tuple(dict.fromkeys([*previous.sent, *sent]))[-MAX_SENT:],
-            ongoing=previous.ongoing if ongoing is None else tuple(ongoing[: MAX_SENT // 10]),
         )
+        state = replace(state, targets=_list_served_targets(peer, state))
         key = NOTIFIER_STATE[peer.address]
         is_used = state != empty or peer.home.state.has(key)
         if is_used:
             peer.home.state.put(key, _encrypt_state(peer, state, peer.address, own_key))
         _record_bot(peer)
-        peer.home.state.delete(NOTIFIER_THROTTLED)
         if not (is_used and get_authorization(peer).may_act):
             return []
         return [address for address in recipients if _send_state(peer, state, address)]
@@ -218,8 +207,15 @@ def _read_targets(peer: LocalPeer, previous: NotifierState) -> NotifierState:
     is_private = bot and re.fullmatch(r"[1-9][0-9]{0,19}", bot.chat)
     if not (bot and is_private and is_valid_token(bot.token) and _is_portable(bot.url)):
         bot = None
-    targets = [*map(identify_target, urls), *([identify_target(bot)] if bot else [])]
-    return replace(previous, urls=urls, bot=bot, targets=tuple(targets))
+    return replace(previous, urls=urls, bot=bot)
+
+
+def _list_served_targets(peer: LocalPeer, own_state: NotifierState) -> tuple[str, ...]:
+    states = load_states(peer) | {peer.address: own_state}
+    targets = {identify_target(url) for state in states.values() for url in state.urls}
+    targets |= {identify_target(state.bot) for state in states.values() if state.bot}
+    served = sorted(target for target in targets if not is_failing(peer, target))
+    return tuple(served[:MAX_SERVED_TARGETS])
 
 
 def _send_state(peer: LocalPeer, state: NotifierState, address: str) -> bool:
@@ -229,22 +225,12 @@ def _send_state(peer: LocalPeer, state: NotifierState, address: str) -> bool:
     if not is_own_machine(peer, address):
         state = replace(state, urls=(), bot=None)
     context = (key, peer.signer.key, leases.find_epoch(peer, address))
-    stamps = [
-        hashlib.sha256(ascii((context, wire.dump(part))).encode()).hexdigest()
-        for part in (replace(state, sent=(), ongoing=()), state)
-    ]
-    stamp_key = NOTIFIER_STAMP[address]
-    earlier = (peer.home.state.get(stamp_key) or "").split()
-    # The remaining pages for a sleeping machine are needed for the records of its tasks.
-    is_throttled = peer.home.sent.count_open_pages(address) >= THROTTLE_PAGES
-    if earlier == stamps:
-        return False
-    if is_throttled and earlier[:1] == stamps[:1]:
-        peer.home.state.put(NOTIFIER_THROTTLED, 1)
+    stamp = hashlib.sha256(ascii((context, wire.dump(state))).encode()).hexdigest()
+    if peer.home.state.get(NOTIFIER_STAMP[address]) == stamp:
         return False
     message = TaskNotifier(ciphertext=_encrypt_state(peer, state, address, key))
     updates.send_update(peer, address, message)
-    peer.home.state.put(stamp_key, " ".join(stamps))
+    peer.home.state.put(NOTIFIER_STAMP[address], stamp)
     if state.urls or state.bot:
         peer.home.state.put(SENT_NOTIFICATION_TARGETS[address], 1)
     return True

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from peer.extensions.chat.content import Notification, build_item_notification
 from peer.extensions.chat.notifier_exchange import load_states
 from peer.extensions.tasks.lifecycle.leases import MIN_LEASE_MS
-from peer.extensions.tasks.policy.notifiers import is_own_machine, is_steward, may_notify
+from peer.extensions.tasks.policy.notifiers import is_own_machine, may_notify
 from peer.extensions.tasks.progress import machines
 from peer.extensions.tasks.progress.assess import assess_progress, assess_standby_entry
 from peer.extensions.tasks.replication import standby
@@ -20,7 +20,9 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.progress import list_pending_tasks, list_progress_items
 from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.kernel.base.local_peer import LocalPeer
-from peer.trust.policy import list_own_machines
+
+# The progress codes of stalls that a coordinator cannot see.
+_SUBMITTER_CODES = ("commits_missing", "unconfirmed", "unsent")
 
 
 def list_stall_items(peer: LocalPeer, others: Sequence[ActionItem]) -> list[ActionItem]:
@@ -30,6 +32,9 @@ def list_stall_items(peer: LocalPeer, others: Sequence[ActionItem]) -> list[Acti
     # The targets of another machine do not get the local items that would explain a stall.
     if any(task.is_foreign for task in tasks):
         items += list_progress_items(peer, tasks)
+    outage = peer.home.problems.get_outage()
+    if outage and abs(peer.clock.wall_ms() - outage.since_ms) < MIN_LEASE_MS:  # It may be brief.
+        items = [item for item in items if item.subject != f"outage:{peer.name}"]
     return [*{item.subject: item for item in items if item.severity == "critical"}.values()]
 
 
@@ -74,30 +79,14 @@ def _list_dead_coordinators(peer: LocalPeer) -> Iterator[ActionItem]:
 def build_stall_notification(peer: LocalPeer, item: ActionItem) -> Notification:
     """Return a notification whose key stays the same while the duration and the tasks change."""
     code, _, name = item.subject.partition(":")
-    tasks = [*map(peer.home[TaskStore].get, item.tasks)]
-    senders = [task.coordinator or peer.address for task in tasks if task.options.is_remote]
+    tasks = tuple(map(peer.home[TaskStore].get, item.tasks))
     key = f"stalled:{item.subject}"
     neighbour = peer.home.neighbours.all().get(name) if code == "silent" else None
     if neighbour is not None:
         key += f":{neighbour.epoch}:{neighbour.seq}"
-        senders = [address for address in senders if address != peer.full_address(name)]
-        senders += _list_witnesses(peer)
     return Notification(
         key,
         build_item_notification(peer, item).text,
-        senders=tuple(dict.fromkeys(senders)),
-        can_return=neighbour is None,
-        delay_ms=MIN_LEASE_MS if code == "outage" else 0,
+        is_shared=neighbour is not None or any(task.options.is_remote for task in tasks),
+        tasks=() if code in _SUBMITTER_CODES else tasks,
     )
-
-
-def _list_witnesses(peer: LocalPeer) -> list[str]:
-    """Return the machines that may be running and share targets, a steward's laptop last."""
-    addresses = {peer.address, *load_states(peer), *map(peer.full_address, list_own_machines(peer))}
-    running = [
-        address
-        for address in addresses
-        if not (absence := machines.find_absence(peer, peer.short_name(address)))
-        or (absence.state, absence.code) != ("stalled", "silent")
-    ]
-    return sorted(running, key=lambda address: (is_steward(peer, address), address))

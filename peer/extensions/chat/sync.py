@@ -17,10 +17,9 @@ from peer.extensions.chat.delivery import (
     list_sent_keys,
 )
 from peer.extensions.chat.replies import is_acting_notifier
+from peer.extensions.chat.senders import is_left_to_coordinator
 from peer.extensions.chat.settings import NOTIFY
-from peer.extensions.chat.state_keys import NOTIFIER_THROTTLED
 from peer.extensions.chat.targets import list_url_channels
-from peer.extensions.chat.turns import Turns
 from peer.extensions.chat.wire import NotifierState, TelegramBot
 from peer.extensions.tasks.lifecycle.updates import flush_outbox
 from peer.extensions.tasks.policy.notifiers import is_steward
@@ -93,26 +92,28 @@ def _run_scan(peer: LocalPeer, retry_now: bool) -> None:
     mark = notification_scan.mark_scan_start(peer)
     states = notifiers.load_states(peer)
     events = list(task_events.list_notifications(peer))
-    turns = Turns(peer, states, events)
     now_ms = peer.clock.wall_ms()
     due_ms = now_ms + notification_scan.SCAN_INTERVAL_MS
     channel_names = {telegram.CHAT_CHANNEL} if has_chat else set()
     for channel, notifications in _list_deliveries(peer, states, events):
-        due = turns.select_due(channel.state_key, notifications, list_sent_keys(peer, channel))
+        sent_keys = list_sent_keys(peer, channel)  # A channel forgets the keys that are left out.
+        due = [
+            entry
+            for entry in notifications
+            if entry.key in sent_keys
+            or not is_left_to_coordinator(peer, states, entry, channel.state_key)
+        ]
         retry_at_ms = deliver_notifications(peer, channel, due, retry_now=retry_now)
-        turns.record_sent(channel.state_key, due, list_sent_keys(peer, channel))
         due_ms = min(due_ms, retry_at_ms or due_ms)
         channel_names.add(channel.name)
     is_alone = bool(channel_names) and stalls.lacks_standby(peer)
-    recipients = notifiers.publish_state(peer, turns.sent, turns.ongoing, lacks_standby=is_alone)
+    recipients = notifiers.publish_state(peer, lacks_standby=is_alone)
     flush_outbox(peer, recipients)
     is_busy = (
-        turns.is_waiting
-        or (has_chat and _expects_commands(peer))
+        (has_chat and _expects_commands(peer))
         or any(task.state not in ("needs_input", "review") for task in open_tasks)
         or any(state.lacks_standby for state in states.values())
         or peer.home[StandbyStore].list_active()
-        or peer.home.state.get(NOTIFIER_THROTTLED)
     )
     if channel_names and is_busy:
         due_ms = min(due_ms, now_ms + notification_scan.BUSY_SCAN_INTERVAL_MS)
@@ -158,7 +159,7 @@ def _list_deliveries(
     if bot := notifiers.read_bot(peer.settings):
         channel = telegram.build_channel(bot)
         deliveries[channel.state_key] = channel, telegram.add_chat_notifications(peer, events)
-    shared_events = [event for event in events if event.senders]
+    shared_events = [event for event in events if event.is_shared]
     for address in sorted(states.keys() - {peer.address}):
         state = states[address]
         channels = list_url_channels(peer, " ".join(state.urls), peer.short_name(address))

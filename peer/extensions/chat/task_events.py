@@ -1,7 +1,4 @@
-"""Build the notifications about tasks: questions, failures, stalls and finished work.
-
-Every machine that sees an event derives the same key for it, so a key contains no local time.
-"""
+"""Build the notifications about tasks: questions, failures, stalls and finished work."""
 
 from __future__ import annotations
 
@@ -66,24 +63,22 @@ def _is_followed(peer: LocalPeer, task: Task) -> bool:
     return task.is_own or (task.is_coordinated_here and may_notify(peer, task))
 
 
-def _list_senders(peer: LocalPeer, task: Task) -> tuple[str, ...]:
-    if not task.options.is_remote or is_unaccepted(task):
-        return ()
-    return task.coordinator or peer.address, task.submitter or peer.address
+def _is_shared(task: Task) -> bool:
+    return task.options.is_remote and not is_unaccepted(task)
 
 
 def _convert_item(peer: LocalPeer, item: ActionItem) -> Notification:
     notification = build_item_notification(peer, item)
-    if item.kind == "stuck_session":  # With a sender, it also goes to the other machines' targets.
+    if item.kind == "stuck_session":
         key = f"{item.kind}:{item.subject}:{item.since}"
-        return notification._replace(key=key, senders=(peer.address,))
+        return notification._replace(key=key, is_shared=True)
     if item.kind not in _SHARED_KINDS:
         return notification
     try:
         task = peer.home[TaskStore].get(get_task_id(item))
     except NotFoundError:  # A tick can delete an old task during the scan.
         return notification
-    if not (senders := _list_senders(peer, task)):
+    if not _is_shared(task):
         return notification
     key = f"{item.kind}:{task.id}:{task.attempt}"
     if item.kind in ("failed_task", "failed_baseline"):  # A retry can fail without an attempt.
@@ -91,7 +86,7 @@ def _convert_item(peer: LocalPeer, item: ActionItem) -> Notification:
     text = notification.text
     if task.is_foreign:
         text += f" (on {peer.short_name(task.submitter)})"
-    return notification._replace(key=key, text=text, senders=senders)
+    return notification._replace(key=key, text=text, is_shared=True, tasks=(task,))
 
 
 def _list_finished_work(peer: LocalPeer) -> Iterator[Notification]:
@@ -111,7 +106,7 @@ def _list_finished_work(peer: LocalPeer) -> Iterator[Notification]:
             first_id = min(member.id for member in members)
             key = f"finished:{first_id}:{sum(member.attempt for member in members)}"
             text = _describe_finished(peer, task, members)
-            yield Notification(key, text, senders=_list_senders(peer, task))
+            yield Notification(key, text, is_shared=_is_shared(task), tasks=(task,))
 
 
 def _list_plan_members(peer: LocalPeer, task: Task) -> list[Task | TaskRecord]:

@@ -1,4 +1,4 @@
-"""The message with which machines share the job of notifying their user."""
+"""The message with which machines share their notification targets."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from soma_protocol.wire import AtMost, Epoch, Matches
 
 MAX_TARGETS = 8
 MAX_TARGET_CHARS = 1_000
-MAX_SENT = 1_000
+MAX_SERVED_TARGETS = 64
 
 Fingerprint = Annotated[str, Matches(r"[0-9a-f]{16}", 16)]
 _Secret = Annotated[str, Matches(r"\S+", MAX_TARGET_CHARS)]
@@ -27,24 +27,21 @@ class TelegramBot:
 
 @record(kw_only=True)
 class NotifierState:
-    """A machine's notification targets, and the notifications that it has sent.
+    """A machine's notification targets.
 
     Attributes:
         epoch: The epoch of the author's tasks. The state is void in any other.
         urls: The URLs in its settings. Only the same user's machines get them.
         bot: The bot in its settings. Likewise.
-        targets: The fingerprints of those URLs and of the bot.
-        sent: The fingerprints of recent pairs of a target and an event, oldest first.
-        ongoing: The same for conditions that can return, as long as they last.
+        targets: The fingerprints of the targets that it serves: those of its user's machines,
+            except any that it has failed to reach.
         lacks_standby: Whether it coordinates unfinished tasks that no standby could take over.
     """
 
     epoch: Epoch
     urls: Annotated[tuple[_Secret, ...], AtMost(MAX_TARGETS)] = ()
     bot: TelegramBot | None = None
-    targets: Annotated[tuple[Fingerprint, ...], AtMost(MAX_TARGETS + 1)] = ()
-    sent: Annotated[tuple[Fingerprint, ...], AtMost(MAX_SENT)] = ()
-    ongoing: Annotated[tuple[Fingerprint, ...], AtMost(MAX_SENT // 10)] = ()
+    targets: Annotated[tuple[Fingerprint, ...], AtMost(MAX_SERVED_TARGETS)] = ()
     lacks_standby: bool = False
 
 

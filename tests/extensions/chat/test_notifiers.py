@@ -1,4 +1,4 @@
-"""The user's machines notify once and pass on replies while the laptop kay is off."""
+"""The user's machines notify and pass on replies while the laptop kay is off."""
 
 from __future__ import annotations
 
@@ -73,18 +73,37 @@ def test_laptop_sends_if_the_notifier_cannot_reach_the_service(night: Night) -> 
     night.blocked = "scout"
     night.submit()
     night.run(*ALL, minutes=10, work=True)
-    night.blocked = ""
-    night.run(*ALL, minutes=10)
     assert night.list_senders() == ["kay"]
 
 
-def test_dead_coordinator_without_a_standby_is_reported_once(night: Night) -> None:
+def test_laptop_sends_to_a_target_that_it_does_not_share(night: Night) -> None:
+    """NOTIFY-5."""
+    night.configure("scout", "bot")
+    night.url += "/?file="
+    night.configure("kay", "webhook")
+    night.submit()
+    night.run(*ALL, work=True)
+    assert sorted(night.list_senders()) == ["kay", "scout"]
+
+
+def test_laptop_repeats_the_question_of_a_silent_coordinator_once(night: Night) -> None:
+    """NOTIFY-5."""
+    night.configure("kay", "webhook")
+    night.submit(on="scout")
+    night.ask()
+    for _ in range(2):
+        night.run("scout", "kay")
+        night.run("kay", minutes=20)
+    assert night.list_senders("colour") == ["scout", "kay"]
+
+
+def test_dead_coordinator_without_a_standby_is_reported_once_by_each_machine(night: Night) -> None:
     night.configure("kay", "webhook")
     night.submit(on="scout")
     night.run("core", minutes=6)
     assert night.list_senders("scout") == ["core"]
     night.run("kay", "core", minutes=14)
-    assert night.list_senders() == ["core"]
+    assert night.list_senders() == ["core", "kay"]
 
 
 def test_stall_is_sent_once(night: Night) -> None:
