@@ -34,6 +34,7 @@ BENCHMARKS = (
     "handoff",
     "overhead",
     "merge_queue",
+    "merge_history",
     "sandbox",
     "authority",
     "history",
