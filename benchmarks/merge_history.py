@@ -1,8 +1,8 @@
 """The CPU time of landing and merging one task after 500 merged ones, and after one.
 
 The time includes git and the check, but not the start of Python, the submission or the agent. The
-worker's clean-up after a merge counts as part of the landing. Every task edits one common file and
-one of 50 others. In the second comparison, the user commits another file just before the merge.
+worker's clean-up after a merge counts as part of the landing. Every task edits one of 50 files.
+In the second comparison, the user commits another file just before the merge.
 
 Only the first earlier task is run. The others are copies of its rows, records and folder, with the
 commits and refs that a task leaves in both repositories. Each round adds one task to both sides.
@@ -26,12 +26,13 @@ from unittest.mock import patch
 
 from benchmarks.measure import Target, compare, format_seconds
 from peer.extensions.engines.git.command import Git
+from peer.extensions.tasks.dispatch import launcher
 from peer.extensions.tasks.lifecycle.merge_records import MergeRecord, store_merge_record
 from peer.extensions.tasks.state_keys import FINDINGS
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from soma_protocol.records import replace
-from tests.support import in_process
+from tests.support.harness import in_process
 from tests.support.repositories import run_git
 from tests.support.tasks.batches import CountingProject
 from tests.support.tasks.git_repositories import RepositoryPeer
@@ -89,7 +90,7 @@ class _Project:
         number = next(self._numbers)
         task = shop.add_task()
         shop.run_merge_queues()
-        shop.run_agents(f"echo {task.id} | tee module0 part{number % MODULES}")
+        shop.run_agents(f"echo {task.id} | tee part{number % MODULES}")
         landing_s = _measure_cpu(shop.run_merge_queues)
         if has_commit:
             shop.commit_files({"notes": f"{number}\n"})
@@ -102,7 +103,9 @@ class _Project:
         cli = self._shop.cli
         environment = cli.environment | {"PEER_WORK_SANDBOX": "off"}
         arguments = ["task", "merge", "--as", "core"]
-        code, _, errors = in_process.run_command(arguments, b"", environment, self._shop.repo)
+        # A background worker would do a part of the work without being measured.
+        with patch.object(launcher, "_is_worker_needed", return_value=False):
+            code, _, errors = in_process.run_command(arguments, b"", environment, self._shop.repo)
         assert code == 0, errors
 
 
@@ -161,8 +164,7 @@ def _create_commits(shop: RepositoryPeer, task: Task, ids: list[str]) -> list[tu
                 f"{task.added_at // 1_000 - len(ids) + number} +0000\n"
                 f"data <<END\nWork\n\nPeer-Task: {task_id}\nEND\nfrom {parent}\n"
             )
-            for path in ("module0", f"part{number % MODULES}"):
-                script += f"M 644 inline {path}\ndata <<END\n{task_id}\nEND\n"
+            script += f"M 644 inline part{number % MODULES}\ndata <<END\n{task_id}\nEND\n"
             script += f"\nget-mark :{mark}\n"
     # Real tasks leave loose objects, which are slower to read than a pack.
     hashes = iter(git.run("-c", "fastimport.unpackLimit=9999", "fast-import", stdin=script).split())

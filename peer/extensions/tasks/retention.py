@@ -22,6 +22,7 @@ from peer.extensions.tasks.state_keys import (
     FINDINGS,
     GIT_DIRECTORY,
     KEPT_WORK,
+    MERGE_INDEX,
     MERGE_RECORD,
     MERGE_STAMP,
     SUBMITTER_REUSE,
@@ -74,7 +75,8 @@ def delete_old_tasks(peer: LocalPeer) -> None:
         unused_queues = [
             queue.id
             for queue in peer.home[MergeQueueStore].list_all()
-            if not peer.home[TaskStore].list_by_queue(queue.id) and queue.id not in kept_queues
+            if not peer.home[TaskStore].list_by_queue(queue.id, include_archived=True)
+            and queue.id not in kept_queues
         ]
         for queue_id in unused_queues:
             peer.home[MergeQueueStore].delete(queue_id)
@@ -111,6 +113,7 @@ def _delete_unused_records(peer: LocalPeer) -> None:
         ADOPTION,
         KEPT_WORK,
         SUBMITTER_REUSE,
+        MERGE_INDEX,
         MERGE_RECORD,
         MERGE_STAMP,
         GIT_DIRECTORY,
@@ -174,7 +177,7 @@ def _delete_unused_mirrors(peer: LocalPeer, folder: str, deleted_queue_ids: list
         with suppress(OSError, SomaError):
             if mirror.name not in names:
                 mirror.delete()
-            elif deleted_queue_ids:
+            else:
                 release_unused_commits(peer, mirror)
     for queue_id in deleted_queue_ids:
         with suppress(OSError):

@@ -66,6 +66,13 @@ CREATE INDEX IF NOT EXISTS task_needs_user ON task (since_ms)
 CREATE INDEX IF NOT EXISTS task_foreign ON task (state) WHERE submitter <> '' OR coordinator <> '';
 CREATE INDEX IF NOT EXISTS task_handoff ON task (submitter) WHERE json_extract(origin, '$.is_handoff');
 CREATE INDEX IF NOT EXISTS task_merging ON task (since_ms) WHERE state = 'merging';
+-- The second column is whether the task is archived; see `TaskStore.list_by_queue`.
+CREATE INDEX IF NOT EXISTS task_queue ON task (
+    json_extract(code, '$.queue'),
+    (state = 'done' AND pending_commands = '[]' AND json_extract(code, '$.merged') IS 1
+        AND coalesce(json_extract(code, '$.first_revision'), 0) = 0),
+    id
+) WHERE json_extract(code, '$.queue') IS NOT NULL;
 -- Every idle tick looks for tasks in these states.
 CREATE INDEX IF NOT EXISTS task_awaiting_peer ON task (state) WHERE state = 'submitted' OR state = 'reviewing';
 

@@ -37,6 +37,7 @@ COMMIT_RESENDS = KeyFamily(TextKey, "commit_resends")  # By channel: a day and a
 TOOL_SALT = TextKey("tool_salt")  # For the digests of the requests for MCP servers.
 FINDINGS = KeyFamily(TextKey, "findings")  # By task ID: the gate's last inspection.
 MERGE_RECORD = KeyFamily(TextKey, "merge_record")  # By task ID: a `MergeRecord`.
+MERGE_INDEX = KeyFamily(TextKey, "merge_index")  # By merge queue: the files of its merged tasks.
 MERGE_STAMP = KeyFamily(TextKey, "merge_stamp")  # By merge queue: a hash of its refs and tasks.
 GIT_DIRECTORY = KeyFamily(TextKey, "git_directory")  # By repository ID.
 INHIBITOR_REFUSED_AT = IntKey("inhibitor_refused_at")

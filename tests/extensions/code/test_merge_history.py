@@ -148,6 +148,23 @@ def test_dropped_task_can_be_rebuilt_or_cancelled_after_its_queue_moved_on(
     assert not (shop.repo / "b").exists()
 
 
+def test_archived_task_still_follows_the_history(shop: RepositoryPeer) -> None:
+    """MORN-30."""
+    tasks = []
+    for name in "abc":
+        tasks.append(land(shop, {name: "1\n"}))
+        merge_tasks(shop.peer, ())
+    cases = [
+        (EDIT, "merged merged merged"),
+        (f"{REVERT}~2", "reverted merged merged"),
+        ("git rebase --onto @~2 @~1", "merged offered merged"),
+        (f"git reset --hard @~2; {PRUNE}", "merged offered offered"),
+    ]
+    for script, expected in shop.try_each(cases):
+        run_script(shop, script)
+        assert read_states(shop, *tasks) == expected
+
+
 def test_rebuild_keeps_the_rest_of_a_partial_pick(shop: RepositoryPeer) -> None:
     """MORN-2."""
     task = land(shop, {"a": "1\n", "b": "1\n"})

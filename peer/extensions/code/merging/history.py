@@ -76,7 +76,7 @@ def compare_tasks(
         record = load_merge_record(peer, task)
         if task.code.landed and (record.head, *record.arrivals) != (head, *task.code.landed):
             queue = peer.home[MergeQueueStore].get(task.code.queue)
-            history = history or _History(peer, queue, repository, head)
+            history = history or _History(peer, queue, repository, head, tasks)
             if not all(commit in history.changes for commit in task.code.landed):
                 continue
             arrivals = {commit: history.find_arrival(commit) for commit in task.code.landed}
@@ -90,7 +90,12 @@ class _History:
     """The history of one commit of the user, and the commits of one merge queue."""
 
     def __init__(
-        self, peer: LocalPeer, queue: MergeQueue, repository: UserRepository, head: str
+        self,
+        peer: LocalPeer,
+        queue: MergeQueue,
+        repository: UserRepository,
+        head: str,
+        tasks: Sequence[Task],
     ) -> None:
         self._peer = peer
         self._head = head
@@ -103,7 +108,9 @@ class _History:
             GIT_LITERAL_PATHSPECS="1",
         )
         self._owners: dict[str, Task] = {}
-        for task in peer.home[TaskStore].list_by_queue(queue.id):
+        # Only the commits of an earlier integration branch can adjoin those of archived tasks.
+        is_earlier = any(task.code.is_withdrawn or not task.code.first_revision for task in tasks)
+        for task in peer.home[TaskStore].list_by_queue(queue.id, include_archived=is_earlier):
             with suppress(SomaError):
                 has_commits = recall_landing(task).code.landed
                 verified = recall_landing(unpack_received(peer, task)) if has_commits else task

@@ -3,7 +3,7 @@
 `refresh_queues` compares each task with its branch, stores the result for the views, and tells the
 coordinator if the branch has gained or lost the task. A reverted task stays merged for the
 coordinator, so that no rebuild applies it again. A queue is skipped while its tasks and the refs
-of its repository are unchanged.
+of its repository are unchanged, and so are the archived tasks that `merge_index` rules out.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from functools import cache
 from peer.extensions.code.merging.errors import StrandedError
 from peer.extensions.code.merging.history import compare_tasks
 from peer.extensions.code.merging.hooks import MergeHooks
+from peer.extensions.code.merging.merge_index import MergeIndex
 from peer.extensions.code.merging.peer_branch import update_user_branch
 from peer.extensions.code.merging.stamps import compute_stamp, read_repository_refs
 from peer.extensions.code.merging.unmerged import (
@@ -86,8 +87,10 @@ def refresh_queues(peer: LocalPeer, *, may_move: bool = True) -> None:
                 with peer.home.transaction(durable=False):
                     peer.home.state.put(key, None)  # Retention must notice a failure.
                 located, repository = _follow_repository(peer, queue, worktree)
-                is_complete = _compare_queue(peer, located, repository)
-                changed += _report_changes(peer, located, repository)
+                index = MergeIndex(peer, located, repository, read_refs(located.path))
+                is_complete = _compare_queue(peer, located, repository, index)
+                changed += _report_changes(peer, located, repository, index)
+                index.store()
                 is_complete &= update_user_branch(peer, located, repository)
                 with peer.home.transaction(durable=False):
                     peer.home.state.put(key, stamp if is_complete else None)
@@ -168,11 +171,11 @@ def _follow_repository(
     return queue, repository
 
 
-def _list_done_tasks(peer: LocalPeer, queue: MergeQueue) -> list[Task]:
-    """Return a queue's done tasks with commits, except those about which a forge decides."""
+def _select_done(peer: LocalPeer, tasks: Sequence[Task]) -> list[Task]:
+    """Return the done tasks with commits, except those about which a forge decides."""
     return [
         task
-        for task in peer.home[TaskStore].list_by_queue(queue.id)
+        for task in tasks
         if is_ready(task) and task.code.landed and not _is_decided_by_forge(peer, task)
     ]
 
@@ -182,10 +185,12 @@ def _is_decided_by_forge(peer: LocalPeer, task: Task) -> bool:
     return request is not None and request.state in ("open", "merged")
 
 
-def _compare_queue(peer: LocalPeer, queue: MergeQueue, repository: UserRepository | None) -> bool:
+def _compare_queue(
+    peer: LocalPeer, queue: MergeQueue, repository: UserRepository | None, index: MergeIndex
+) -> bool:
     """Store the records of a queue's done tasks, and return whether all could be compared."""
     is_complete = True
-    for tasks in split_by_target(peer, _list_done_tasks(peer, queue)):
+    for tasks in split_by_target(peer, _select_done(peer, index.list_tasks_to_compare())):
         records = {}
         with suppress(SomaError):
             records = _compare_with_branches(
@@ -240,12 +245,12 @@ def _compare_with_branches(
 
 
 def _report_changes(
-    peer: LocalPeer, queue: MergeQueue, repository: UserRepository | None
+    peer: LocalPeer, queue: MergeQueue, repository: UserRepository | None, index: MergeIndex
 ) -> list[Task]:
     """Pass a queue's records on to its coordinator and the user; return the tasks that changed."""
     gained = []
     lost = []
-    for task in _list_done_tasks(peer, queue):
+    for task in _select_done(peer, index.list_tasks_to_compare()):
         record = load_merge_record(peer, task)
         if task.is_merged and record.is_lost:
             lost.append(task)
@@ -261,7 +266,7 @@ def _report_stranded_tasks(
     peer: LocalPeer, queue: MergeQueue, repository: UserRepository | None
 ) -> None:
     """Keep a problem open while a queue's done tasks lack their branch, repository or commits."""
-    unmerged = [task for task in _list_done_tasks(peer, queue) if not task.is_merged]
+    unmerged = _select_done(peer, list_unmerged_tasks(peer, queue))
     text = ""
     remedy = ""
     for tasks in split_by_target(peer, unmerged):

@@ -114,7 +114,7 @@ def _check_history(peer: LocalPeer, task: Task, tip: str, repository: UserReposi
     queue = peer.home[MergeQueueStore].get(task.code.queue)
     mirror = open_mirror(peer, queue)
     root = (peer.home[MergeQueueStore].find_submitted_state(queue.id) or queue.state).root
-    members = [*peer.home[TaskStore].list_by_queue(queue.id), task]
+    members = [*peer.home[TaskStore].list_by_queue(queue.id, include_archived=True), task]
     owners = {commit: member for member in members for commit in list_shown_commits(member)}
     history = mirror.git.run("rev-list", tip, f"^{root}", "--").split()
     tasks = [task, *(owners[commit] for commit in history if commit in owners)]

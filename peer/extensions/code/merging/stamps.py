@@ -46,7 +46,8 @@ def compute_stamp(peer: LocalPeer, queue: MergeQueue, read_refs: Callable[[str],
     has_mirror = os.path.isdir(
         os.path.join(peer.folder, MIRRORS, name_mirror(queue), "objects", "pack")
     )
-    inputs = (queue.path, queue.state.tip, read_refs(queue.path), has_mirror, tasks)
+    archived = peer.home[TaskStore].list_archived_ids(queue.id)
+    inputs = (queue.path, queue.state.tip, read_refs(queue.path), has_mirror, tasks, archived)
     return hashlib.sha256(ascii(inputs).encode()).hexdigest()
 
 

@@ -138,7 +138,7 @@ class UserBranch:
 
     def _follow_rename(self) -> None:
         """Take the branch's new name, or raise StrandedError."""
-        tasks = self._peer.home[TaskStore].list_by_queue(self.queue.id)
+        tasks = self._peer.home[TaskStore].list_by_queue(self.queue.id, include_archived=True)
         since_s = max((task.added_at for task in tasks), default=0) // 1_000
         if not (name := self.repository.find_renamed_branch(self.name, since_s)):
             raise self._build_stranded_error(f"the branch {self.name} no longer exists")

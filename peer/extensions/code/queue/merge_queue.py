@@ -45,7 +45,6 @@ from peer.extensions.tasks.repository.repositories import (
     join_merge_queue,
     lacks_merge_queue,
     open_mirror,
-    release_unused_commits,
     require_mirror,
 )
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
@@ -185,16 +184,14 @@ def _publish_changes(peer: LocalPeer, queue_id: str) -> None:
 
 
 def _delete_merged_workspaces(peer: LocalPeer, queue: MergeQueue) -> None:
-    home = peer.home
-    merged = [
-        task
-        for task in home[TaskStore].list_by_queue(queue.id)
-        if task.code.merged and has_state(get_task_dir(peer, task.id))
-    ]
-    for task in merged:
-        delete_merged_files(get_task_dir(peer, task.id))
-    if merged:
-        release_unused_commits(peer, open_mirror(peer, queue))
+    store = peer.home[TaskStore]
+    ids = [task.id for task in store.list_by_queue(queue.id) if task.code.merged]
+    ids += store.list_archived_ids(queue.id)
+    folders = [folder for task_id in ids if has_state(folder := get_task_dir(peer, task_id))]
+    for folder in folders:
+        delete_merged_files(folder)
+    if folders:
+        open_mirror(peer, queue).compact()
 
 
 class _Batch:

@@ -74,7 +74,7 @@ def _find_row(peer: LocalPeer, task: Task) -> PullRequestRow | None:
     queue = peer.home[MergeQueueStore].get(task.code.queue)
     related = list_unmerged_predecessors(peer, task)
     if queue.state.pull_request:
-        related += peer.home[TaskStore].list_by_queue(queue.id)
+        related += peer.home[TaskStore].list_by_queue(queue.id, include_archived=True)
     candidates = (peer.home[PullRequestStore].find_by_task(other.id) for other in related)
     rows = {row.branch: row for row in candidates if row and row.is_active}
     if len(rows) > 1:

@@ -120,8 +120,13 @@ class TaskMirror:
             if obsolete := [ref for ref in refs if not is_needed(ref.split("/")[2])]:
                 commands = "".join(f"delete {ref}\n" for ref in obsolete)
                 self.git.run("update-ref", "--stdin", stdin=commands)
-            with suppress(GitError):  # The next collection frees the space.
-                self.git.run("-c", "gc.auto=6700", "-c", "gc.autoDetach=false", "gc", "--auto")
+        self.compact()
+
+    def compact(self) -> None:
+        """Pack the refs, which every fetch reads, and let git repack the objects if necessary."""
+        with self._lock(), suppress(GitError):  # The next call frees the space.
+            self.git.run("pack-refs", "--all")
+            self.git.run("-c", "gc.auto=6700", "-c", "gc.autoDetach=false", "gc", "--auto")
 
     def fetch_from_user(self, repository: UserRepository, commit: str) -> None:
         """Copy a commit of the user's repository, with as much history as is available there."""

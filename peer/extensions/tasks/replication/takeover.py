@@ -214,7 +214,7 @@ def _list_recallable(peer: LocalPeer, address: str) -> list[Task]:
     """Return the user's unmerged squad tasks on a coordinator, and those linked to them."""
     candidates = [
         task
-        for task in peer.home[TaskStore].list_own_replicas()
+        for task in peer.home[TaskStore].list_own_replicas(include_archived=True)
         if task.coordinator == address and not is_unaccepted(task)
     ]
     return _select_squad_tasks(peer, _select_movable(peer, candidates))
@@ -410,7 +410,7 @@ def follow_standby(
         merge_state.withdraw_commits(peer, task)
     if task.code.queue is not None:
         store.set_code(task, replace(task.code, queue=_open_queue(peer, task, new, set())))
-    if all(other.coordinator != new for other in store.list_own_replicas()):
+    if all(other.coordinator != new for other in store.list_own_replicas(include_archived=True)):
         peer.home.state.delete(COORDINATOR_EPOCH[new])
     origin = replace(task.origin, succession=succession)
     store.update(task.row_id, coordinator=new, term=term, revision=-1, origin=origin)
@@ -480,7 +480,7 @@ def _fence_own_task(peer: LocalPeer, task: Task, term: int) -> None:
 def resubmit_lost_tasks(peer: LocalPeer) -> list[str]:
     """Submit tasks again to each coordinator that has lost them, and return report lines."""
     by_coordinator: dict[str, list[Task]] = {}
-    for task in peer.home[TaskStore].list_own_replicas():
+    for task in peer.home[TaskStore].list_own_replicas(include_archived=True):
         if not is_unaccepted(task) and task.origin.announced_term <= task.term:
             by_coordinator.setdefault(task.coordinator, []).append(task)
     reports = (_resubmit_if_lost(peer, *group) for group in by_coordinator.items())

@@ -56,6 +56,12 @@ _FOREIGN = "(submitter <> '' OR coordinator <> '')"  # Must match the index `tas
 _CHANGES_LOCALLY = "(coordinator = '' OR assignee IS NULL)"
 # This must match the index `task_finished`.
 _FINISHED = "(state = 'done' OR state = 'failed' OR state = 'cancelled')"
+# These must match the index `task_queue`.
+_IN_QUEUE = "json_extract(code, '$.queue') = ?"
+_ARCHIVED = (
+    "(state = 'done' AND pending_commands = '[]' AND json_extract(code, '$.merged') IS 1"
+    " AND coalesce(json_extract(code, '$.first_revision'), 0) = 0)"
+)
 _HAS_LABEL = "(? = '' OR EXISTS (SELECT 1 FROM json_each(options, '$.labels') WHERE value = ?))"
 _HELD_BY_ASSIGNEE = (
     "state = 'running' AND EXISTS (SELECT 1 FROM agent_run"
@@ -445,9 +451,10 @@ class TaskStore(TaskHistory):
             cached=True,
         )
 
-    def list_own_replicas(self) -> list[Task]:
+    def list_own_replicas(self, *, include_archived: bool = False) -> list[Task]:
         """Return the user's tasks that other peers coordinate, each after its dependencies."""
-        return self._select(f"{_FOREIGN} AND submitter = '' ORDER BY row_id", cached=True)
+        condition = f"{_FOREIGN} AND submitter = '' AND (? OR NOT {_ARCHIVED}) ORDER BY row_id"
+        return self._select(condition, include_archived, cached=True)
 
     def count_local_active(self) -> int:
         """Count the tasks that are running locally or waiting only for a free worker."""
@@ -500,9 +507,18 @@ class TaskStore(TaskHistory):
         """Replace a task's merge queue and commits."""
         self.update(task.row_id, code=code)
 
-    def list_by_queue(self, queue_id: str) -> list[Task]:
-        """Return the tasks of a merge queue, each after its dependencies."""
-        return self._select("json_extract(code, '$.queue') = ? ORDER BY row_id", queue_id)
+    def list_by_queue(self, queue_id: str, *, include_archived: bool = False) -> list[Task]:
+        """Return the tasks of a merge queue, each after its dependencies.
+
+        A merged task is *archived* once the integration branch has been rebuilt without it.
+        """
+        condition = _IN_QUEUE if include_archived else f"{_IN_QUEUE} AND {_ARCHIVED} = 0"
+        return self._select(f"{condition} ORDER BY row_id", queue_id)
+
+    def list_archived_ids(self, queue_id: str) -> list[str]:
+        """Return the sorted ids of the tasks that `list_by_queue` leaves out."""
+        sql = f"SELECT id FROM task WHERE {_IN_QUEUE} AND {_ARCHIVED} = 1 ORDER BY id"
+        return [row[0] for row in self._db.read(sql, queue_id)]
 
     def list_handoffs(self) -> list[Task]:
         """Return the user's handoffs in any state, oldest first."""
@@ -510,10 +526,15 @@ class TaskStore(TaskHistory):
         return self._select(condition, cached=True)
 
     def list_checkable_results(self) -> list[Task]:
-        """Return the user's done tasks that have a repository or a check, oldest first."""
+        """Return the user's done tasks that have a repository or a check, oldest first.
+
+        Archived tasks with commits are left out, because their merge has settled them.
+        """
         return self._select(
             f"{_FINISHED} AND state = 'done' AND submitter = '' AND coalesce(json_extract(code,"
-            " '$.queue'), json_extract(options, '$.check')) IS NOT NULL ORDER BY row_id",
+            " '$.queue'), json_extract(options, '$.check')) IS NOT NULL"
+            f" AND NOT ({_ARCHIVED} AND json_extract(code, '$.landed[0]') IS NOT NULL)"
+            " ORDER BY row_id",
             cached=True,
         )
 

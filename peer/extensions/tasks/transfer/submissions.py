@@ -174,7 +174,7 @@ def _record_epoch(
     key = COORDINATOR_EPOCH[coordinator]
     has_earlier_tasks = any(
         task.coordinator == coordinator and task.id not in new_ids
-        for task in peer.home[TaskStore].list_own_replicas()
+        for task in peer.home[TaskStore].list_own_replicas(include_archived=True)
     )
     if epoch is not None and not (has_earlier_tasks and peer.home.state.get(key)):
         peer.home.state.put(key, epoch)
