@@ -37,7 +37,7 @@ from tests.support.repositories import run_git
 from tests.support.tasks.batches import CountingProject
 from tests.support.tasks.git_repositories import RepositoryPeer
 
-ROUNDS = 5
+ROUNDS = 9
 TARGETS = ("merging a task after 500 earlier ones takes at most 1.2 × the CPU time after one",)
 EARLIER_TASKS = 500
 MAX_RATIO = 1.2

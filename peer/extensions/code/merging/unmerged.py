@@ -244,9 +244,10 @@ class UserBranch:
 
     def copy_head_to_mirror(self) -> None:
         """Make `head` available in the peer's private repository, where merges are computed."""
-        if not self._has_copied_head:
+        # Even a fetch that transfers nothing reads the commits of all earlier tasks.
+        if not (self._has_copied_head or self.mirror.is_kept(self.queue.id, self.head)):
             self.mirror.fetch_from_user(self.repository, self.head)
-            self._has_copied_head = True
+        self._has_copied_head = True
 
     def list_missing_commits(self, tasks: Sequence[Task]) -> list[TaskCommit]:
         """Return the landed commits of some tasks that the branch lacks, in the order of landing.

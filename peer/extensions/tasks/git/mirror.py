@@ -102,6 +102,11 @@ class TaskMirror:
         """Protect commits from garbage collection for as long as a task or a merge queue exists."""
         self.change_refs({f"{_KEPT_REFS}{owner_id}/{commit}": commit for commit in commits}, ())
 
+    def is_kept(self, owner_id: str, commit: str) -> bool:
+        """Return whether a commit is present, and `keep_commits` has protected it for an owner."""
+        ref = f"{_KEPT_REFS}{owner_id}/{commit}"
+        return self.git.query("rev-parse", "--verify", f"{ref}^{{commit}}") == commit
+
     def change_refs(self, updated: Mapping[str, str], deleted: Iterable[str]) -> None:
         """Point the `updated` refs at their commits, and remove the `deleted` ones."""
         commands = [f"update {ref} {commit}\n" for ref, commit in updated.items()]
@@ -123,9 +128,11 @@ class TaskMirror:
         self.compact()
 
     def compact(self) -> None:
-        """Pack the refs, which every fetch reads, and let git repack the objects if necessary."""
+        """Pack loose refs and objects, which slow down every fetch and checkout."""
         with self._lock(), suppress(GitError):  # The next call frees the space.
             self.git.run("pack-refs", "--all")
+            self.git.run("maintenance", "run", "--auto", "--quiet", "--task=loose-objects")
+            self.git.run("prune-packed", "--quiet")
             self.git.run("-c", "gc.auto=6700", "-c", "gc.autoDetach=false", "gc", "--auto")
 
     def fetch_from_user(self, repository: UserRepository, commit: str) -> None:
@@ -178,7 +185,7 @@ class TaskMirror:
     def _lock(self) -> Iterator[None]:
         with lock.wait_for_lock(self._parent, self._lock_name, lambda: None):
             # Every writer holds this lock, so git's own lock files are from a killed process.
-            for pattern in ("*.lock", "refs/**/*.lock"):
+            for pattern in ("*.lock", "objects/*.lock", "refs/**/*.lock"):
                 for name in glob.glob(pattern, root_dir=self.path, recursive=True):
                     os.unlink(os.path.join(self.path, name))
             yield

@@ -26,7 +26,7 @@ from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.platform.files import sync_file
 from soma_protocol.errors import SomaError
 
-MIN_CACHED_INDEX_BYTES = 128 << 10  # About 4,500 objects. A shorter history is packed each time.
+MIN_CACHED_INDEX_BYTES = 16 << 10  # About 550 objects. A shorter history is packed each time.
 _MAX_UNCACHED_COMMITS = 200
 _MAX_CACHED_HISTORIES = 3
 _KEEP_UNUSED_S = 7 * 86_400
