@@ -22,6 +22,7 @@ from peer.extensions.tasks.state_keys import (
     FINDINGS,
     GIT_DIRECTORY,
     KEPT_WORK,
+    MERGE_INDEX,
     MERGE_RECORD,
     MERGE_STAMP,
     SUBMITTER_REUSE,
@@ -75,7 +76,8 @@ def delete_old_tasks(peer: LocalPeer) -> None:
         unused_queues = [
             queue.id
             for queue in peer.home[MergeQueueStore].list_all()
-            if not peer.home[TaskStore].list_by_queue(queue.id) and queue.id not in kept_queues
+            if not peer.home[TaskStore].list_by_queue(queue.id, include_archived=True)
+            and queue.id not in kept_queues
         ]
         for queue_id in unused_queues:
             peer.home[MergeQueueStore].delete(queue_id)
@@ -113,6 +115,7 @@ def _delete_unused_records(peer: LocalPeer) -> None:
         UNREPORTED_WORK,
         KEPT_WORK,
         SUBMITTER_REUSE,
+        MERGE_INDEX,
         MERGE_RECORD,
         MERGE_STAMP,
         GIT_DIRECTORY,
@@ -176,7 +179,7 @@ def _delete_unused_mirrors(peer: LocalPeer, folder: str, deleted_queue_ids: list
         with suppress(OSError, SomaError):
             if mirror.name not in names:
                 mirror.delete()
-            elif deleted_queue_ids:
+            else:
                 release_unused_commits(peer, mirror)
     for queue_id in deleted_queue_ids:
         with suppress(OSError):

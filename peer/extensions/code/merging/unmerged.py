@@ -138,7 +138,7 @@ class UserBranch:
 
     def _follow_rename(self) -> None:
         """Take the branch's new name, or raise StrandedError."""
-        tasks = self._peer.home[TaskStore].list_by_queue(self.queue.id)
+        tasks = self._peer.home[TaskStore].list_by_queue(self.queue.id, include_archived=True)
         since_s = max((task.added_at for task in tasks), default=0) // 1_000
         if not (name := self.repository.find_renamed_branch(self.name, since_s)):
             raise self._build_stranded_error(f"the branch {self.name} no longer exists")
@@ -244,9 +244,10 @@ class UserBranch:
 
     def copy_head_to_mirror(self) -> None:
         """Make `head` available in the peer's private repository, where merges are computed."""
-        if not self._has_copied_head:
+        # Even a fetch that transfers nothing reads the commits of all earlier tasks.
+        if not (self._has_copied_head or self.mirror.is_kept(self.queue.id, self.head)):
             self.mirror.fetch_from_user(self.repository, self.head)
-            self._has_copied_head = True
+        self._has_copied_head = True
 
     def list_missing_commits(self, tasks: Sequence[Task]) -> list[TaskCommit]:
         """Return the landed commits of some tasks that the branch lacks, in the order of landing.
