@@ -115,6 +115,20 @@ CREATE TABLE IF NOT EXISTS task_attempt (
     PRIMARY KEY (task_row_id, attempt)
 ) WITHOUT ROWID;
 
+-- The fields of `EventRecord`. An `author` or a `machine` of '' is the local peer.
+CREATE TABLE IF NOT EXISTS task_event (
+    task_row_id INTEGER NOT NULL,
+    seq         INTEGER NOT NULL,
+    term        INTEGER NOT NULL,
+    author      TEXT NOT NULL,
+    at          INTEGER NOT NULL,
+    attempt     INTEGER NOT NULL,
+    kind        TEXT NOT NULL,
+    machine     TEXT NOT NULL,
+    text        TEXT NOT NULL,
+    PRIMARY KEY (task_row_id, seq)
+) WITHOUT ROWID;
+
 -- Why the coordinator chose the worker of an attempt.
 CREATE TABLE IF NOT EXISTS task_choice (
     task_row_id INTEGER NOT NULL,

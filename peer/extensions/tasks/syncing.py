@@ -29,22 +29,24 @@ _SILENCE_CHECK_INTERVAL_MS = 30_000
 
 
 def sync_tasks(peer: LocalPeer) -> str | None:
-    """Tick if other peers have this peer's tasks and their stored state may be out of date.
+    """Tick if tasks are shared with other peers and their stored state may be out of date.
 
     Returns:
         A warning if that has failed, otherwise None.
     """
-    if peer.folder is None or not peer.home[TaskStore].has_delegated():
+    if peer.folder is None or not peer.home[TaskStore].has_shared():
         return None
     from peer.kernel.mail.mailbox import poll_for_changes
 
     try:
         poll = poll_for_changes(peer.home, peer.identity)
         has_input = poll.changes or peer.home.received.count_ready_items()
-        if not poll.warning and (has_input or is_check_due(peer)):
+        if not poll.warning and (
+            has_input or peer.home.problems.get_outage() or is_check_due(peer)
+        ):
             complete_tick(peer)
     except SomaError as error:
-        return f"tasks on other machines may be out of date: {error}"
+        return f"cannot sync the tasks: {error}"
     return poll.warning
 
 

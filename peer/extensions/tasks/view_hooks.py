@@ -82,9 +82,9 @@ class TaskViewHooks(ViewHooks):
         """Return the fields about tasks.
 
         Returns:
-            `tasks` counts them by state, and `troubled_tasks` does so for the `stalled` and the
-            `unknown` ones. `may_sleep` is whether work is pending, and all of it is confirmed to
-            run on other machines; `start_summary` explains that, or is None without pending work.
+            `tasks` counts each of them once: as `stalled` or `unknown`, or else by state.
+            `may_sleep` is whether work is pending, and all of it is confirmed to run on other
+            machines; `start_summary` explains that, or is None without pending work.
             `recent_tasks` has the outcomes, tokens and dollars of the last day.
         """
         has_duty = any(hooks.describe_duty(peer) for hooks in list_hooks(TaskHooks))
@@ -92,20 +92,17 @@ class TaskViewHooks(ViewHooks):
             counts = dict.fromkeys(_DAILY_COUNTS, 0)
             return {
                 "tasks": {},
-                "troubled_tasks": {"stalled": {}, "unknown": {}},
                 "may_sleep": False,
                 "start_summary": None,
                 "recent_tasks": {**counts, "tokens": 0, "cost": 0.0, "by_assignee": {}},
             }
         from peer.extensions.tasks.progress.start import assess_start
-        from peer.extensions.tasks.storage.store import TaskStore
-        from peer.extensions.tasks.views.progress import count_troubled_tasks
         from peer.extensions.tasks.views.task_items import summarize_last_day
+        from peer.extensions.tasks.views.tasks import count_displayed_states
 
         start = assess_start(peer)
         return {
-            "tasks": peer.home[TaskStore].count_by_state(),
-            "troubled_tasks": count_troubled_tasks(peer),
+            "tasks": count_displayed_states(peer),
             "may_sleep": start.may_sleep,
             "start_summary": None if start.stage == "idle" else start.summary,
             "recent_tasks": summarize_last_day(peer),

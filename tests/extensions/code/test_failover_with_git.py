@@ -9,6 +9,7 @@ import pytest
 from peer.extensions.code.merging import merge
 from peer.extensions.code.merging.rebase import rebase_queues
 from peer.extensions.tasks.lifecycle import leases
+from peer.extensions.tasks.lifecycle.incidents import list_incidents
 from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import commit_verification
 from tests.support.homes import tasks as homes
@@ -61,7 +62,7 @@ def test_standby_keeps_earlier_work_and_runs_a_later_task_with_all_its_inputs(
     squad.run_night(saved)
 
     assert [squad.shop.list_outcomes(task) for task in (landed, saved)] == [["landed"]] * 2
-    assert [incident.kind for incident in squad.shop.reload(landed).incidents] == ["failover"]
+    assert [incident.kind for incident in list_incidents(squad.submitter, landed)] == ["failover"]
     accept_done_tasks(squad.submitter)
     merge.merge_tasks(squad.submitter, ())
     contents = run_git(squad.shop.repo, "show", "main:a", "main:b", "main:c")

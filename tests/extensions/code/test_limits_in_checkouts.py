@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.tasks.lifecycle import faults
+from peer.extensions.tasks.lifecycle.incidents import list_incidents
 from peer.extensions.tasks.workspace import resources
 from peer.kernel.platform import disks
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
@@ -52,7 +53,9 @@ def test_attempt_at_a_limit_fails_its_task_and_spares_the_machine(
     task = squad.shop.reload(task)
     assert (task.attempt, task.reason_code) == (1, "limit_exceeded")
     assert f"work.limits {limit.partition('=')[0]}=" in task.reason
-    assert [(entry.kind, entry.machine) for entry in task.incidents] == [("limit", "librarian@lab")]
+    assert [(entry.kind, entry.machine) for entry in list_incidents(squad.submitter, task)] == [
+        ("limit", "librarian@lab")
+    ]
     assert not faults.get_fault(squad.worker)
 
 

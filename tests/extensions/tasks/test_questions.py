@@ -211,7 +211,7 @@ def test_task_held_for_approval_on_another_peer_is_shown_as_waiting(target: dict
     def get_displayed_state() -> tuple[str, bool]:
         shown = summarize_task(core, homes.get_task(core, task.id))
         assert [row["state"] for row in build_report(core, 1).open] == [shown.state]
-        assert build_status(core).details["tasks"] == {shown.state: 1}
+        assert build_status(core).details["tasks"] == {shown.state_label: 1}
         return shown.state, shown.awaiting_approval
 
     assert get_displayed_state() == ("waiting", True)

@@ -53,7 +53,9 @@ def test_remote_result_is_shown_without_a_tick(tmp_path: Path, command: str) -> 
     notes = cli("task", "show", task_id, "--as", "core", "--json").json["notes"]
     assert all(note["delivered"] is None for note in notes)
     cli.share.rename(tmp_path / "unmounted")
-    assert cli(*command.split(), "--as", "core").stderr
+    reason = cli("status", "report", "--as", "core", "--json").json["outdated"]
+    assert reason in cli(*command.split(), "--as", "core").stdout.splitlines()[0]  # PROGRESS-2
+    assert cli("task", "list", "--as", "core", "--json").stderr
 
 
 def test_task_that_failed_with_its_dependency_is_reported(tmp_path: Path) -> None:

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.extensions.tasks.lifecycle.incidents import list_incidents
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.views import engines
 from peer.kernel.base.local_peer import LocalPeer
@@ -30,7 +31,9 @@ def assert_unharmed(peer: LocalPeer, task: Task, machine: LocalPeer) -> None:
     task = homes.get_task(peer, task.id)
     assert task.state == "done"
     assert (task.failed_attempts, task.interruptions, task.code.failed_checks) == (0, 0, 0)
-    assert {(entry.kind, entry.machine) for entry in task.incidents} == {("fault", machine.address)}
+    assert {(entry.kind, entry.machine) for entry in list_incidents(peer, task)} == {
+        ("fault", machine.address)
+    }
 
 
 def retry_engines(peer: LocalPeer, monkeypatch: pytest.MonkeyPatch) -> None:

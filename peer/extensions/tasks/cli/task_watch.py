@@ -14,6 +14,7 @@ import click
 
 from peer.extensions.tasks.formatting.live_tasks import LiveTask, format_live_table
 from peer.extensions.tasks.formatting.tasks import describe_task_state
+from peer.extensions.tasks.progress.freshness import find_record_lag
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.syncing import refresh_results, sync_tasks
 from peer.extensions.tasks.task_paths import get_task_dir
@@ -70,7 +71,7 @@ class TaskWatch:
             self._due_ms[step.__name__] = started_ms + max(interval_ms, wait_ms)
 
     def _sync(self) -> None:
-        self.warning = sync_tasks(self.peer)
+        self.warning = sync_tasks(self.peer) or find_record_lag(self.peer)
 
     def _refresh_merges(self) -> None:
         with suppress(SomaError):  # The tasks are shown even if a repository is gone.

@@ -2,29 +2,25 @@
 
 from __future__ import annotations
 
-from collections import Counter
-
 from peer.kernel.base.text import Row, format_usd
 
 
 def format_task_counts(details: Row) -> str:
     """Format the numbers of unfinished tasks, and the tasks and cost of the last day."""
     recent = details["recent_tasks"]
-    troubled = details["troubled_tasks"]
-    current: Counter[str] = (
-        Counter(details["tasks"]) - Counter(troubled["stalled"]) - Counter(troubled["unknown"])
-    )
+    current = details["tasks"]
     cost = f", for about {format_usd(recent['cost'])}" if recent["cost"] else ""
     failed = f", {recent['failed']} failed" if recent["failed"] else ""
     # A question or a review of another peer's task is not this user's to deal with.
     waiting = sum(current.get(state, 0) for state in ("open", "waiting", "needs_input", "review"))
     waiting -= recent["to_answer"] + recent["to_review"]
     unfinished = {
-        **{label: sum(counts.values()) for label, counts in troubled.items()},
+        "stalled": current.get("stalled", 0),
+        "unknown": current.get("unknown", 0),
         "running": current.get("running", 0),
         "being checked": current.get("merging", 0),
         "with a reviewer": current.get("reviewing", 0),
-        "waiting": waiting,
+        "waiting": max(waiting, 0),
         "submitted": current.get("submitted", 0),
         "to answer": recent["to_answer"],
         "to review": recent["to_review"],

@@ -151,6 +151,7 @@ _STATE_TEXTS = {
     "needs_input": "has a question and waits for the answer",
     "reviewing": "has a result for its reviewer{reason}",
     "review": "has a result for you to review{reason}",
+    "moved": "is no longer handled here{reason}",
     "failed": "failed{reason}",
     "cancelled": "was {ended}{reason}",
 }
@@ -271,7 +272,7 @@ def _seconds_since(timestamp: str) -> float:
 
 
 def format_task_details(task: TaskSummary) -> Iterator[str]:
-    """Yield the lines of `peer task show`: state, options, attempts, notes and result."""
+    """Yield the lines of `peer task show`: state, options, attempts, events, notes and result."""
     details = task.details
     short_id = task.id[:ID_CHARS]
     yield f"{bold(short_id)}  {describe_task_state(task)}"
@@ -342,8 +343,7 @@ def _format_facts(task: TaskSummary) -> Iterator[str]:
         yield _format_attempt(attempt)
         if attempt["choice"]:
             yield f"             {sanitize_line(attempt['choice'])}"
-    for incident in details["incidents"]:
-        yield from _wrap_fact("incident", f"{format_minute(incident['at'])} {incident['text']}")
+    yield from _format_events(details)
     for note in details["notes"]:
         delivery = " (not delivered yet)" if note["delivered"] is False else ""
         sender = f"from {sanitize_line(note['from'])}: " if note["from"] else ""
@@ -354,6 +354,20 @@ def _format_facts(task: TaskSummary) -> Iterator[str]:
         )
         yield from format_quoted_text(other_lines) if other_lines else ()
     yield from _format_result(task)
+
+
+def _format_events(details: Row) -> Iterator[str]:
+    """Yield a task's events, with the date wherever it changes."""
+    label, last_day = "events", ""
+    if count := details["omitted_events"]:
+        yield from _wrap_fact(label, f"{format_count(count, 'earlier event')} left out")
+        label = ""
+    for event in details["events"]:
+        day, time = format_minute(event["at"]).split()
+        if day != last_day:
+            yield from _wrap_fact(label, f"{day} (UTC)")
+            label, last_day = "", day
+        yield from _wrap_fact(f"{time:>9}", f"{event['machine']} {event['text']}")
 
 
 def _format_result(task: TaskSummary) -> Iterator[str]:

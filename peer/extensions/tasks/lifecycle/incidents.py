@@ -1,18 +1,26 @@
-"""Record the events of a task that concern a machine, so that the report can tell of them.
+"""Add incidents, which are the problems of machines, to the events of a task.
 
-A worker's incidents travel with its next event, and a coordinator's with the task's record. Unlike
-notes, they never reach the task's agent. They are claims for display. Only
-`peer.extensions.tasks.worker.fault_handling` acts on them, to fail a task, which any of its workers
-can do anyway.
+A worker may not append events. It keeps its incidents in `Task.incidents`, and sends them with each
+report until a record lists them. They are claims for display, and never reach the task's agent.
+Only `peer.extensions.tasks.worker.fault_handling` acts on them, to fail a task, which any of its
+workers can do anyway.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from typing import get_args
 
+from peer.extensions.tasks.storage.events import EventStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.wire.task_messages import MAX_INCIDENTS, Incident, IncidentKind
+from peer.extensions.tasks.storage.sync import TaskSyncStore
+from peer.extensions.tasks.wire.task_messages import (
+    MAX_INCIDENTS,
+    EventRecord,
+    Incident,
+    IncidentKind,
+)
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from soma_protocol.records import replace
@@ -37,17 +45,56 @@ def record_incident(
     incident = Incident(
         kind=kind, machine=address, text=text, attempt=task.attempt, at=peer.clock.wall_ms()
     )
-    add_incidents(peer, task, [incident])
+    _add_incident(peer, task, incident)
 
 
-def add_incidents(peer: LocalPeer, task: Task, incidents: Iterable[Incident]) -> None:
-    """Store those incidents that a task does not have yet. Must be called inside a transaction."""
-    stored = peer.home[TaskStore].get_by_row_id(task.row_id).incidents
-    distinct: dict[Incident, Incident] = {}
-    for incident in (*stored, *incidents):
-        key = replace(incident, text=one_line(incident.text, _MAX_TEXT_CHARS), at=0)
-        # Another peer's clock may be ahead.
-        distinct.setdefault(key, replace(key, at=min(incident.at, peer.clock.wall_ms())))
-    latest = tuple(sorted(distinct.values(), key=lambda incident: incident.at)[-MAX_INCIDENTS:])
-    if latest != stored:
-        peer.home[TaskStore].update(task.row_id, incidents=latest)
+def receive_incidents(
+    peer: LocalPeer, task: Task, worker: str, incidents: Iterable[Incident]
+) -> None:
+    """Append a worker's incidents if this peer is the coordinator. Call inside a transaction."""
+    for incident in incidents if task.is_coordinated_here else ():
+        # Without a limit, a worker could push all other events off the list.
+        count = sum(event.machine == worker for event in list_incidents(peer, task))
+        if incident.machine == worker and count < MAX_INCIDENTS:
+            _add_incident(peer, task, incident)
+
+
+def import_events(peer: LocalPeer, task: Task, events: Sequence[EventRecord]) -> None:
+    """Store a record's events, and keep the local incidents that they lack, in a transaction."""
+    peer.home[EventStore].replace_all(task, events)
+    if task.incidents:
+        peer.home[TaskStore].update(task.row_id, incidents=())
+    for incident in task.incidents:
+        _add_incident(peer, task, incident)
+
+
+def list_incidents(peer: LocalPeer, task: Task) -> list[EventRecord]:
+    """Return those events of a task that are incidents, oldest first."""
+    events = peer.home[EventStore].list_latest(task, peer.address)
+    return [event for event in events if event.kind in get_args(IncidentKind)]
+
+
+def list_known_incidents(peer: LocalPeer, task: Task) -> list[EventRecord | Incident]:
+    """Return `list_incidents`, followed by the local ones that await the coordinator."""
+    return [*list_incidents(peer, task), *task.incidents]
+
+
+def _add_incident(peer: LocalPeer, task: Task, incident: Incident) -> None:
+    """Append an incident that is new, or keep it for the coordinator."""
+    task = peer.home[TaskStore].get_by_row_id(task.row_id)
+    kind, machine, attempt = incident.kind, incident.machine, incident.attempt
+    text = one_line(incident.text, _MAX_TEXT_CHARS)
+    # The same machine can take over twice during one attempt.
+    if kind != "failover" and any(
+        (known.kind, known.machine, known.attempt, known.text) == (kind, machine, attempt, text)
+        for known in list_known_incidents(peer, task)
+    ):
+        return
+    if task.is_coordinated_here or (task.is_own and task.state == "submitted"):
+        at_ms = min(incident.at, peer.clock.wall_ms())  # Another peer's clock may be ahead.
+        peer.home[EventStore].append(task._replace(attempt=attempt), kind, text, at_ms, machine)
+        if task.is_coordinated_here:
+            peer.home[TaskSyncStore].raise_revision(task.row_id)
+    elif machine == peer.address and kind != "failover":
+        pending = (*task.incidents, replace(incident, text=text))
+        peer.home[TaskStore].update(task.row_id, incidents=pending[-MAX_INCIDENTS:])

@@ -49,10 +49,9 @@ def expire_leases(peer: LocalPeer) -> list[str]:
                 continue
             store.set_outcome(task, "lease_expired")
             presume_silent(peer, task.assignee or "")
+            record_incident(peer, task, "silence", "stopped reporting, and lost its lease", name)
             if transitions.interrupt_attempt(peer, task, reason):
                 store.end_run(store.list_runs(task)[-1].row_id, reason, peer.clock.wall_ms())
                 store.mark_lease_expired(task)
-                text = "stopped reporting on its work, which was requeued"
-                record_incident(peer, task, "silence", text, name)
                 reports.append(f"task {task.id[:8]} will be reassigned: {reason}")
     return reports

@@ -24,6 +24,7 @@ from typing import Any, Unpack
 
 from peer.extensions.tasks.lifecycle.baselines import find_active_repair, has_check_failed
 from peer.extensions.tasks.lifecycle.credit import credit_verified_result
+from peer.extensions.tasks.storage.events import EventStore
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import NO_METADATA, ResultMetadata, Task, TaskChanges
 from peer.extensions.tasks.storage.store import TaskStore
@@ -679,6 +680,7 @@ def _return_to_agent(
     peer.home[TaskStore].set_outcome(task, tasks.EVENT_OUTCOMES[event])
     peer.home[TaskStore].add_note(task, "", note, peer.clock.wall_ms())
     if is_final:
+        peer.home[EventStore].append_transition(task, event, peer.clock.wall_ms())
         return _apply_event(peer, task, "failed permanently", **columns)
     task = _update_code(peer, task, needs_baseline=False)
     columns.update({"result": None, "not_before_ms": 0})

@@ -6,6 +6,15 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.wire.tasks import State
 
 PENDING_STATES: tuple[State, ...] = ("scheduled", "waiting", "open")
+# In these states, a task needs a machine rather than its user.
+ACTIVE_STATES: tuple[State, ...] = (
+    "submitted",
+    "waiting",
+    "open",
+    "running",
+    "merging",
+    "reviewing",
+)
 OPEN_STATES: tuple[State, ...] = (
     *PENDING_STATES,
     "submitted",

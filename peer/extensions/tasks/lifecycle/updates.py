@@ -85,7 +85,7 @@ def report_to_coordinator(
         micro_usd=micro_usd,
         engine=engine,
         model=model,
-        incidents=tuple(entry for entry in current.incidents if entry.machine == peer.address),
+        incidents=current.incidents,
         started_at=task.since_ms if task.state == "running" else None,
     )
     may_wait = action == "start" and is_routine_start(peer, task, peer.address)

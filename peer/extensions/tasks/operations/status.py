@@ -27,7 +27,8 @@ def report_work(
 ) -> Result[WorkReport]:
     """Summarize recent tasks, costs and open issues.
 
-    The report begins with questions and failures, and lists the tasks that can be merged.
+    The report begins with questions and failures, and lists the tasks that can be merged. If
+    it is not up to date, its first line says so.
 
     Args:
         hours: Number of hours to cover.
@@ -42,8 +43,8 @@ def report_work(
     refresh_results(peer)
     read_local_documents(peer)
     fetch_spending(peer)
-    report = build_report(peer, hours, with_changes=True)
-    return Result(report, _wrap_quoted_lines(report.lines()), [warning])
+    report = build_report(peer, hours, with_changes=True, sync_warning=warning)
+    return Result(report, _wrap_quoted_lines(report.lines()))
 
 
 def _wrap_quoted_lines(lines: Iterable[str]) -> Iterator[str]:

@@ -9,11 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from itertools import chain
 from typing import TYPE_CHECKING, Annotated
 
 from peer.extensions.tasks.formatting.tasks import format_task_details, format_task_list
 from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.policy.hooks import ResultHooks
+from peer.extensions.tasks.progress.freshness import find_record_lag, format_lag
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.session_tasks import mark_seen_by_caller
 from peer.extensions.tasks.storage.store import TaskStore
@@ -33,6 +35,7 @@ from peer.interfaces.parameters import Id, Param, Text
 from peer.kernel.base.caller import require_user
 from peer.kernel.extension_points import list_hooks
 from soma_protocol.errors import ShareError, SomaError, UsageError
+from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.policy.acceptance import Finding
@@ -68,7 +71,7 @@ def list_tasks(
         label: Only tasks with this label.
         limit: Maximum number of tasks.
     """
-    warning = sync_tasks(peer)
+    warning = sync_tasks(peer) or find_record_lag(peer)
     refresh_results(peer)
     tasks = [
         views.summarize_task(peer, task)
@@ -121,10 +124,11 @@ def get_task(peer: LocalPeer, id: str, *, for_review: bool = False) -> TaskSumma
 def show_task(peer: LocalPeer, id: Id) -> Result[TaskSummary]:
     """Show the details of a task.
 
-    These include its state, attempts, cost, notes, files and result.
+    These include its state, attempts, events, cost, notes, files and result.
     """
-    warning = sync_tasks(peer)
+    lag = sync_tasks(peer) or find_record_lag(peer)
     task = get_task(peer, id, for_review=True)
+    task = replace(task, details=task.details | {"outdated": lag})
 
     def record_draft() -> None:
         if draft := task.details.get("draft"):
@@ -132,7 +136,7 @@ def show_task(peer: LocalPeer, id: Id) -> Result[TaskSummary]:
 
             record_shown(peer, task.id, draft["hash"])
 
-    return Result(task, format_task_details(task), [warning], on_shown=record_draft)
+    return Result(task, chain(format_lag(lag), format_task_details(task)), on_shown=record_draft)
 
 
 @operation(

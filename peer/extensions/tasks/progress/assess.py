@@ -157,7 +157,10 @@ def _assess_alone(peer: LocalPeer, task: Task) -> Progress:
         remedy = "they were requested again; check later with `peer status report`"
         return Progress("unknown", "commits_missing", name, reason, remedy)
     if task.is_finished:
-        return Progress("finished")
+        reason = f"{name} has not reported on it to {peer.name}"
+        return (
+            Progress("unknown", "moved", name, reason) if task.has_moved else Progress("finished")
+        )
     if is_paused_by_baseline(task):
         remedy = baselines.describe_remedy(peer, task)
         reason = f"the initial check failed on {name}"

@@ -19,6 +19,7 @@ ProgressCode = Literal[
     "budget",
     "commits_missing",
     "failover",  # A standby is expected to replace the coordinator.
+    "moved",  # The task has a new coordinator, which has not reported to this machine.
     "no_tick",
     "no_worker",  # The available machines lack an engine, a method or a label.
     "other_cluster",
@@ -58,8 +59,8 @@ class Progress(JsonModel):
 
     @property
     def is_troubled(self) -> bool:
-        """Whether the task is stalled or may be."""
-        return self.state in ("stalled", "unknown")
+        """Whether the task is stalled or may be. A move suggests neither."""
+        return self.state in ("stalled", "unknown") and self.code != "moved"
 
     @property
     def explanation(self) -> str:

@@ -11,12 +11,13 @@ import json
 from collections.abc import Sequence
 
 from peer.extensions.tasks.lifecycle import kept_work, merge_state, transitions, updates
-from peer.extensions.tasks.lifecycle.incidents import add_incidents
+from peer.extensions.tasks.lifecycle.incidents import receive_incidents
 from peer.extensions.tasks.lifecycle.leases import is_lost_epoch, presume_silent
 from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.replication import adoption, lost_tasks, standby
 from peer.extensions.tasks.state_keys import INCOMPLETE_BATCHES
 from peer.extensions.tasks.storage.allowances import AllowanceStore
+from peer.extensions.tasks.storage.events import EventStore
 from peer.extensions.tasks.storage.rows import (
     HELD,
     LOCAL_PEER,
@@ -37,6 +38,7 @@ from peer.kernel.base.caller import format_author, to_agent_name
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.item_kinds import load_stored_item
+from peer.trust.governance.squads import list_squad_workers
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import Item
 from soma_protocol.records import project, replace
@@ -207,6 +209,10 @@ def resume_task(peer: LocalPeer, task: Task, state: State) -> None:
     """
     store = peer.home[TaskStore]
     now_ms = peer.clock.wall_ms()
+    if not task.has_failed_over:  # A standby records an incident with its reason instead.
+        peer.home[EventStore].append(task, "coordinator", "became its coordinator", now_ms)
+    if task.is_foreign:  # A submitter lets its subscribers report the usage of other peers.
+        _subscribe_former_peers(peer, task)
     if state in ("submitted", "scheduled", "open", "running"):
         state = "waiting"
     elif state == "reviewing" and not task.options.reviewer:
@@ -225,6 +231,14 @@ def resume_task(peer: LocalPeer, task: Task, state: State) -> None:
         except UsageError as error:
             current = store.get_by_row_id(task.row_id)
             store.apply_event(current, "failed permanently", now_ms, reason=str(error))
+
+
+def _subscribe_former_peers(peer: LocalPeer, task: Task) -> None:
+    """Keep the replicas of a task's earlier workers and coordinator current, within its squad."""
+    workers = (attempt.worker for attempt in peer.home[TaskStore].list_attempts(task))
+    for address in sorted(filter(None, {task.origin.moved_from, *workers} - {peer.address})):
+        if peer.short_name(address) in list_squad_workers(peer, task.options.squad):
+            peer.home[TaskSyncStore].subscribe(task.row_id, address)
 
 
 def _check_agent_command(peer: LocalPeer, task: Task, action: str) -> None:
@@ -291,7 +305,7 @@ def apply_worker_event(peer: LocalPeer, task: Task, item: Item, event: TaskEvent
         peer.home.attachments.release([item.id])
     if not runs:
         return f"task {task.id[:8]} was never assigned to {worker}"
-    add_incidents(peer, task, (entry for entry in event.incidents if entry.machine == worker))
+    receive_incidents(peer, task, worker, event.incidents)
     used = usage.charge_worker(peer, task, worker, event.attempt, (event.tokens, event.micro_usd))
     if event.term == task.term:
         usage.record_engine(peer, task, worker, event)

@@ -40,7 +40,7 @@ _PROGRESS_FIELDS = (
     "state",
     "result_metadata",
     "attempts",
-    "incidents",
+    "events",
     "usage",
     "notes",
 )

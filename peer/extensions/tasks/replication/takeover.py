@@ -23,6 +23,7 @@ from peer.extensions.tasks.replication import adoption, coordinator, replica
 from peer.extensions.tasks.repository.repositories import name_queue
 from peer.extensions.tasks.state_keys import COORDINATOR_EPOCH, RESIGNED_TERM, TASK_EPOCH
 from peer.extensions.tasks.storage.allowances import AllowanceStore
+from peer.extensions.tasks.storage.events import EventStore
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import LOCAL_PEER, LOCAL_WORKERS, Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -255,6 +256,7 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
         review_cost = sum_review_cost(peer, task, new)
         set_local_portion(peer, task, (0, 0))
         moved_from = task.coordinator or peer.address
+        _record_move(peer, task._replace(term=term), new)
         origin = replace(task.origin, review_cost=review_cost, moved_from=moved_from)
         peer.home[TaskStore].update(row_id, lease_ms=0, carried_term=0, origin=origin)
         if state == "waiting":
@@ -280,6 +282,13 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
             coordinator.apply_command_event(peer, current, event, peer.address)
     store.promote_due(peer.clock.wall_ms())
     return list(dict.fromkeys(recipients))
+
+
+def _record_move(peer: LocalPeer, task: Task, new: str) -> None:
+    text = (
+        "submitted it again" if new == task.coordinator else f"moved it to {peer.short_name(new)}"
+    )
+    peer.home[EventStore].append(task, "moved", text, peer.clock.wall_ms())
 
 
 def _leave_succession(peer: LocalPeer, task: Task) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Literal
 
+from peer.extensions.tasks.storage.events import EventStore
 from peer.extensions.tasks.storage.results import TaskResultStore
 from peer.extensions.tasks.storage.rows import MAX_USAGE, AgentRun, Task, TaskAttempt, TaskNote
 from peer.extensions.tasks.storage.statistics import LEASE_EXPIRED
@@ -27,6 +28,13 @@ class TaskHistory(Store):
         sql = "INSERT OR REPLACE INTO task_attempt VALUES (?, ?, ?, ?, ?, ?)"
         self._db.write(sql, task.row_id, *attempt, started_at, ended_at)
         TaskResultStore(self._db).record(task, *attempt)
+
+    def _begin_attempt(self, task: Task, worker: str, now_ms: int) -> None:
+        """Record that a task's current attempt belongs to a worker, or with "" to this peer."""
+        self.record_attempt(task, TaskAttempt(task.attempt, worker, None), now_ms)
+        if task.is_coordinated_here:
+            text = f"was assigned attempt {task.attempt}"
+            EventStore(self._db).append(task, "assigned", text, now_ms, worker)
 
     def end_attempt(self, task: Task, ended_at: int, started_at: int = 0) -> None:
         """Record when the work on a task's current attempt ended, unless that is already known.

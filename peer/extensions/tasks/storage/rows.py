@@ -101,7 +101,7 @@ class Task(NamedTuple):
         name: Its name in its plan, or None.
         plan: The id of the batch in which it was submitted, or None.
         question: Its agent's unanswered question, or None. The text is untrusted.
-        incidents: The latest events on machines that affected it, oldest first.
+        incidents: On a worker, the incidents that the coordinator has yet to add to the events.
         submitter: The address of the peer that wrote it, or `LOCAL_PEER`.
         coordinator: The address of the peer that owns its state, or `LOCAL_PEER`.
         term: Raised whenever the task gets a new coordinator.
@@ -174,6 +174,12 @@ class Task(NamedTuple):
     def is_replica(self) -> bool:
         """Whether another peer owns its state, so that this row follows that peer's records."""
         return self.coordinator != LOCAL_PEER
+
+    @property
+    def has_moved(self) -> bool:
+        """Whether it is stored as cancelled only because its new coordinator has sent no record."""
+        is_unreported = self.is_foreign and self.is_replica and self.revision < 0
+        return is_unreported and self.state == "cancelled"
 
     @property
     def succession(self) -> Succession | None:

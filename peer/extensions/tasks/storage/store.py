@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Unpack
 
+from peer.extensions.tasks.storage.events import EventStore
 from peer.extensions.tasks.storage.history import TaskHistory
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
@@ -24,7 +25,6 @@ from peer.extensions.tasks.storage.rows import (
     UNASSIGNED,
     ResultMetadata,
     Task,
-    TaskAttempt,
     TaskChanges,
     encode_changes,
     encode_column,
@@ -151,7 +151,9 @@ class TaskStore(TaskHistory):
                 "UPDATE task SET state = 'waiting' WHERE row_id = ? AND open_dependencies > 0",
                 row_id,
             )
-        return self.get_by_row_id(row_id)
+        task = self.get_by_row_id(row_id)
+        EventStore(self._db).append(task, "submitted", "submitted it", now_ms)
+        return task
 
     def replace_dependencies(self, task: Task, after: Sequence[Task]) -> None:
         """Make a task depend on exactly these tasks."""
@@ -240,10 +242,6 @@ class TaskStore(TaskHistory):
         """Return the tasks that an agent's turns have added, with their subtasks, newest first."""
         return self._select("json_extract(origin, '$.turn_agent') = ? ORDER BY row_id DESC", name)
 
-    def list_with_incidents(self) -> list[Task]:
-        """Return the tasks that have any incident, oldest first."""
-        return self._select("incidents <> '[]' ORDER BY row_id")
-
     def list_announceable(self, since_ms: int) -> list[Task]:
         """Return candidates for announcements: started tasks, then queued, then completed ones.
 
@@ -261,23 +259,15 @@ class TaskStore(TaskHistory):
         order = "ORDER BY row_id DESC LIMIT 100"
         return [task for where in conditions for task in self._select(f"{where} {order}")]
 
-    def has_delegated(self) -> bool:
-        """Return whether another peer coordinates or runs a task that this peer has submitted."""
-        where = "submitter = '' AND (coordinator != '' OR assignee != '')"
+    def has_shared(self) -> bool:
+        """Return whether another peer has submitted, coordinates or runs any of the tasks."""
+        where = f"{_FOREIGN} OR assignee != ''"
         return bool(self._db.read(f"SELECT 1 FROM task WHERE {where} LIMIT 1"))
 
     def count_by_state(self, label: str = "") -> dict[str, int]:
-        """Count the tasks in each state, optionally only those with a label.
-
-        A task that its worker holds for approval counts as `waiting`.
-        """
+        """Count the tasks in each stored state, optionally only those with a label."""
         sql = f"SELECT state, count(*) FROM task WHERE {_HAS_LABEL} GROUP BY state"
-        counts = {row[0]: row[1] for row in self._db.read_cached(sql, label, label)}
-        sql = f"SELECT count(*) FROM task WHERE {_HELD_BY_ASSIGNEE} AND {_HAS_LABEL}"
-        if "running" in counts and (held := self._db.read_cached(sql, label, label)[0][0]):
-            counts["running"] -= held
-            counts["waiting"] = counts.get("waiting", 0) + held
-        return {state: count for state, count in counts.items() if count}
+        return {row[0]: row[1] for row in self._db.read_cached(sql, label, label)}
 
     def is_held_by_assignee(self, task: Task) -> bool:
         """Return whether the peer that was assigned a task holds it for a steward's approval."""
@@ -381,7 +371,7 @@ class TaskStore(TaskHistory):
         sql += " + (coordinator = '' AND reason_code <> 'adopted')"
         self._db.write(f"{sql} WHERE row_id = ?", slot, now_ms, *row)
         task = self.get_by_row_id(*row)
-        self.record_attempt(task, TaskAttempt(task.attempt, "", None), now_ms)
+        self._begin_attempt(task, "", now_ms)
         return task
 
     def count_waiting_for_subtasks(self) -> int:
@@ -445,6 +435,10 @@ class TaskStore(TaskHistory):
             cached=True,
         )
 
+    def list_replicas(self, label: str = "") -> list[Task]:
+        """Return the tasks that other peers coordinate, optionally only those with a label."""
+        return self._select(f"{_FOREIGN} AND coordinator <> '' AND {_HAS_LABEL}", label, label)
+
     def list_own_replicas(self) -> list[Task]:
         """Return the user's tasks that other peers coordinate, each after its dependencies."""
         return self._select(f"{_FOREIGN} AND submitter = '' ORDER BY row_id", cached=True)
@@ -485,7 +479,7 @@ class TaskStore(TaskHistory):
             task.attempt,
         )
         if changed:
-            self.record_attempt(task, TaskAttempt(task.attempt + 1, assignee, None), now_ms)
+            self._begin_attempt(self.get_by_row_id(task.row_id), assignee, now_ms)
         return bool(changed)
 
     def update(self, row_id: int, **changes: Unpack[TaskChanges]) -> None:
@@ -582,6 +576,7 @@ class TaskStore(TaskHistory):
         if changed and event in tasks.EVENT_OUTCOMES:
             self.set_outcome(task, tasks.EVENT_OUTCOMES[event])
         if changed:
+            EventStore(self._db).append_transition(task, event, now_ms)
             self._update_private_records(task, now_ms)
         if changed and task.state == "done":
             self.update(task.row_id, finished_day=None)
@@ -874,6 +869,7 @@ class TaskStore(TaskHistory):
             "DELETE FROM task_dependency WHERE dependency_row_id = ?1 OR task_row_id = ?1",
             "DELETE FROM task_note WHERE task_row_id = ?",
             "DELETE FROM task_attempt WHERE task_row_id = ?",
+            "DELETE FROM task_event WHERE task_row_id = ?",
             "DELETE FROM task_choice WHERE task_row_id = ?",
             "DELETE FROM task_insight WHERE task_row_id = ?",
             "DELETE FROM lesson WHERE task_row_id = ?",

@@ -16,6 +16,7 @@ from peer.extensions.tasks.lifecycle.states import is_unaccepted
 from peer.extensions.tasks.policy import acceptance, permissions, user_review
 from peer.extensions.tasks.policy.forge_rights import restrict_for_command
 from peer.extensions.tasks.policy.provenance import get_calling_task
+from peer.extensions.tasks.storage.events import EventStore
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -253,9 +254,11 @@ def apply_command(
         UsageError: The command does not apply to the task.
     """
     if _only_changes_budget(task, action, data):
+        _record_command(peer, task, action, data, sender)
         _set_budgets(peer, task, data)
         return
     _check_state(task, action)
+    _record_command(peer, task, action, data, sender)
     task = restrict_for_command(peer, task, data)
     store = peer.home[TaskStore]
     now_ms = peer.clock.wall_ms()
@@ -284,6 +287,22 @@ def apply_command(
         if state.id != task.code.queue:
             raise UsageError(f"task {task.id[:8]} belongs to another branch")
         merge_state.rebase_queue(peer, state)
+
+
+def _record_command(
+    peer: LocalPeer, task: Task, action: str, data: dict[str, Any], sender: str
+) -> None:
+    """Add a command to a task's events, without its text."""
+    kind, text = "command", f'gave the command "{action}"'
+    if action == "merged" and data.get("merged") is False:
+        kind, text = "unmerged", "no longer has it on the user's branch"
+    elif action == "merged":
+        kind, text = "merged", "has it merged into the user's branch"
+    elif data.get("agent"):
+        text += " through an agent"
+    machine = sender.partition("/")[0] if "@" in sender else ""
+    peer.home[EventStore].append(task, kind, text, peer.clock.wall_ms(), machine)
+    peer.home[TaskSyncStore].raise_revision(task.row_id)
 
 
 def _cancel_task(peer: LocalPeer, task: Task, text: str) -> None:

@@ -123,5 +123,5 @@ def _has_ended(peer: Peer, task_id: str) -> bool:
 def format_sync_warning(warning: str | None) -> Iterator[str]:
     """Yield the warning of `sync_tasks`, quoted because it can name files of any member."""
     if warning:
-        yield "Tell your user that this may be out of date, because syncing failed:"
+        yield "Tell your user that this may be out of date:"
         yield from format_quoted_text(warning)

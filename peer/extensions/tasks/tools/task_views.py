@@ -16,6 +16,7 @@ from peer.extensions.sessions.runtime.registry import is_woken
 from peer.extensions.sessions.tools.mail_tools import MAX_PART_CHARS
 from peer.extensions.tasks.formatting.tasks import describe_task_state
 from peer.extensions.tasks.operations.task import get_task
+from peer.extensions.tasks.progress.freshness import find_record_lag
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -69,7 +70,7 @@ class TaskViewer:
         check_range("hours", hours, 1, _MAX_HOURS)
         if id and view in ("report", "list"):
             raise UsageError(f"the {view} takes no `id`; use read_result, or the view diff or log")
-        yield from format_sync_warning(sync_tasks(peer.local))
+        yield from format_sync_warning(sync_tasks(peer.local) or find_record_lag(peer.local))
         if is_woken(peer.local) and not id:
             yield "Only this session's tasks are shown, because your user did not start this turn."
         elif view in ("report", "list") and (status := assess_start(peer.local)).stage != "idle":

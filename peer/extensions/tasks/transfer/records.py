@@ -10,10 +10,11 @@ from typing import Any, TypeVar, cast
 
 from peer.extensions.engines.wire import MAX_QUESTION_CHARS
 from peer.extensions.tasks.budgets.portions import set_local_portion
-from peer.extensions.tasks.lifecycle.incidents import add_incidents
+from peer.extensions.tasks.lifecycle.incidents import import_events
 from peer.extensions.tasks.lifecycle.updates import truncate_for_message
 from peer.extensions.tasks.policy.forge_rights import restrict_task
 from peer.extensions.tasks.repository.repositories import name_queue
+from peer.extensions.tasks.storage.events import EventStore
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import (
@@ -95,7 +96,7 @@ def build_record(peer: LocalPeer, task: Task) -> TaskRecord:
             )
             for note in store.list_notes(task)[-MAX_RECORD_NOTES:]
         ),
-        incidents=task.incidents,
+        events=peer.home[EventStore].list_latest(task, peer.address),
         code=task.code,
         queue=None if queue is None else queue.state,
         **progress,
@@ -157,7 +158,7 @@ def _shorten_message(message: RecordMessage, detail_bytes: int) -> RecordMessage
 
 
 def _shorten_record(record: TaskRecord, detail_bytes: int) -> TaskRecord:
-    """Limit the notes, the check's output and each list of paths to about `detail_bytes` each."""
+    """Limit the notes, the events, the check's output and lists of paths to `detail_bytes` each."""
     metadata = record.result_metadata
     max_paths = detail_bytes // 256
     metadata = replace(metadata, refusals=metadata.refusals[:max_paths])
@@ -181,7 +182,7 @@ def _shorten_record(record: TaskRecord, detail_bytes: int) -> TaskRecord:
     return replace(
         record,
         result_metadata=metadata,
-        incidents=record.incidents[-max(max_paths, 1) :],
+        events=record.events[-max(max_paths, 1) :],
         result=record.result and truncate_for_message(record.result, 8 * detail_bytes),
         question=record.question and truncate_for_message(record.question, 8 * detail_bytes),
         notes=tuple(
@@ -247,6 +248,7 @@ def add_foreign_task(peer: LocalPeer, record: TaskRecord, coordinator: str) -> T
         term=record.term,
         revision=-1,
     )
+    import_events(peer, task, record.events)
     return peer.home[TaskStore].get_by_row_id(task.row_id)
 
 
@@ -332,7 +334,7 @@ def get_state_columns(record: TaskRecord) -> TaskChanges:
 
 
 def import_history(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
-    """Add a record's attempts, incidents and notes to a stored task, inside a transaction.
+    """Add a record's attempts, events and notes to a stored task, inside a transaction.
 
     The submitter and the coordinator also record what other peers have spent on it.
     """
@@ -357,7 +359,7 @@ def import_history(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
         workers.update(entry.worker for entry in record.usage)
         for address in sorted(filter(None, workers)):
             disclosures.record_repository(peer, task, queue, address)
-    add_incidents(peer, task, record.incidents)
+    import_events(peer, task, record.events)
     known = {(note.at, note.text[:_NOTE_IDENTITY_CHARS]) for note in store.list_notes(task)}
     for note in record.notes:
         if (note.at, note.text[:_NOTE_IDENTITY_CHARS]) not in known:

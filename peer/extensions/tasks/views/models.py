@@ -44,6 +44,7 @@ _PHASES = {
     "reverted": _Phase("reverted", "", "merge"),
     "merged": _Phase("done", "merged"),
     "no_change": _Phase("no change"),
+    "moved": _Phase("moved", "with another coordinator"),
     "done": _Phase("done"),
     "failed": _Phase("failed", "", "retry cancel"),
     "cancelled": _Phase("cancelled", "", "retry"),
@@ -57,7 +58,8 @@ class TaskSummary(JsonModel):
 
     Attributes:
         state: One of submitted, scheduled, waiting, open, running, needs_input, merging,
-            reviewing, review, done, failed or cancelled.
+            reviewing, review, done, failed or cancelled. Another peer's task is moved until its
+            new coordinator reports here.
         progress: Whether it continues without the user, and otherwise why not.
         name: Its name in its plan.
         plan: The id of the batch in which it was submitted.

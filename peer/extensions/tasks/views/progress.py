@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 
+from peer.extensions.tasks.lifecycle.incidents import list_incidents
+from peer.extensions.tasks.lifecycle.states import ACTIVE_STATES
 from peer.extensions.tasks.policy.notifiers import may_notify
 from peer.extensions.tasks.progress.assess import (
     assess_standby_entry,
@@ -50,9 +51,7 @@ _INTENDED_CODES = ("halted", "daily_budget")
 def list_pending_tasks(peer: LocalPeer) -> list[Task]:
     """Return the tasks that this peer has submitted or coordinates, and that could be stalled."""
     store = peer.home[TaskStore]
-    active = store.list_by_state(
-        ("submitted", "waiting", "open", "running", "merging", "reviewing")
-    )
+    active = store.list_by_state(ACTIVE_STATES)
     tasks = [task for task in reversed(active) if task.is_own or task.is_coordinated_here]
     tasks += [
         task
@@ -60,20 +59,6 @@ def list_pending_tasks(peer: LocalPeer) -> list[Task]:
         if has_unconfirmed_command(task) or lacks_commits(peer, task)
     ]
     return list({task.id: task for task in tasks}.values())
-
-
-def count_troubled_tasks(peer: LocalPeer) -> dict[str, dict[str, int]]:
-    """Count the pending tasks whose progress is `stalled` or `unknown`, each by displayed state."""
-    tasks = list_pending_tasks(peer)
-    results = assess_tasks(peer, tasks)
-    return {
-        label: Counter(
-            "waiting" if peer.home[TaskStore].is_held_by_assignee(task) else task.state
-            for task in tasks
-            if results[task.id].state == label
-        )
-        for label in ("stalled", "unknown")
-    }
 
 
 def list_progress_items(
@@ -170,14 +155,19 @@ def check_progress(identities: Iterable[tuple[str, Identity]]) -> Findings:
             yield finding_warn(f"{identity.name}: tasks", item.text, item.remedy)
 
 
-def summarize_incidents(peer: LocalPeer, tasks: Iterable[Task], since_ms: int = 0) -> list[Row]:
+def summarize_incidents(peer: LocalPeer, tasks: Iterable[Task], since_ms: int) -> list[Row]:
     """Combine the equal incidents of tasks since a Unix time, oldest first.
 
     Returns:
         Rows with the `kind`, the `machine`, an untrusted `text` that begins with the machine's
         name, the first time `at`, and the ids of the `tasks`.
     """
-    entries = [(entry, task) for task in tasks for entry in task.incidents if entry.at >= since_ms]
+    entries = [
+        (entry, task)
+        for task in tasks
+        for entry in list_incidents(peer, task)
+        if entry.at >= since_ms
+    ]
     rows: dict[tuple[str, str], Row] = {}
     for incident, task in sorted(entries, key=lambda entry: entry[0].at):
         machine = peer.short_name(incident.machine)

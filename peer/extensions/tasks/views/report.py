@@ -24,6 +24,8 @@ from peer.extensions.tasks.lifecycle.merge_records import (
 from peer.extensions.tasks.lifecycle.review_records import find_reviewed_task, list_reviews
 from peer.extensions.tasks.policy.hooks import ResultHooks
 from peer.extensions.tasks.progress.assess import assess_tasks, lacks_commits
+from peer.extensions.tasks.progress.freshness import find_commit_lag, find_record_lag, format_lag
+from peer.extensions.tasks.storage.events import EventStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.action_kinds import get_task_id
@@ -74,6 +76,7 @@ class WorkReport(JsonModel):
     """A report of the work done and the open problems since a given time.
 
     Attributes:
+        outdated: The reason why the report is not up to date, or None.
         action_items: The open problems, questions and requests, each with a suggested command.
         ready: The tasks to merge, however old. Each has an `id`, `text`, `cost`, the
             exit status of its `check`, its numbers of `files` and of `added` and `removed` lines,
@@ -97,6 +100,7 @@ class WorkReport(JsonModel):
         budgets: The state of the budgets of the whole cluster, as in `Peer.spending`.
     """
 
+    outdated: str | None
     peer: str
     since: str
     action_items: tuple[ActionItem, ...]
@@ -114,6 +118,7 @@ class WorkReport(JsonModel):
 
     def lines(self) -> Iterator[str]:
         """Yield the report as lines of text."""
+        yield from format_lag(self.outdated)
         yield from (self._format_summary(), *map(_describe_budget, self.budgets))
         urgent = [item for item in self.action_items if _is_prominent(item)]
         title = summarize_action_items(self.action_items)
@@ -331,7 +336,9 @@ def _make_item_section(title: str, items: Sequence[ActionItem], bullet: str) -> 
     return Section(title, entries, len(items) - len(entries), "peer status attention")
 
 
-def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -> WorkReport:
+def build_report(
+    peer: LocalPeer, hours: float, *, with_changes: bool = False, sync_warning: str | None = None
+) -> WorkReport:
     """Build a report of tasks, events, cost and unresolved problems.
 
     Args:
@@ -339,7 +346,9 @@ def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -
         hours: The period to cover.
         with_changes: Whether to add diff statistics and conflicts. This runs git, which a tick
             must not.
+        sync_warning: The reason why the caller could not sync the tasks first.
     """
+    lag = sync_warning or find_record_lag(peer)  # A tick may catch up after the tasks are read.
     since_ms = peer.clock.wall_ms() - round(hours * HOUR_MS)
     for hooks in list_hooks(ResultHooks) if with_changes else ():
         hooks.refresh(peer, may_move=False)
@@ -369,13 +378,15 @@ def build_report(peer: LocalPeer, hours: float, *, with_changes: bool = False) -
     # Sort before formatting, which drops the milliseconds.
     tasks.sort(key=lambda row: row["since"])
     tasks = [row | {"since": format_timestamp(row["since"])} for row in tasks]
+    row_ids = peer.home[EventStore].list_tasks_with_incidents(since_ms)
     affected = [
         task
-        for task in peer.home[TaskStore].list_with_incidents()
+        for task in map(peer.home[TaskStore].get_by_row_id, row_ids)
         if not is_hidden_task(peer, task)
     ]
     agents = tuple(summarize_turns(peer, since_ms)) if has_agents(peer) else ()
     return WorkReport(
+        outdated=lag or find_commit_lag(peer),
         agents=agents,
         incidents=tuple(summarize_incidents(peer, affected, since_ms)),
         peer=peer.name,

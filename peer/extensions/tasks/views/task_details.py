@@ -5,11 +5,11 @@ from __future__ import annotations
 from peer.extensions.tasks.git.user_repository import name_integration_branch
 from peer.extensions.tasks.lifecycle import baselines
 from peer.extensions.tasks.lifecycle.context_files import expand_note
+from peer.extensions.tasks.storage.events import EventStore
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import AgentRun, Task, get_run_engine
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import get_task_dir
-from peer.extensions.tasks.views.progress import summarize_incidents
 from peer.extensions.tasks.views.results import is_on_peer_branch
 from peer.extensions.tasks.views.tasks import name_peer
 from peer.extensions.tasks.wire.task_messages import SharedMetadata
@@ -22,7 +22,7 @@ from soma_protocol.records import project, replace
 
 
 def get_task_details(peer: LocalPeer, task: Task) -> Row:
-    """Return a task's non-default options, attempts, check, notes and result metadata."""
+    """Return a task's non-default options, attempts, events, check, notes and result metadata."""
     queue = peer.home[MergeQueueStore].find(task.code.queue)
     # Only the submitter has the branch, and the field `commit` replaces the one in the metadata.
     shared = project(
@@ -37,6 +37,7 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
     if queue is not None and is_on_peer_branch(peer, task) and not queue.state.partition:
         coordinator = name_peer(peer, queue.coordinator)
         metadata["branch"] = name_integration_branch(coordinator, queue.state.target)
+    events = peer.home[EventStore].list_latest(task, peer.address)
     return {
         "options": wire.dump_changed(task.options),
         "destination": describe_squad(peer, task.options.squad) if task.options.squad else None,
@@ -46,7 +47,16 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
         "failed_attempts": task.failed_attempts,
         "key": task.key,
         "attempts": _summarize_attempts(peer, task),
-        "incidents": summarize_incidents(peer, [task]),
+        "events": [
+            wire.dump(event)
+            | {
+                "author": peer.short_name(event.author),
+                "at": format_timestamp(event.at),
+                "machine": peer.short_name(event.machine),
+            }
+            for event in events
+        ],
+        "omitted_events": events[0].seq - 1 if events else 0,
         "check": get_check_result(task),
         "can_repair": baselines.can_repair(peer, task),
         "notes": [

@@ -9,6 +9,7 @@ from peer.extensions.tasks.lifecycle import baselines
 from peer.extensions.tasks.lifecycle.evidence import qualify_state
 from peer.extensions.tasks.lifecycle.merge_records import is_for_pull_request, is_stranded
 from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
+from peer.extensions.tasks.progress.assess import assess_progress
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.statistics import list_expired_leases
 from peer.extensions.tasks.storage.store import TaskStore
@@ -143,7 +144,9 @@ def _list_expired_leases(peer: LocalPeer) -> Iterator[ActionItem]:
         task = peer.home[TaskStore].get_by_row_id(row_id)
         if task.is_foreign or is_pool_worker(address):  # Pool workers come and go.
             continue
-        if task.state in progress and not peer.home[TaskStore].is_held_by_assignee(task):
+        if task.state == "running" and (current := assess_progress(peer, task)).is_troubled:
+            status = f"the task's progress is now {current.state}"
+        elif task.state in progress and not peer.home[TaskStore].is_held_by_assignee(task):
             runner = describe_runner(peer, task)
             status = f"{runner} {progress[task.state]}"
         elif task.state in ("open", "waiting"):

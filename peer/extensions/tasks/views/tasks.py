@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import get_args
 
 from peer.extensions.engines.selection.candidate import Candidate
@@ -13,8 +14,9 @@ from peer.extensions.tasks.lifecycle.merge_records import (
 )
 from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.extensions.tasks.lifecycle.methods import uses_agent
+from peer.extensions.tasks.lifecycle.states import ACTIVE_STATES
 from peer.extensions.tasks.policy.provenance import may_show_task
-from peer.extensions.tasks.progress.assess import assess_progress
+from peer.extensions.tasks.progress.assess import assess_progress, assess_tasks
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import (
     LOCAL_WORKERS,
@@ -169,6 +171,21 @@ def count_tasks(peer: LocalPeer, everything: bool, label: str) -> int:
     return unfinished + len(list_open_results(peer, label))
 
 
+def count_displayed_states(peer: LocalPeer, label: str = "") -> dict[str, int]:
+    """Count tasks as lists show them: as `stalled` or `unknown`, or else by displayed state."""
+    store = peer.home[TaskStore]
+    label = parse_label(label)
+    counts = Counter(store.count_by_state(label))
+    tasks = store.list_by_state(ACTIVE_STATES, label)
+    tasks += [task for task in store.list_replicas(label) if task.state not in ACTIVE_STATES]
+    results = assess_tasks(peer, tasks)
+    for task in tasks:
+        progress = results[task.id]
+        counts[task.state] -= 1
+        counts[progress.state if progress.is_troubled else get_displayed_state(peer, task)[0]] += 1
+    return dict(+counts)
+
+
 def is_hidden_task(peer: LocalPeer, task: Task) -> bool:
     """Return whether the caller is an agent, and the policy keeps a task's texts from it."""
     return peer.caller.is_agent and not may_show_task(peer, task)
@@ -183,12 +200,14 @@ def require_visible_task(peer: LocalPeer, task: Task) -> None:
         )
 
 
-def get_displayed_state(peer: LocalPeer, task: Task) -> tuple[State, str]:
+def get_displayed_state(peer: LocalPeer, task: Task) -> tuple[str, str]:
     """Return the state to show for a task, and the reason for it.
 
     An assigned task is stored as running, but it waits while its worker holds it for approval.
     An open task waits while the cluster's budget lets no agent start, or no peer offers its engine.
     """
+    if task.has_moved:
+        return "moved", task.reason
     if peer.home[TaskStore].is_held_by_assignee(task):
         name = peer.short_name(task.assignee or "")
         return "waiting", task.reason or f"has not started: {name} held it for an approval"
@@ -200,8 +219,8 @@ def get_displayed_state(peer: LocalPeer, task: Task) -> tuple[State, str]:
         if queue is not None and queue.state.baseline == "repairing":
             return "waiting", "waits for the repair of the failing check"
         return "waiting", "waits for the initial check"
-    reason = find_exhausted_reason(peer) if task.state == "open" else ""
-    if reason and uses_agent(peer, task.method):
+    needs_budget = task.state == "open" and uses_agent(peer, task.method)
+    if needs_budget and (reason := find_exhausted_reason(peer)):
         return "waiting", reason
     return task.state, task.reason
 

@@ -32,10 +32,8 @@ def _add_tasks(peer: Peer, page: Page) -> Page:
         elif item.kind in ("more_tasks", "unaccepted"):
             path = "/tasks?state=unaccepted" if item.kind == "unaccepted" else "/tasks"
             links[item] = ItemLink("", path, "Open")
-    troubled = status.details["troubled_tasks"].values()
-    troubled_count = sum(counts.get("running", 0) for counts in troubled)
     return page.with_values(
-        running_count=status.details["tasks"].get("running", 0) - troubled_count,
+        running_count=status.details["tasks"].get("running", 0),
         item_links=page.values["item_links"] | links,
         activity_paths=page.values["activity_paths"] | {"task": "/tasks/"},
     )

@@ -10,9 +10,8 @@ from typing import NamedTuple, get_args
 
 from peer.extensions.tasks.lifecycle.evidence import Evidence, derive_evidence, describe_evidence
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.models import TaskSummary
-from peer.extensions.tasks.views.tasks import select_tasks, summarize_task
+from peer.extensions.tasks.views.tasks import count_displayed_states, select_tasks, summarize_task
 from peer.extensions.tasks.web.tasks import list_targets
 from peer.extensions.tasks.wire.task_messages import ChangeStat
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES
@@ -39,6 +38,7 @@ _SECTIONS = {
     "failed": ("Failed", ("failed",)),
     "running": ("Running", ("running", "merging", "reviewing")),
     "waiting": ("Waiting", ("submitted", "open", "waiting", "scheduled")),
+    "moved": ("Moved", ("moved",)),
     "finished": (
         "Finished",
         ("done", "no_change", "merged", "taken_back", "reverted", "cancelled"),
@@ -138,9 +138,9 @@ def _filter_tasks(peer: Peer, tasks: Sequence[Task], query: TaskFilter) -> Itera
 
 def _summarize_tasks(peer: Peer, tasks: Sequence[TaskSummary]) -> str:
     """Count the active tasks, and those of the listed tasks that need the user."""
-    states = Counter(peer.home[TaskStore].count_by_state())
-    states -= Counter(task.state for task in tasks if task.progress.is_troubled)
+    states = Counter(count_displayed_states(peer.local))
     phases = Counter(map(_classify_row, tasks))
+    phases["stalled"], phases["unknown"] = states["stalled"], states["unknown"]
     running = states["running"] + states["merging"] + states["reviewing"]
     waiting = states["submitted"] + states["open"] + states["waiting"]
     waiting += sum(

@@ -39,7 +39,8 @@ from soma_protocol.wire import (
 MAX_RECORD_ATTEMPTS = 50  # A record lists the latest ones.
 MAX_RECORD_NOTES = 50  # Likewise.
 MAX_RECORD_USAGE = 100  # Likewise.
-MAX_INCIDENTS = 12  # Likewise.
+MAX_RECORD_EVENTS = 100  # Likewise.
+MAX_INCIDENTS = 12  # Of one worker on one task.
 MAX_NOTIFIERS = 16
 MAX_CHAT_MESSAGES = 100  # Telegram returns no more at once.
 MAX_LACKS = 12
@@ -406,7 +407,7 @@ class NoteRecord:
 
 @record(kw_only=True)
 class Incident:
-    """An event on a machine that affected a task. It is for display only.
+    """A problem of a worker's machine, for the coordinator to add to a task's events.
 
     Attributes:
         text: A clause that follows the machine's name.
@@ -418,6 +419,28 @@ class Incident:
     text: Line
     attempt: Counter
     at: Count
+
+
+@record(kw_only=True)
+class EventRecord:
+    """An entry in a task's list of events. It is for display only.
+
+    Attributes:
+        seq: Its position in the list, from 1.
+        author: The peer that appended it.
+        at: The Unix time in milliseconds.
+        machine: The peer that it is about.
+        text: A clause that follows that peer's name.
+    """
+
+    seq: Counter
+    term: Counter
+    author: AddressText
+    at: Count
+    attempt: Counter
+    kind: Word
+    machine: AddressText
+    text: Line
 
 
 @record(kw_only=True)
@@ -478,7 +501,7 @@ class TaskRecord(TaskProgress):
     attempts: Annotated[tuple[AttemptRecord, ...], AtMost(MAX_RECORD_ATTEMPTS)] = ()
     usage: Annotated[tuple[UsageRecord, ...], AtMost(MAX_RECORD_USAGE)] = ()
     notes: Annotated[tuple[NoteRecord, ...], AtMost(MAX_RECORD_NOTES)] = ()
-    incidents: Annotated[tuple[Incident, ...], AtMost(MAX_INCIDENTS)] = ()
+    events: Annotated[tuple[EventRecord, ...], AtMost(MAX_RECORD_EVENTS)] = ()
     code: TaskCode = TaskCode()
     queue: MergeQueueState | None = None
 

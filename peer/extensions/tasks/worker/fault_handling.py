@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 from typing import TypeVar
 
 from peer.extensions.tasks.lifecycle import faults, merge_state
-from peer.extensions.tasks.lifecycle.incidents import record_incident
+from peer.extensions.tasks.lifecycle.incidents import list_known_incidents, record_incident
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -145,14 +145,16 @@ def attribute_outcome(attempt: Attempt, outcome: AttemptOutcome) -> AttemptOutco
 
 def _has_filled_disks_before(peer: LocalPeer, task: Task) -> bool:
     """Return whether full disks follow a task, which may write where it cannot be measured."""
-    machines = [entry.machine for entry in task.incidents if entry.text == FILLED_DURING_RUN]
+    earlier = [each for each in list_known_incidents(peer, task) if each.attempt != task.attempt]
+    machines = [entry.machine for entry in earlier if entry.text == FILLED_DURING_RUN]
     return machines not in ([], [peer.address])
 
 
 def _has_used_free_runs(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task's agent has run in this attempt, and in several that had faults."""
     paid = {run.attempt for run in peer.home[TaskStore].list_runs(task)}
-    faulty = {entry.attempt for entry in task.incidents if entry.kind == "fault"} - {task.attempt}
+    incidents = list_known_incidents(peer, task)
+    faulty = {entry.attempt for entry in incidents if entry.kind == "fault"} - {task.attempt}
     return task.attempt in paid and len(paid & faulty) >= _MAX_FREE_RUNS
 
 

@@ -79,13 +79,17 @@ def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
     attempts = [(attempt["worker"], attempt["outcome"]) for attempt in task["attempts"]]
     assert attempts == [("scout", "question"), ("scout", "landed"), ("scout", "landed")]
     assert [row["id"] for row in call("status", "report")["not_ready"]] == [task_id]
+    assert call("status", "report")["outdated"] is None
     report = call("status", "report", name="scout")
     assert report["ready"] == report["not_ready"] == []
     call("task", "accept", task_id)
     assert call("task", "merge")["merged"] == [task_id]
     assert (repo / "colour").read_text() == "navy\n"
     assert call("task", "show", task_id)["merged"] is True
-    tick_until(lambda task: task["merged"], name="scout")
+    events = tick_until(lambda task: task["merged"], name="scout")["events"]
+    peer.tick_all()
+    assert call("task", "show", task_id)["events"] == events
+    assert {"question", "result", "landed", "rejected", "merged"} < {row["kind"] for row in events}
 
 
 @pytest.mark.parametrize("command", ["status", "status attention", "task show {id}", "task diff"])

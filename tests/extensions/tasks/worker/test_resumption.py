@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from peer.extensions.tasks.lifecycle.incidents import list_incidents
 from peer.extensions.tasks.worker.loop import recover_orphaned_tasks
 from peer.extensions.tasks.worker.resumption import MAX_RESUMPTIONS
 from peer.kernel.base.local_peer import LocalPeer
@@ -29,7 +30,9 @@ def test_orphaned_attempt_continues_without_a_new_assignment(options: dict[str, 
     network.run_rounds()
     task = homes.get_task(network.peers["core"], task.id)
     assert (task.state, task.attempt, task.interruptions) == ("done", 1, 0)
-    assert [incident.kind for incident in task.incidents] == ["restart"]
+    assert [incident.kind for incident in list_incidents(network.peers["core"], task)] == [
+        "restart"
+    ]
 
 
 def test_attempt_that_keeps_killing_its_worker_is_requeued() -> None:

@@ -9,10 +9,10 @@ import click
 
 from peer.extensions.tasks.commands.task import group
 from peer.extensions.tasks.operations.task import list_tasks
-from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.progress.freshness import format_lag
+from peer.extensions.tasks.views.tasks import count_displayed_states
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import build_command, print_operation_result
-from peer.kernel.base.validation import parse_label
 from peer.kernel.platform.terminal import is_terminal
 from soma_protocol.errors import UsageError
 
@@ -32,9 +32,14 @@ def _list(invocation: Invocation, *, count: bool, watch: bool, **arguments: Any)
         draw_table(TaskWatch(peer, everything=everything, label=label, limit=limit))
         return
     if count:
-        counts = peer.home[TaskStore].count_by_state(parse_label(label))
+        counts = count_displayed_states(peer, label)
         lines = [f"{number:>7}  {state}" for state, number in sorted(counts.items())]
         result = result._replace(value=counts, lines=lines or ["no tasks"])
+    notices = [line for warning in result.warnings for line in format_lag(warning)]
+    if invocation.json:
+        result = result._replace(warnings=notices)
+    else:
+        result = result._replace(lines=[*notices, *result.lines], warnings=())
     print_operation_result(invocation, result, is_query=True)
 
 
