@@ -20,9 +20,12 @@ from peer.interfaces.views.status import build_status
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row
 from soma_protocol.records import replace
+from tests.support.homes import get_epoch
 from tests.support.links import queue_forged_item
 from tests.support.peer_cli import make_network
 from tests.support.tasks.squad import STANDBYS, WORKERS, Squad
+
+pytestmark = pytest.mark.integration
 
 
 @pytest.fixture
@@ -47,11 +50,10 @@ def start_on_second(squad: Squad) -> Task:
     return next(task for task in tasks if squad.get(task).assignee == squad["second"].address)
 
 
-@pytest.mark.integration
 def test_local_task_lists_its_events_with_one_author(tmp_path: Path) -> None:
     peer = make_network(tmp_path)
-    task_id = peer("do", "hello", "--method", "echo", "--wait", "--json").json["id"]
-    task = peer("task", "show", task_id, "--json").json
+    task_id = peer("do", "hello", "--method", "echo", "--wait", "--as", "core", "--json").json["id"]
+    task = peer("task", "show", task_id, "--as", "core", "--json").json
     events = [(row["seq"], row["kind"], row["attempt"]) for row in task["events"]]
     assert events == [(1, "submitted", 0), (2, "assigned", 1), (3, "done", 1)]
     assert {row["author"] for row in task["events"]} == {task["submitter"]}
@@ -119,14 +121,19 @@ def test_long_list_counts_the_events_that_it_leaves_out(squad: Squad) -> None:
         assert (shown["omitted_events"], len(shown["events"])) == (count, MAX_RECORD_EVENTS)
 
 
-def test_list_that_ends_at_the_highest_number_can_be_continued(squad: Squad) -> None:
+@pytest.mark.parametrize("numbers", [(), (2**40,)])
+def test_list_that_is_empty_or_at_the_highest_number_can_be_continued(
+    squad: Squad, numbers: tuple[int, ...]
+) -> None:
+    """FORMAT-20."""
     task = squad.start()
     scout = squad["scout"]
     record = records.build_record(scout, squad.get(task, "scout"))
-    record = replace(record, revision=999, events=(replace(record.events[0], seq=2**40),))
-    queue_forged_item(scout, "core", TaskState(task=record, epoch=scout.home.state.epoch))
+    events = tuple(replace(record.events[0], seq=seq) for seq in numbers)
+    record = replace(record, revision=999, events=events)
+    queue_forged_item(scout, "core", TaskState(task=record, epoch=get_epoch(scout)))
     squad.tick("scout", "core")
-    assert show(squad["core"], task)["omitted_events"]
+    assert len(list_events(squad["core"], task)) == len(numbers)
     takeover.move_tasks(squad["core"], "scout", "first")
     squad.work(*STANDBYS, "core", minutes=8)
     assert show(squad["core"], task)["state"] == "done"

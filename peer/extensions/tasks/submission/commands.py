@@ -297,7 +297,7 @@ def _record_command(
     if action == "merged" and data.get("merged") is False:
         kind, text = "unmerged", "no longer has it on the user's branch"
     elif action == "merged":
-        kind, text = "merged", "has it merged into the user's branch"
+        kind, text = "merged", "reported it as merged"
     elif data.get("agent"):
         text += " through an agent"
     machine = sender.partition("/")[0] if "@" in sender else ""

@@ -10,7 +10,7 @@ import pytest
 
 from peer.extensions.tasks import TASK_KINDS
 from tests.support.homes import tasks as homes
-from tests.support.peer_cli import make_network
+from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
 from tests.support.repositories import repo, run_git
 from tests.support.tasks.cli import open_local_peer
@@ -27,10 +27,7 @@ esac
 """
 
 
-@pytest.mark.extensions("code")
-def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
-    tmp_path: Path, repo: Path
-) -> None:
+def make_painter_network(tmp_path: Path, repo: Path) -> PeerCli:
     peer = make_network(tmp_path)
     peer("squad", "add", "dev", "core", "scout")
     (tmp_path / "agent.sh").write_text(AGENT)
@@ -39,6 +36,14 @@ def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
     run_git(repo, "config", "user.name", "Kay")
     run_git(repo, "config", "user.email", "kay@example.org")
     peer.tick_all()
+    return peer
+
+
+@pytest.mark.extensions("code")
+def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
+    tmp_path: Path, repo: Path
+) -> None:
+    peer = make_painter_network(tmp_path, repo)
 
     def call(*arguments: str, name: str = "core") -> Any:
         return peer(*arguments, "--as", name, "--json").json
