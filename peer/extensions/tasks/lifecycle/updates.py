@@ -94,7 +94,7 @@ def build_report(
         micro_usd=micro_usd,
         engine=engine,
         model=model,
-        incidents=tuple(entry for entry in current.incidents if entry.machine == peer.address),
+        incidents=current.incidents,
         started_at=task.since_ms if task.state == "running" else None,
     )
 

@@ -10,7 +10,7 @@ import pytest
 
 from peer.extensions.tasks import TASK_KINDS
 from tests.support.homes import tasks as homes
-from tests.support.peer_cli import make_network
+from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
 from tests.support.repositories import repo, run_git
 from tests.support.tasks.cli import open_local_peer
@@ -27,10 +27,7 @@ esac
 """
 
 
-@pytest.mark.extensions("code")
-def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
-    tmp_path: Path, repo: Path
-) -> None:
+def make_painter_network(tmp_path: Path, repo: Path) -> PeerCli:
     peer = make_network(tmp_path)
     peer("squad", "add", "dev", "core", "scout")
     (tmp_path / "agent.sh").write_text(AGENT)
@@ -39,6 +36,14 @@ def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
     run_git(repo, "config", "user.name", "Kay")
     run_git(repo, "config", "user.email", "kay@example.org")
     peer.tick_all()
+    return peer
+
+
+@pytest.mark.extensions("code")
+def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
+    tmp_path: Path, repo: Path
+) -> None:
+    peer = make_painter_network(tmp_path, repo)
 
     def call(*arguments: str, name: str = "core") -> Any:
         return peer(*arguments, "--as", name, "--json").json
@@ -79,13 +84,17 @@ def test_remote_task_is_answered_returned_and_merged_by_its_submitter_alone(
     attempts = [(attempt["worker"], attempt["outcome"]) for attempt in task["attempts"]]
     assert attempts == [("scout", "question"), ("scout", "landed"), ("scout", "landed")]
     assert [row["id"] for row in call("status", "report")["not_ready"]] == [task_id]
+    assert call("status", "report")["outdated"] is None
     report = call("status", "report", name="scout")
     assert report["ready"] == report["not_ready"] == []
     call("task", "accept", task_id)
     assert call("task", "merge")["merged"] == [task_id]
     assert (repo / "colour").read_text() == "navy\n"
     assert call("task", "show", task_id)["merged"] is True
-    tick_until(lambda task: task["merged"], name="scout")
+    events = tick_until(lambda task: task["merged"], name="scout")["events"]
+    peer.tick_all()
+    assert call("task", "show", task_id)["events"] == events
+    assert {"question", "result", "landed", "rejected", "merged"} < {row["kind"] for row in events}
 
 
 @pytest.mark.parametrize("command", ["status", "status attention", "task show {id}", "task diff"])
