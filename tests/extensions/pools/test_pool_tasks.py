@@ -20,7 +20,6 @@ from peer.extensions.tasks.policy.blockers import find_work_blocker
 from peer.extensions.tasks.policy.notifiers import choose_notifiers
 from peer.extensions.tasks.policy.permissions import list_shared_squads
 from peer.extensions.tasks.progress.assess import assess_progress
-from peer.extensions.tasks.replication import adoption, receive
 from peer.extensions.tasks.repository.network_access import find_access_blocker
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
@@ -28,7 +27,7 @@ from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import add_task, submit_tasks
 from peer.extensions.tasks.transfer.usage import list_usage_records, receive_late_usage
-from peer.extensions.tasks.wire.task_messages import TaskEvent, UsageRecord, WorkOffer
+from peer.extensions.tasks.wire.task_messages import Assigner, TaskEvent, UsageRecord
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.interfaces.views.network import list_members
 from peer.interfaces.views.spending import collect_usage
@@ -122,7 +121,7 @@ def test_workers_settings_decide_on_a_repositorys_hosts(pool: PoolSquad) -> None
     assert find_code("b.example.org") == find_code("a.example.org", 5432) == ""
 
 
-def test_standby_adopts_a_workers_result_after_a_failover(pool: PoolSquad) -> None:
+def test_standby_uses_a_workers_result_after_a_failover(pool: PoolSquad) -> None:
     """POOL-21."""
     worker = pool.add_worker()
     task = pool.assign(worker)
@@ -131,26 +130,24 @@ def test_standby_adopts_a_workers_result_after_a_failover(pool: PoolSquad) -> No
     assert pool.get(task, "first").state == "done"
 
 
-def test_worker_cannot_invent_usage_after_a_failover(
-    pool: PoolSquad, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_worker_cannot_invent_usage_after_a_failover(pool: PoolSquad) -> None:
     """POOL-52."""
     worker, core = pool.add_worker(), pool["core"]
     task = pool.assign(worker)
     thief = pool.add_worker()
-    forged: list[TaskEvent] = []
-
-    def forge_offer(peer: LocalPeer, task: Task | None, author: str, event: TaskEvent) -> None:
-        if peer is thief:
-            offer = WorkOffer(stage="finished", term=1, attempt=1, coordinator=core.address)
-            forged.append(replace(event, action="offer", offer=offer, micro_usd=99))
-            updates.send_update(peer, author, forged[-1])
-        else:
-            adoption.answer_poll(peer, task, author, event)
-
-    monkeypatch.setitem(receive._REQUEST_HANDLERS, "poll", forge_offer)
+    forged = TaskEvent(
+        task=task.id,
+        term=2,
+        attempt=1,
+        action="result",
+        text="forged",
+        micro_usd=99,
+        assigner=Assigner(core.address, 1),
+    )
+    with thief.home.transaction():
+        updates.send_update(thief, pool["first"].address, forged)
     assert pool.work(*STANDBYS, "core", thief.name, worker.name, minutes=15) == ["paint"]
-    assert forged
+    assert pool.get(task).result == "done"
     entry = UsageRecord(worker=thief.address, attempt=1, tokens=0, micro_usd=99)
     report = TaskEvent(task=task.id, term=1, action="usage", usage=(entry,))
     with core.home.transaction():

@@ -312,7 +312,7 @@ def _list_local_limits(peer: LocalPeer, task: Task) -> list[Budget]:
     ]
 
 
-def _sum_cost(peer: LocalPeer, task: Task) -> int:
+def sum_cost(peer: LocalPeer, task: Task) -> int:
     """Return the micro-USD that a task has cost, with its subtasks and reviews."""
     return peer.home[TaskStore].sum_task_usage(task)[_MONEY] + task.origin.review_cost
 
@@ -341,7 +341,7 @@ def _compute_task_budget(peer: LocalPeer, task: Task) -> Budget:
         if task.id in (portion.task.id, portion.task.cause) and not portion.is_running
     ]
     reason = _describe_task_budget(task, format_dollars(amount))
-    return _build_budget("money", amount - _sum_cost(peer, task), portions, reason)
+    return _build_budget("money", amount - sum_cost(peer, task), portions, reason)
 
 
 def _compute_plan_budget(peer: LocalPeer, task: Task) -> Budget:
@@ -350,7 +350,7 @@ def _compute_plan_budget(peer: LocalPeer, task: Task) -> Budget:
     members = {member.id: member for member in tasks.list_by_plan(task.plan or "")}
     # The budget may have been replaced since the caller read the task.
     amount = members.get(task.id, task).options.plan_budget
-    spent = sum(_sum_cost(peer, member) for member in members.values())
+    spent = sum(sum_cost(peer, member) for member in members.values())
     portions = [
         portion
         for portion in list_portions(peer)

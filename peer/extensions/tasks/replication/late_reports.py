@@ -28,10 +28,9 @@ from peer.extensions.tasks.lifecycle import (
     transitions,
     updates,
 )
-from peer.extensions.tasks.lifecycle.incidents import record_incident
+from peer.extensions.tasks.lifecycle.incidents import receive_incidents, record_incident
 from peer.extensions.tasks.lifecycle.kept_work import KeptWork
 from peer.extensions.tasks.policy.forge_rights import restrict_for_command
-from peer.extensions.tasks.policy.permissions import list_shared_squads
 from peer.extensions.tasks.policy.stolen_keys import is_stolen_message
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.state_keys import (
@@ -76,7 +75,9 @@ from peer.kernel.mail.attachments import (
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import (
     is_pool_worker,
+    list_own_squads,
     list_squad_members,
+    list_squad_workers,
 )
 from soma_protocol.errors import MachineFaultError, NotFoundError, SomaError
 from soma_protocol.messages import Attachment, Item
@@ -223,7 +224,10 @@ def store_report(peer: LocalPeer, item: Item, report: TaskEvent) -> str | None:
     worker = item.head.author
     state = peer.home.state
     count = sum(name.endswith(f" {worker}") for name in state.list_suffixes(LATE_REPORT))
-    is_expected = peer.home[TaskStore].exists(report.task) or list_shared_squads(peer, worker)
+    is_expected = peer.home[TaskStore].exists(report.task) or any(
+        peer.short_name(worker) in list_squad_workers(peer, squad)
+        for squad in list_own_squads(peer)
+    )
     is_valid = report.action in ("start", "result") or (
         report.action == "question" and report.text.strip()
     )
@@ -391,6 +395,7 @@ def _receive_report(peer: LocalPeer, task: Task, item: Item) -> None:
             )
             usage.charge_late_entry(peer, task, total)
             usage.record_engine(peer, task, worker, report)
+            receive_incidents(peer, task, worker, report.incidents)
         if report.action != "start":
             usage.release_portions(peer, task, worker, task.term, report.attempt)
 

@@ -7,11 +7,20 @@ from typing import Literal
 
 from peer.extensions.tasks.storage.events import EventStore
 from peer.extensions.tasks.storage.results import TaskResultStore
-from peer.extensions.tasks.storage.rows import MAX_USAGE, AgentRun, Task, TaskAttempt, TaskNote
+from peer.extensions.tasks.storage.rows import (
+    MAX_USAGE,
+    AgentRun,
+    ResultMetadata,
+    Task,
+    TaskAttempt,
+    TaskNote,
+    encode_column,
+)
 from peer.extensions.tasks.storage.statistics import LEASE_EXPIRED
 from peer.extensions.tasks.wire.tasks import Lifecycle, Outcome
 from peer.kernel.storage.database import Store
 
+_IS_CURRENT = "row_id = ? AND attempt = ? AND state = 'running'"
 _SELECT_RUNS = (
     "SELECT row_id, task_row_id, attempt, engine, model, session_id, started_at, ended_at,"
     " tokens, micro_usd, reason, state, coalesce(requested_model, model) FROM agent_run"
@@ -52,6 +61,42 @@ class TaskHistory(Store):
             task.row_id,
             task.attempt,
         )
+
+    def submit_result(
+        self, task_id: str, attempt: int, result: str | None, metadata: ResultMetadata
+    ) -> bool:
+        """Save an agent's result while its attempt is still running.
+
+        Args:
+            task_id: The task's id.
+            attempt: The attempt that the agent belongs to.
+            result: The result text, which replaces a question, or None to save only metadata.
+            metadata: The result's metadata.
+
+        Returns:
+            False if that attempt has already ended.
+        """
+        sql = (
+            "UPDATE task SET result = ?1, result_metadata = ?2, question = CASE WHEN ?1 IS"
+            " NULL THEN question END WHERE id = ?3 AND attempt = ?4 AND state = 'running'"
+        )
+        return bool(self._db.write(sql, result, encode_column(metadata), task_id, attempt))
+
+    def submit_question(self, task: Task, question: str) -> bool:
+        """Save an agent's question, in place of any result, while its attempt is still running.
+
+        Returns:
+            False if that attempt has already ended.
+        """
+        sql = "UPDATE task SET question = ?, result = NULL, result_metadata = '{}'"
+        return bool(
+            self._db.write(f"{sql} WHERE {_IS_CURRENT}", question, task.row_id, task.attempt)
+        )
+
+    def withdraw_question(self, task: Task, question: str) -> None:
+        """Delete the question of a running attempt, which the user has answered in a terminal."""
+        sql = f"UPDATE task SET question = NULL WHERE {_IS_CURRENT} AND question = ?"
+        self._db.write(sql, task.row_id, task.attempt, question)
 
     def get_attempt_times(self, task: Task) -> dict[int, tuple[int | None, int | None]]:
         """Return the start and end of a task's attempts, in Unix milliseconds, by attempt."""

@@ -23,7 +23,6 @@ from peer.extensions.tasks.storage.rows import (
     LOCAL_WORKERS,
     NO_METADATA,
     UNASSIGNED,
-    ResultMetadata,
     Task,
     TaskChanges,
     encode_changes,
@@ -49,7 +48,6 @@ _SET_OPEN_DEPENDENCIES = (
 )
 _NEEDS_BASELINE = "json_extract(code, '$.needs_baseline') IS 1"
 _UNBLOCKED = "open_dependencies + awaiting_approval = 0"  # Must match the index `task_due`.
-_IS_CURRENT = "row_id = ? AND attempt = ? AND state = 'running'"
 _OPEN_LOCALLY = "state = 'open' AND assignee IS NULL"
 _FOREIGN = "(submitter <> '' OR coordinator <> '')"  # Must match the index `task_foreign`.
 # A replica changes locally only while it is assigned to a local worker.
@@ -735,42 +733,6 @@ class TaskStore(TaskHistory):
         """Return the assigned attempts whose denial was not yet reported to their coordinator."""
         where = f"{_FOREIGN} AND state = 'failed' AND coordinator <> '' AND assignee IS NULL"
         return self._select(where, cached=True)
-
-    def submit_result(
-        self, task_id: str, attempt: int, result: str | None, metadata: ResultMetadata
-    ) -> bool:
-        """Save an agent's result while its attempt is still running.
-
-        Args:
-            task_id: The task's id.
-            attempt: The attempt that the agent belongs to.
-            result: The result text, which replaces a question, or None to save only metadata.
-            metadata: The result's metadata.
-
-        Returns:
-            False if that attempt has already ended.
-        """
-        sql = (
-            "UPDATE task SET result = ?1, result_metadata = ?2, question = CASE WHEN ?1 IS"
-            " NULL THEN question END WHERE id = ?3 AND attempt = ?4 AND state = 'running'"
-        )
-        return bool(self._db.write(sql, result, encode_column(metadata), task_id, attempt))
-
-    def submit_question(self, task: Task, question: str) -> bool:
-        """Save an agent's question, in place of any result, while its attempt is still running.
-
-        Returns:
-            False if that attempt has already ended.
-        """
-        sql = "UPDATE task SET question = ?, result = NULL, result_metadata = '{}'"
-        return bool(
-            self._db.write(f"{sql} WHERE {_IS_CURRENT}", question, task.row_id, task.attempt)
-        )
-
-    def withdraw_question(self, task: Task, question: str) -> None:
-        """Delete the question of a running attempt, which the user has answered in a terminal."""
-        sql = f"UPDATE task SET question = NULL WHERE {_IS_CURRENT} AND question = ?"
-        self._db.write(sql, task.row_id, task.attempt, question)
 
     def list_ancestry(self, task: Task) -> list[Task]:
         """Return a task, followed by the task that created it, and so on up to the root."""
