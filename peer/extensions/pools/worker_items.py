@@ -7,7 +7,7 @@ from soma_protocol.messages import Body
 
 _ALLOWED_ACTIONS = frozenset(
     (
-        *("start", "hold", "output", "usage", "offer", "sync"),
+        *("start", "hold", "output", "usage", "sync"),
         *("result", "question", "error", "give-up", "refuse", "decline"),
     )
 )

@@ -10,12 +10,12 @@ import os
 from contextlib import suppress
 
 from peer.extensions.engines.settings import WORK
+from peer.extensions.tasks.dispatch.late_reports import prune_reports
 from peer.extensions.tasks.git.mirror import list_mirrors
 from peer.extensions.tasks.lifecycle.kept_work import list_kept_queues
 from peer.extensions.tasks.lifecycle.merge_records import find_pull_request, load_merge_record
 from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.extensions.tasks.policy.hooks import ResultHooks
-from peer.extensions.tasks.replication.late_reports import prune_reports
 from peer.extensions.tasks.repository.repositories import open_mirror, release_unused_commits
 from peer.extensions.tasks.repository.repository_data import prune_repository_data
 from peer.extensions.tasks.state_keys import (

@@ -8,10 +8,11 @@ import pytest
 
 from peer.extensions.code.attempts.attempt import RepositoryAttempt
 from peer.extensions.code.workspace import worktree
+from peer.extensions.tasks.dispatch import late_reports
 from peer.extensions.tasks.dispatch.assign import dispatch_pending
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.lifecycle.updates import flush_outbox
-from peer.extensions.tasks.replication import late_reports, takeover
+from peer.extensions.tasks.replication import takeover
 from peer.extensions.tasks.transfer import artifacts
 from peer.extensions.tasks.worker.loop import recover_task
 from peer.kernel.tick.phases import run_tick

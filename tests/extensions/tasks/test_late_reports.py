@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from peer.extensions.tasks.dispatch import assign
+from peer.extensions.tasks.lifecycle.incidents import list_incidents
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.progress.machines import find_absence
 from peer.extensions.tasks.replication import takeover
@@ -153,7 +154,9 @@ def test_attempt_survives_a_failover(worker: str, is_running: bool) -> None:
         scene.finish()
     assert scene.count_runs(*SURVIVORS) == 0
     scene.assert_counted_once()
-    assert {incident.kind for incident in scene.get().incidents} == {"failover"}
+    assert {incident.kind for incident in list_incidents(scene.peers["core"], scene.get())} == {
+        "failover"
+    }
 
 
 def test_attempt_that_a_reboot_has_interrupted_is_resumed_in_the_new_term() -> None:

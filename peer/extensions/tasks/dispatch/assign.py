@@ -22,7 +22,7 @@ from peer.extensions.tasks.budgets.limits import (
     list_charter_budgets,
 )
 from peer.extensions.tasks.budgets.portions import reserve_portion, set_local_portion
-from peer.extensions.tasks.dispatch import assignee, engine_offers
+from peer.extensions.tasks.dispatch import assignee, engine_offers, late_reports
 from peer.extensions.tasks.dispatch.capacity import get_local_capacity
 from peer.extensions.tasks.dispatch.eligibility import can_assign_to, is_eligible_worker, is_halted
 from peer.extensions.tasks.labels import accepts_labels
@@ -38,7 +38,6 @@ from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.extensions.tasks.policy.provenance import list_task_parties
 from peer.extensions.tasks.policy.succession import find_acting_coordinator
 from peer.extensions.tasks.policy.workers import accepts_tasks, describe_non_worker
-from peer.extensions.tasks.replication import late_reports
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task

@@ -2,7 +2,7 @@
 
 The work is kept until the task is merged or cancelled, or the work is returned to its agent. Its
 commit stays in the mirror in which it was saved, and its files in the task's folder. Work that the
-acting coordinator may lack is flagged as unreported, and `replication.late_reports` sends it.
+acting coordinator may lack is flagged as unreported, and `dispatch.late_reports` sends it.
 
 An attempt that is running when a term begins is *carried* into it (`Task.carried_term`).
 

@@ -11,11 +11,12 @@ import json
 from collections.abc import Sequence
 
 from peer.extensions.tasks.budgets.limits import await_late_usage
+from peer.extensions.tasks.dispatch import late_reports
 from peer.extensions.tasks.lifecycle import kept_work, merge_state, transitions, updates
 from peer.extensions.tasks.lifecycle.incidents import receive_incidents
 from peer.extensions.tasks.lifecycle.leases import is_lost_epoch, presume_silent
 from peer.extensions.tasks.policy import permissions
-from peer.extensions.tasks.replication import late_reports, lost_tasks, standby
+from peer.extensions.tasks.replication import lost_tasks, standby
 from peer.extensions.tasks.state_keys import INCOMPLETE_BATCHES
 from peer.extensions.tasks.storage.allowances import AllowanceStore
 from peer.extensions.tasks.storage.events import EventStore

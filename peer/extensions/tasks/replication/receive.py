@@ -4,11 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.extensions.tasks.dispatch import assignee
+from peer.extensions.tasks.dispatch import assignee, late_reports
 from peer.extensions.tasks.policy import stolen_keys
 from peer.extensions.tasks.replication import (
     coordinator,
-    late_reports,
     lost_tasks,
     replica,
     standby,

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from peer.extensions.tasks.budgets.portions import set_local_portion
-from peer.extensions.tasks.dispatch import assign
+from peer.extensions.tasks.dispatch import assign, late_reports
 from peer.extensions.tasks.dispatch.eligibility import can_assign_to
 from peer.extensions.tasks.dispatch.engine_offers import can_coordinate
 from peer.extensions.tasks.lifecycle import kept_work, leases, merge_state, updates
@@ -20,7 +20,7 @@ from peer.extensions.tasks.lifecycle.states import is_unaccepted
 from peer.extensions.tasks.policy.succession import is_eligible_standby
 from peer.extensions.tasks.policy.workers import accepts_tasks, describe_non_worker
 from peer.extensions.tasks.progress.machines import find_absence
-from peer.extensions.tasks.replication import coordinator, late_reports, replica
+from peer.extensions.tasks.replication import coordinator, replica
 from peer.extensions.tasks.repository.repositories import name_queue
 from peer.extensions.tasks.state_keys import COORDINATOR_EPOCH, RESIGNED_TERM, TASK_EPOCH
 from peer.extensions.tasks.storage.allowances import AllowanceStore

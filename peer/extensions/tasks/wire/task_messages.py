@@ -422,7 +422,7 @@ class EventRecord:
     """
 
     seq: Counter
-    term: Counter
+    term: Term
     author: AddressText
     at: Count
     attempt: Counter
