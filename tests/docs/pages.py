@@ -31,6 +31,7 @@ HIDDEN_COMMAND = re.compile(r"<!-- \$ (.+) -->")
 _VOLATILE_PATTERNS = (
     r"(?:(?<=\": )|(?<=_ms=))-?\d+(?:\.\d+)?",  # numbers in JSON and logs
     r"\d{4}-\d\d-\d\d(?:[ T]\d\d:\d\d(?::\d\d(?:\.\d+)?)?)?",  # timestamps
+    r"(?<= )\d\d:\d\d(?= )",  # the times of events
     r"\d+ (?:s|min)(?= ago\b)"  # ages, whose unit depends on the speed of the machine
     r"|\d+(?:\.\d+)?(?= (?:s|ms|min|h|bytes|kB|MB|GB|KiB|MiB|GiB|%)\b)",  # measurements
     r"[a-z2-7]{5}-[a-z2-7]{4}-[a-z2-7]{4}-[a-z2-7]{5}-[a-z2-7]{4}-[a-z2-7]{4}",  # fingerprints
