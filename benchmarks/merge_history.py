@@ -16,7 +16,7 @@ import os
 import shutil
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import chdir, closing, contextmanager
 from functools import partial
 from itertools import count
 from pathlib import Path
@@ -65,7 +65,8 @@ def run(rounds: int) -> None:
 def _open_project(earlier_tasks: int) -> Iterator[_Project]:
     with TemporaryDirectory() as home, patch.dict(os.environ, HOME=home, PEER_WORK_SANDBOX="off"):
         shop = RepositoryPeer(Path(home))
-        with closing(shop.peer.home):
+        # A search for secrets in the current directory's repository would pad both sides.
+        with closing(shop.peer.home), chdir(home):
             project = _Project(shop)
             project.merge_task(has_commit=False)
             [task] = shop.peer.home[TaskStore].list_by_state(("done",))

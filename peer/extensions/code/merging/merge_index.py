@@ -20,7 +20,7 @@ from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.lifecycle.merge_records import get_target, load_merge_record
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.state_keys import MERGE_INDEX
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.local_peer import LocalPeer
@@ -41,7 +41,7 @@ class MergeIndex:
         lines = (line.partition(" refs/heads/") for line in refs.split("\n"))
         self._heads = {branch: commit for commit, _, branch in lines if branch}
         self._branches: dict[str, _Entries] = {}
-        archived = set(peer.home[TaskStore].list_archived_ids(queue.id))
+        archived = set(peer.home[MergeQueueStore].list_archived_ids(queue.id))
         stored = json.loads(peer.home.state.get(MERGE_INDEX[queue.id]) or "{}")
         with peer.home.transaction(durable=False):  # A refresh may fail after changing records.
             peer.home.state.delete(MERGE_INDEX[queue.id])
@@ -59,7 +59,8 @@ class MergeIndex:
     def list_tasks_to_compare(self) -> list[Task]:
         """Return the queue's tasks that have no entry, each after its dependencies."""
         store = self._peer.home[TaskStore]
-        ids = set(store.list_archived_ids(self._queue.id)).difference(*self._branches.values())
+        archived = self._peer.home[MergeQueueStore].list_archived_ids(self._queue.id)
+        ids = set(archived).difference(*self._branches.values())
         tasks = {task.row_id: task for task in map(store.get, ids)}
         tasks |= {task.row_id: task for task in store.list_by_queue(self._queue.id)}
         return [tasks[row_id] for row_id in sorted(tasks)]

@@ -13,7 +13,7 @@ from peer.extensions.tasks.policy.acceptance import list_unaccepted_paths
 from peer.extensions.tasks.policy.provenance import get_calling_task
 from peer.extensions.tasks.repository.mirrors import name_mirror
 from peer.extensions.tasks.state_keys import MERGE_STAMP
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import MIRRORS
 from peer.kernel.base.local_peer import LocalPeer
@@ -46,7 +46,7 @@ def compute_stamp(peer: LocalPeer, queue: MergeQueue, read_refs: Callable[[str],
     has_mirror = os.path.isdir(
         os.path.join(peer.folder, MIRRORS, name_mirror(queue), "objects", "pack")
     )
-    archived = peer.home[TaskStore].list_archived_ids(queue.id)
+    archived = peer.home[MergeQueueStore].list_archived_ids(queue.id)
     inputs = (queue.path, queue.state.tip, read_refs(queue.path), has_mirror, tasks, archived)
     return hashlib.sha256(ascii(inputs).encode()).hexdigest()
 

@@ -184,9 +184,8 @@ def _publish_changes(peer: LocalPeer, queue_id: str) -> None:
 
 
 def _delete_merged_workspaces(peer: LocalPeer, queue: MergeQueue) -> None:
-    store = peer.home[TaskStore]
-    ids = [task.id for task in store.list_by_queue(queue.id) if task.code.merged]
-    ids += store.list_archived_ids(queue.id)
+    ids = [task.id for task in peer.home[TaskStore].list_by_queue(queue.id) if task.code.merged]
+    ids += peer.home[MergeQueueStore].list_archived_ids(queue.id)
     folders = [folder for task_id in ids if has_state(folder := get_task_dir(peer, task_id))]
     for folder in folders:
         delete_merged_files(folder)

@@ -10,6 +10,12 @@ from soma_protocol import canonical, wire
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import replace
 
+# These conditions on tasks must match the index `task_queue`.
+IN_QUEUE = "json_extract(code, '$.queue') = ?"
+ARCHIVED = (
+    "(state = 'done' AND pending_commands = '[]' AND json_extract(code, '$.merged') IS 1"
+    " AND coalesce(json_extract(code, '$.first_revision'), 0) = 0)"
+)
 _SELECT_QUEUES = "SELECT submitter, coordinator, path, state FROM merge_queue"
 
 
@@ -52,6 +58,11 @@ class MergeQueueStore(Store):
     def list_all(self) -> list[MergeQueue]:
         """Return all queues, ordered by id."""
         return [_load_queue(*row) for row in self._db.read_cached(f"{_SELECT_QUEUES} ORDER BY id")]
+
+    def list_archived_ids(self, queue_id: str) -> list[str]:
+        """Return the sorted ids of the tasks that `TaskStore.list_by_queue` leaves out."""
+        sql = f"SELECT id FROM task WHERE {IN_QUEUE} AND {ARCHIVED} = 1 ORDER BY id"
+        return [row[0] for row in self._db.read(sql, queue_id)]
 
     def put(self, queue: MergeQueue) -> None:
         """Add or replace a queue."""

@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from typing import Unpack
 
 from peer.extensions.tasks.storage.history import TaskHistory
-from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
+from peer.extensions.tasks.storage.merge_queues import ARCHIVED, IN_QUEUE, MergeQueueStore
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.private_records import PrivateRecordStore
 from peer.extensions.tasks.storage.rows import (
@@ -56,12 +56,6 @@ _FOREIGN = "(submitter <> '' OR coordinator <> '')"  # Must match the index `tas
 _CHANGES_LOCALLY = "(coordinator = '' OR assignee IS NULL)"
 # This must match the index `task_finished`.
 _FINISHED = "(state = 'done' OR state = 'failed' OR state = 'cancelled')"
-# These must match the index `task_queue`.
-_IN_QUEUE = "json_extract(code, '$.queue') = ?"
-_ARCHIVED = (
-    "(state = 'done' AND pending_commands = '[]' AND json_extract(code, '$.merged') IS 1"
-    " AND coalesce(json_extract(code, '$.first_revision'), 0) = 0)"
-)
 _HAS_LABEL = "(? = '' OR EXISTS (SELECT 1 FROM json_each(options, '$.labels') WHERE value = ?))"
 _HELD_BY_ASSIGNEE = (
     "state = 'running' AND EXISTS (SELECT 1 FROM agent_run"
@@ -453,7 +447,7 @@ class TaskStore(TaskHistory):
 
     def list_own_replicas(self, *, include_archived: bool = False) -> list[Task]:
         """Return the user's tasks that other peers coordinate, each after its dependencies."""
-        condition = f"{_FOREIGN} AND submitter = '' AND (? OR NOT {_ARCHIVED}) ORDER BY row_id"
+        condition = f"{_FOREIGN} AND submitter = '' AND (? OR NOT {ARCHIVED}) ORDER BY row_id"
         return self._select(condition, include_archived, cached=True)
 
     def count_local_active(self) -> int:
@@ -512,13 +506,8 @@ class TaskStore(TaskHistory):
 
         A merged task is *archived* once the integration branch has been rebuilt without it.
         """
-        condition = _IN_QUEUE if include_archived else f"{_IN_QUEUE} AND {_ARCHIVED} = 0"
+        condition = IN_QUEUE if include_archived else f"{IN_QUEUE} AND {ARCHIVED} = 0"
         return self._select(f"{condition} ORDER BY row_id", queue_id)
-
-    def list_archived_ids(self, queue_id: str) -> list[str]:
-        """Return the sorted ids of the tasks that `list_by_queue` leaves out."""
-        sql = f"SELECT id FROM task WHERE {_IN_QUEUE} AND {_ARCHIVED} = 1 ORDER BY id"
-        return [row[0] for row in self._db.read(sql, queue_id)]
 
     def list_handoffs(self) -> list[Task]:
         """Return the user's handoffs in any state, oldest first."""
@@ -533,7 +522,7 @@ class TaskStore(TaskHistory):
         return self._select(
             f"{_FINISHED} AND state = 'done' AND submitter = '' AND coalesce(json_extract(code,"
             " '$.queue'), json_extract(options, '$.check')) IS NOT NULL"
-            f" AND NOT ({_ARCHIVED} AND json_extract(code, '$.landed[0]') IS NOT NULL)"
+            f" AND NOT ({ARCHIVED} AND json_extract(code, '$.landed[0]') IS NOT NULL)"
             " ORDER BY row_id",
             cached=True,
         )
