@@ -67,7 +67,10 @@ def plant_tasks(trial: Trial) -> None:
             planter.send_items([kind], **given, **absent, **attempt)
             planter.item_ids[kind] = task_id
         for action in EVENT_ACTIONS:
-            planter.send_items(["task-event"], task=own.id, action=action, attempt=1, review=None)
+            planter.send_items(
+                ["task-event"], task=own.id, action=action, attempt=1, review=None, assigner=None
+            )
+        planter.send_items(["task-event"], task=own.id, action="result", attempt=1, review=None)
     trial.deliver()
 
 

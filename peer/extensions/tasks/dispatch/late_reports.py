@@ -435,7 +435,7 @@ def _apply_result(
         with peer.home.transaction():
             task = store.get_by_row_id(task.row_id)
             record_incident(
-                peer, task, "fault", f"had an earlier result that is unusable: {error}", worker
+                peer, task, "fault", "had an earlier result that could not be imported", worker
             )
             is_continued = task.attempt < task.origin.first_attempt
             if is_continued and (task.state, task.assignee) == ("running", worker):

@@ -90,7 +90,7 @@ class WorkReport(JsonModel):
             `pending_action` is the user's last command that the coordinator has not confirmed.
         open: The other tasks in the same format, with the reason for their state as `result`.
             `progress` is as in a task.
-        incidents: The failovers, adoptions, restarts, faults and limits, oldest first. Each has a
+        incidents: The failovers, restarts, faults and limits, oldest first. Each has a
             `kind`, a `machine`, an untrusted `text`, its first time `at` and its `tasks`.
         events: Other recent events.
         agents: The user's agents that have taken a turn. Each has a `name`, `last_turn_at`,
