@@ -63,7 +63,7 @@ def plant_tasks(trial: Trial) -> None:
             given |= {"submitter": author, "on": world.user.address}
             given |= {"assignee": world.user.address} if state == "running" else {}
             absent = dict.fromkeys(("queue", "code", "origin", "options.files", "commands"))
-            attempt = {"task.attempt": 1} if state == "running" else {}
+            attempt = {"task.attempt": 1} if state == "running" else {"batch": task_id}
             planter.send_items([kind], **given, **absent, **attempt)
             planter.item_ids[kind] = task_id
         for action in EVENT_ACTIONS:

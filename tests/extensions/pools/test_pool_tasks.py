@@ -182,7 +182,7 @@ def test_task_with_an_mcp_server_does_not_wait_on_a_worker(
     pool: PoolSquad, monkeypatch: pytest.MonkeyPatch, is_named: bool
 ) -> None:
     """POOL-53."""
-    for module in ("dispatch.assign", "dispatch.assignee", "progress.assess"):
+    for module in ("dispatch.eligibility", "dispatch.assignee", "progress.assess"):
         monkeypatch.setattr(
             f"peer.extensions.tasks.{module}.list_needed_keys", Mock(return_value=["docs:a"])
         )
