@@ -11,7 +11,9 @@ from peer.extensions.code.merging.rebase import rebase_queues
 from peer.extensions.tasks.lifecycle import leases
 from peer.extensions.tasks.lifecycle.incidents import list_incidents
 from peer.extensions.tasks.submission import commands
-from peer.extensions.tasks.transfer import commit_verification
+from peer.extensions.tasks.transfer import checkpoints, commit_verification
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.tick.phases import run_tick
 from tests.support.homes import tasks as homes
 from tests.support.repositories import global_config, run_git
 from tests.support.tasks.git_repositories import accept_done_tasks, shop
@@ -82,3 +84,53 @@ def test_standby_repeats_work_whose_commits_it_refuses(
     row = homes.get_task(squad.worker, task.id)
     assert (row.is_coordinated_here, row.code.landed, row.code.saved) == (True, (), None)
     assert row.state in ("waiting", "open")
+
+
+def regain_coordinator(
+    squad: RemoteSquad, first: LocalPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Let the first coordinator step down, and then replace its successor, which stays silent."""
+    squad.step(first)
+    assert not any(task.is_coordinated_here for task in homes.list_tasks(first))
+    squad.worker = first
+    lose_coordinator(squad, monkeypatch)
+
+
+@pytest.mark.parametrize("successor_steps", [0, 2])
+def test_first_coordinator_returns_and_finishes_a_chain_alone(
+    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch, successor_steps: int
+) -> None:
+    """FAILOVER-2."""
+    first = squad.coordinator
+    chain = [squad.submit("echo 0 >>log", on="scout")]
+    for number in range(1, 6):
+        chain.append(squad.submit(f"echo {number} >>log", on="", after=[chain[-1].id]))
+    squad.step(first)
+    assert homes.get_task(first, chain[0].id).state == "done"
+    lose_coordinator(squad, monkeypatch)
+    squad.step(*[squad.worker] * successor_steps)
+    assert homes.get_task(squad.worker, chain[-1].id).state != "done"
+
+    regain_coordinator(squad, first, monkeypatch)
+    squad.run_night(*chain)
+
+    accept_done_tasks(squad.submitter)
+    merge.merge_tasks(squad.submitter, ())
+    assert run_git(squad.shop.repo, "show", "main:log").split() == list("012345")
+    assert squad.shop.list_outcomes(chain[0]) == ["landed"]
+
+
+def test_coordinator_that_steps_down_before_unpacking_a_result_does_not_land_it_empty(
+    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first, second = squad.coordinator, squad.worker
+    task = squad.submit("echo a >a")
+    squad.step(first, second)
+    with monkeypatch.context() as patch:  # The successor falls silent before any checkpoint.
+        patch.setattr(checkpoints, "list_due_updates", lambda _: [])
+        patch.setattr(leases, "coordinator_lease_ms", lambda *_: 0)
+        run_tick(second)
+    regain_coordinator(squad, first, monkeypatch)
+    squad.worker = second
+    squad.run_night(task)
+    assert squad.shop.reload(task).result_metadata.changed == ("a",)

@@ -109,11 +109,17 @@ class RemoteSquad:
         self.worker = worker
         self.uploads: dict[tuple[str, str], bytes] = {}
 
-    def submit(self, text: str, *, files: Sequence[str] = (), **options: Any) -> Task:
+    def submit(
+        self, text: str, *, files: Sequence[str] = (), after: Sequence[str] = (), **options: Any
+    ) -> Task:
         """Submit a task whose agent runs the shell command `text`, by default on the worker."""
         values = {"squad": "dev", "on": "librarian", "repo": str(self.shop.repo), **options}
         task = submit.add_task(
-            self.submitter, f"RUN {text} END", options=TaskOptions(**values), files=files
+            self.submitter,
+            f"RUN {text} END",
+            options=TaskOptions(**values),
+            files=files,
+            after=after,
         )
         assign.sync_tasks(self.submitter, [task])
         self._record_uploads()

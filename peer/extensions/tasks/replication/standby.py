@@ -177,17 +177,25 @@ def record_term(peer: LocalPeer, submitter: str, task_id: str, term: int) -> Non
 def keep_own_record(peer: LocalPeer, task: Task) -> None:
     """Keep a task's state before stepping down, since the successor may never send a checkpoint."""
     entry = peer.home[StandbyStore].find(task.submitter, task.id)
-    # Commits that are still unverified must remain the claims of the peer that named them.
-    if (
-        entry
-        and entry.succession == task.succession
-        and not peer.home[TransferStore].list_claims(task.id)
-    ):
+    if entry and entry.succession == task.succession and _has_verified_work(peer, task):
         record = canonical.encode(wire.dump(build_checkpoint(peer, task, peer.address).task))
         known = load_checkpoint(peer, entry)
         if known is None or known.term < task.term:
             _save_entry(peer, entry._replace(checkpoint="", own_record=record))
             release_items(peer, entry.checkpoint)
+
+
+def _has_verified_work(peer: LocalPeer, task: Task) -> bool:
+    """Return whether all commits and results that a task has received are imported and verified.
+
+    Otherwise its record would vouch for another peer's claim, or show a result without its commits.
+    """
+    transfers = peer.home[TransferStore]
+    return not (
+        transfers.list_claims(task.id)
+        or (task.state == "merging" and transfers.find_error(task.id))
+        or any(transfer.task == task.id for transfer in transfers.list_pending())
+    )
 
 
 def load_item(peer: LocalPeer, item_id: str) -> Item:
