@@ -153,7 +153,16 @@ def test_session_attaches_only_files_that_git_would_commit(shop: RepositoryPeer)
         (shop.repo / name).write_text("private")
     (shop.repo / "link").symlink_to("../outside")
     (shop.repo / "token").write_text("ghp_" + "a1B2" * 9)
-    for name in (*private, "link", "token", ".git/config", "missing", str(shop.repo / "vault")):
+    for name in (
+        *private,
+        "link",
+        "token",
+        ".git/config",
+        "missing",
+        "./vault",
+        "vault/.",
+        str(shop.repo / "vault"),
+    ):
         call_tool(shop, "add_task", text="Read it.", attach=[name], fails=True)
     call_tool(shop, "add_task", text="Read it.", attach=["test.sh"], repo="none", fails=True)
     call_tool(shop, "add_task", text="Read it.", attach=[str(shop.repo / "test.sh")], kind="report")

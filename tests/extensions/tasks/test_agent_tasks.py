@@ -123,6 +123,18 @@ def test_turn_states_the_kind_and_attaches_only_files_of_its_directory(team: Tea
     assert (task.options.kind, task.options.files) == ("report", ("spec.md",))
 
 
+def test_turn_cannot_attach_a_login_that_its_sandbox_hides(
+    team: Team, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """ATTACH-2."""
+    directory = Path(load_agent_config(team[AGENT].home).directory)
+    (directory / "netrc").write_text("machine shop login me password swordfish")
+    (directory.parent / ".netrc").symlink_to(directory / "netrc")
+    monkeypatch.setenv("HOME", str(directory.parent))
+    add(team, "Count them", attach=["netrc"])
+    assert not list_tasks(team)
+
+
 def test_cancellation_causes_a_turn(team: Team) -> None:
     task_id = add(team, "Count the invoices")
     submit_command(team[OWNER], list_tasks(team)[0], "cancel")

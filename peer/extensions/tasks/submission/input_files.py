@@ -11,6 +11,8 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
+from peer.extensions.engines.sandbox.paths import has_prefix
+from peer.extensions.engines.sandbox.policy import list_private_paths
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.repository.uncommitted import ENVIRONMENT_FILE
 from peer.kernel.base.local_peer import LocalPeer
@@ -49,6 +51,17 @@ def read_input_files(peer: LocalPeer, root: str, paths: Sequence[str]) -> dict[s
     return contents
 
 
+def refuse_credentials(host: LocalPeer, root: str, paths: Sequence[str]) -> None:
+    """Raise UsageError if a path below `root` is a key or login that the host's sandboxes hide."""
+    # Some file systems ignore case.
+    top = os.path.realpath(root).casefold()
+    private = map(str.casefold, list_private_paths(host) if paths else ())
+    hidden = [path for path in private if has_prefix(path, [top])]
+    for path in paths:
+        if "\0" not in path and has_prefix(os.path.realpath(Path(root, path)).casefold(), hidden):
+            raise UsageError(f"{path} holds a key or a login", "do not attach it")
+
+
 def read_repository_files(peer: LocalPeer, repo: str, paths: Sequence[str]) -> dict[str, bytes]:
     """Apply `read_input_files` to a working tree, of which only committable files may be read.
 
@@ -61,6 +74,7 @@ def read_repository_files(peer: LocalPeer, repo: str, paths: Sequence[str]) -> d
     repository = UserRepository(repo) if repo else None
     if repository is None or not repository.working_tree:
         raise UsageError(f"attachments come from the task's repository, so name one; {remedy}")
+    refuse_credentials(peer, repository.working_tree, paths)
     contents = read_input_files(peer, repository.working_tree, paths)
     # The working tree has the plain text of a file that a filter such as git-crypt encrypts.
     filtered = repository.list_filtered_paths(paths)

@@ -26,7 +26,7 @@ from peer.extensions.tasks.policy.provenance import list_involved_peers
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.submission.input_files import read_input_files
+from peer.extensions.tasks.submission.input_files import read_input_files, refuse_credentials
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import submit_tasks
@@ -324,7 +324,9 @@ def _submit(
             "a steward would approve this task without seeing its attachments",
             "put their content into the text",
         )
-    files = read_input_files(agent, load_agent_config(agent.home).directory, attach)
+    directory = load_agent_config(agent.home).directory
+    refuse_credentials(host, directory, attach)
+    files = read_input_files(agent, directory, attach)
 
     def await_end(task: Task) -> None:
         cause = Cause("task", task.id, "awaited", agent.clock.wall_ms())
