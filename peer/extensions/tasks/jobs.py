@@ -5,7 +5,7 @@ from __future__ import annotations
 from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.state_keys import ENGINES_STAMP
 from peer.extensions.tasks.hooks import TaskHooks
-from peer.extensions.tasks.state_keys import CAPACITY, UNREPORTED_WORK
+from peer.extensions.tasks.state_keys import CAPACITY, LATE_REPORT, UNREPORTED_WORK
 from peer.extensions.tasks.storage.statistics import has_any_task, has_task_work, list_task_roles
 from peer.extensions.tasks.storage.worker_files import list_open_workspaces
 from peer.kernel.base.agent_config import is_agent_home
@@ -106,6 +106,7 @@ def _start_worker(tick: Tick) -> None:
     if (
         has_task_work(peer.home.db)
         or any(peer.home.state.list_suffixes(UNREPORTED_WORK))
+        or any(peer.home.state.list_suffixes(LATE_REPORT))
         or list_open_workspaces(peer)
         or any(hooks.needs_worker(peer) for hooks in list_hooks(TaskHooks))
     ):

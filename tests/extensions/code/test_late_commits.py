@@ -8,17 +8,21 @@ import pytest
 
 from peer.extensions.code.attempts.attempt import RepositoryAttempt
 from peer.extensions.code.workspace import worktree
+from peer.extensions.tasks import jobs
+from peer.extensions.tasks.dispatch import launcher
 from peer.extensions.tasks.dispatch.assign import dispatch_pending
+from peer.extensions.tasks.git.bundles import parse_bundle
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.lifecycle.updates import flush_outbox
 from peer.extensions.tasks.replication import late_reports, takeover
+from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import artifacts
 from peer.extensions.tasks.worker.loop import recover_task
 from peer.kernel.tick.phases import run_tick
 from tests.support.homes import tasks as homes
 from tests.support.repositories import global_config
 from tests.support.tasks.git_repositories import shop
-from tests.support.tasks.transfers import RemoteSquad, squad
+from tests.support.tasks.transfers import RemoteSquad, bundle_commits, commit_in_clone, squad
 
 __all__ = ["global_config", "shop", "squad"]
 
@@ -104,3 +108,42 @@ def test_repetition_stops_only_for_a_result_that_was_imported(
     flush_outbox(squad.worker, dispatch_pending(squad.worker))
     squad.step(squad.submitter)
     assert squad.shop.list_outcomes(task) == [None if is_damaged else "landed"]
+
+
+@pytest.mark.integration
+def test_review_of_a_late_result_shows_the_change_that_would_land(
+    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """LATE-4. Git follows the rename in the forged base, and so changes the original file."""
+    squad.shop.commit_files({"login": "ask for the password\n"})
+    task = squad.submit("echo 1 >first", review=True)
+    squad.step(squad.coordinator, squad.worker)
+    clone = commit_in_clone(squad.shop.repo, "mv login example", "echo or do not >>example")
+    bundle = parse_bundle(bundle_commits(clone, "HEAD~2..HEAD"))
+    monkeypatch.setattr(late_reports, "_build_bundle", lambda *_: bundle)
+    takeover.move_tasks(squad.submitter, "scout", "core")
+    squad.step(*(squad.worker, squad.submitter) * 2)
+    assert squad.shop.reload(task).state == "review"
+    assert "login" in squad.shop.cli("task", "diff", task.id, "--as", "core").stdout.split()
+    commands.submit_command(squad.submitter, squad.shop.reload(task), "accept")
+    squad.step(squad.submitter)
+    current = squad.shop.reload(task)
+    assert (current.state, current.result_metadata.changed) == ("done", ("login",))
+
+
+@pytest.mark.integration
+def test_report_on_a_settled_task_starts_a_worker_that_releases_it(
+    squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    task = squad.submit("echo 1 >first", review=True)
+    squad.run_night(task, state="review")
+    takeover.move_tasks(squad.submitter, "scout", "core")
+    run_tick(squad.worker)
+    flush_outbox(squad.worker, dispatch_pending(squad.worker))
+    artifacts.unpack_all(squad.submitter)
+    dispatch_pending(squad.submitter)
+    monkeypatch.setattr(launcher, "start_worker", dispatch_pending)
+    run_tick(squad.submitter)
+    assert late_reports.has_due_reports(squad.submitter)
+    jobs._start_worker(Mock(peer=squad.submitter))
+    assert not late_reports.has_due_reports(squad.submitter)

@@ -47,6 +47,8 @@ def list_candidates(
 
 def _needs_own_batch(task: Task) -> bool:
     """Return whether a result is likely to fail a batch, or is compared with a base of its own."""
+    if merge_state.needs_rebase_for_review(task):
+        return True
     check = task.result_metadata.check
     return bool(task.code.landed or task.code.failed_checks or (check and check.base_status))
 

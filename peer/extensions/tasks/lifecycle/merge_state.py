@@ -472,6 +472,8 @@ def record_landing(
     changes: dict[str, Any] = {"conflicts": 0, "failed_checks": 0, "needs_baseline": False}
     review_event = task.options.review_event
     if review_event and is_review_due(task):
+        if queue is not None and needs_rebase_for_review(task):
+            changes |= {"saved": commit, "base": queue.state.tip}
         return _apply_event(peer, _update_code(peer, current, **changes), review_event, **columns)
     if commit is not None and len(code.landed) >= MAX_LANDED_COMMITS:
         reason = f"a task can have at most {MAX_LANDED_COMMITS} commits; submit a new one"
@@ -493,6 +495,14 @@ def record_landing(
     is_done = _apply_event(peer, current, "done" if commit is None else "landed", **columns)
     credit_verified_result(peer, current)
     return is_done
+
+
+def needs_rebase_for_review(task: Task) -> bool:
+    """Return whether a result that is due for review has a base which this peer did not assign.
+
+    Its worker may have forged that base, so only the commit on the tip shows what would land.
+    """
+    return is_review_due(task) and task.code.base is None
 
 
 def is_review_due(task: Task) -> bool:
