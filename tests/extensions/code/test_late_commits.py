@@ -8,7 +8,6 @@ import pytest
 
 from peer.extensions.code.attempts.attempt import RepositoryAttempt
 from peer.extensions.code.workspace import worktree
-from peer.extensions.tasks import jobs
 from peer.extensions.tasks.dispatch import launcher
 from peer.extensions.tasks.dispatch.assign import dispatch_pending
 from peer.extensions.tasks.git.bundles import parse_bundle
@@ -19,6 +18,7 @@ from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import artifacts
 from peer.extensions.tasks.worker.loop import recover_task
 from peer.kernel.tick.phases import run_tick
+from peer.service.ticks.runner import run_monitored_tick
 from tests.support.homes import tasks as homes
 from tests.support.repositories import global_config
 from tests.support.tasks.git_repositories import shop
@@ -145,5 +145,5 @@ def test_report_on_a_settled_task_starts_a_worker_that_releases_it(
     monkeypatch.setattr(launcher, "start_worker", dispatch_pending)
     run_tick(squad.submitter)
     assert late_reports.has_due_reports(squad.submitter)
-    jobs._start_worker(Mock(peer=squad.submitter))
+    run_monitored_tick(squad.submitter)
     assert not late_reports.has_due_reports(squad.submitter)
