@@ -34,7 +34,9 @@ def list_allowance_usage(peer: LocalPeer, task: Task) -> tuple[AllowanceUsage, .
     task_ids = [*(subtask.id for subtask in subtasks if subtask.origin.review_of), task.id]
     totals = peer.home[AllowanceStore].sum_spent_by_task(allowance, task_ids[-MAX_RECORD_USAGE:])
     return tuple(
-        AllowanceUsage(task=task_id, opened_at=allowance.terms.opened_at, tokens=tokens, micro_usd=micro_usd)
+        AllowanceUsage(
+            task=task_id, opened_at=allowance.terms.opened_at, tokens=tokens, micro_usd=micro_usd
+        )
         for task_id, (tokens, micro_usd) in totals.items()
         if tokens or micro_usd
     )
