@@ -177,10 +177,10 @@ def test_late_usage_reaches_the_standby_while_the_submitter_sleeps(
 ) -> None:
     """FAILOVER-6."""
     night = Night(kind, tmp_path)
-    worker = night.spend_unreported()
-    night.tick("core", *(name for name in STANDBYS if name != worker), minutes=12)
-    night.tick(*WORKERS, minutes=3)
-    night.spend(*WORKERS)
+    night.end_attempts(AttemptOutcome(error="crashed"), "first")  # Only scout gets the report.
+    night.tick("core", "second", minutes=12)
+    night.tick("scout", "second", minutes=3)
+    night.spend("second", "scout")
     assert night.cost == night.limit
 
 
