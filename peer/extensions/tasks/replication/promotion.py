@@ -129,7 +129,8 @@ def _accept_entry(
     # They count as authors of the work, and step down when they return.
     for address in sorted(set(earlier) - {peer.address}):
         peer.home[TaskSyncStore].subscribe(task.row_id, address)
-        presume_silent(peer, address)
+    for rank in succession.ranks[: term - succession.term]:  # Each has failed, or missed its turn.
+        presume_silent(peer, rank.address)
     takeover.announce_term(peer, task, peer.address, term)
     record_incident(peer, task, "failover", f"took over because {reason}")
     for command in submission.commands:

@@ -14,6 +14,7 @@ from peer.extensions.tasks.replication import (
     successors,
     takeover,
 )
+from peer.extensions.tasks.state_keys import PRESUMED_SILENT_AT
 from peer.extensions.tasks.storage.rows import LOCAL_PEER, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
@@ -139,6 +140,8 @@ def _refuse_message(peer: LocalPeer, item: Item, reason: str) -> None:
 def _receive_event(peer: LocalPeer, item: Item, event: TaskEvent) -> str | None:
     author = item.head.author
     task = peer.home[TaskStore].get(event.task) if peer.home[TaskStore].exists(event.task) else None
+    if event.assigner is not None or event.action == "usage":  # A replaced peer is alive after all.
+        peer.home.state.delete(PRESUMED_SILENT_AT[author])
     if event.assigner is not None:
         return late_reports.store_report(peer, item, event)
     if task is not None and event.action in coordinator.WORKER_ACTIONS:
