@@ -60,9 +60,9 @@ _Preparer = Callable[[LocalPeer, NewTask], PreparedTasks]
     cls=TextCommand,
     callers=("agent",),
     examples=[
-        'peer do "audit all plans for stale version numbers"',
+        'peer do --kind report "audit all plans for stale version numbers"',
         "peer do --plan plan.toml --attach spec.md --squad dev",
-        'peer do --wait --attach page.py "which inputs does this module reject?"',
+        'peer do --kind report --attach page.py "which inputs does it reject?"',
         'peer do --wait --kind report --uncommitted --engine codex "review my change"',
         'peer do "sleep 5 seconds"',
         'peer do --repo ./shop --check "make test" "fix the failing tests"',

@@ -158,11 +158,6 @@ class TaskMirror:
         with self._lock():
             self.git.fetch(staging.path, refspecs if owner_id else commits)
 
-    def fetch_from_mirror(self, other: TaskMirror, commit: str) -> None:
-        """Copy a commit of a local attempt from the mirror for its former coordinator."""
-        with self._lock():
-            self.git.fetch(other.path, commit)
-
     def has_full_history(self, commit: str) -> bool:
         """Return whether all ancestors of a commit are present."""
         roots = self.git.run("rev-list", "--max-parents=0", commit).split()
