@@ -384,7 +384,7 @@ def _receive_report(peer: LocalPeer, task: Task, item: Item) -> None:
             and _may_continue(peer, task, worker, report.attempt)
         ):
             _continue_remote_attempt(peer, task, worker, report.attempt)
-        elif task.term > 1 and not is_known:  # The record stops an attempt that is not wanted.
+        elif task.term > 1:  # The record stops an attempt that is not wanted.
             peer.home[TaskSyncStore].subscribe(task.row_id, worker)
         if task.term > 1 or is_known:
             total = UsageRecord(

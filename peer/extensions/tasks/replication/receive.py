@@ -95,8 +95,11 @@ def _route_message(peer: LocalPeer, item: Item) -> str | None:
 
 def _receive_copy(peer: LocalPeer, item: Item, body: TaskSubmission | TaskState) -> str | None:
     """Keep a message for a later term, and apply the commands that were sent to an earlier one."""
-    if (problem := standby.store_message(peer, item, body)) or isinstance(body, TaskState):
+    if problem := standby.store_message(peer, item, body):
         return problem
+    if isinstance(body, TaskState):
+        replica.stop_cancelled_attempt(peer, body.task, item.head.author)
+        return None
     store = peer.home[TaskStore]
     for command in body.commands if store.is_coordinated_here(body.task.id) else ():
         task = store.get(body.task.id)

@@ -333,6 +333,17 @@ def _follow_coordinator(
         abandon_task(peer, task, coordinator, term, reason)
 
 
+def stop_cancelled_attempt(peer: LocalPeer, checkpoint: TaskRecord, author: str) -> None:
+    """Stop a carried attempt that its coordinator may not know of, if its task was cancelled."""
+    if checkpoint.state != "cancelled" or not peer.home[TaskStore].exists(checkpoint.id):
+        return
+    task = peer.home[TaskStore].get(checkpoint.id)
+    is_current = (task.coordinator, task.term) == (author, checkpoint.term)
+    if task.is_foreign and task.carried_term and is_current:
+        assignee.report_stopped_attempt(peer, task)
+        abandon_task(peer, task, author, task.term, "it was cancelled")
+
+
 def abandon_task(peer: LocalPeer, task: Task, coordinator: str, term: int, reason: str) -> None:
     """Stop all work on another peer's task until a new coordinator sends its record.
 

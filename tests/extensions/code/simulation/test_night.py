@@ -73,9 +73,16 @@ def test_nights_that_once_failed(seed: int) -> None:
 
 
 @pytest.mark.integration
-def test_coordinators_take_turns_despite_a_forger() -> None:
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(1, id="attempt resumed during a rebuild"),
+        pytest.param(50, id="cancellation in a checkpoint"),
+    ],
+)
+def test_coordinators_take_turns_despite_a_forger(seed: int) -> None:
     """FAILOVER-1, FAILOVER-2."""
-    result = run_simulation(Plan(load_scenario("relay"), 1))
+    result = run_simulation(Plan(load_scenario("relay"), seed))
     assert not result.violations
     assert result.totals["forged_task_messages"]
 

@@ -90,7 +90,8 @@ class FencingChecker(Checker):
     - A worker's event counts only for the term, the attempt and the worker in the coordinator's
       row. A command counts only in the row's term.
     - A record counts only if it comes from the row's coordinator, in its term, with a later
-      `revision`, or from the standby that owns a later term. A checkpoint changes no task.
+      `revision`, or from the standby that owns a later term. A checkpoint changes no task,
+      except that a cancellation stops a local attempt.
     - No two peers coordinate a task in the same term.
     - A peer assigns attempts of another peer's task only in the epoch in which it got that term.
     """
@@ -129,7 +130,8 @@ class FencingChecker(Checker):
             if body.task.term > row.term and (succession := body.task.origin.succession):
                 rank = (body.task.term - succession.term) % len(succession.ranks)
                 is_current = author == succession.ranks[rank].address
-            is_current = is_current and not body.is_checkpoint
+            is_stop = body.task.state == "cancelled" and row.assignee is None
+            is_current = is_current and (is_stop or not body.is_checkpoint)
             return "" if is_current else f"a record of {author} in term {body.task.term}"
         is_current = not row.coordinator and body.term == row.term
         if body.action in _WORKER_ACTIONS:
