@@ -182,7 +182,7 @@ def _start_agent(world: World, instance: Instance, peer: LocalPeer, task: Task) 
 
 
 def _draw_outcome(world: World, peer: LocalPeer, task: Task) -> AttemptOutcome:
-    lease_id = task.lease_id
+    lease_id = task._replace(term=task.carried_term or task.term).lease_id
     if not world.quiet and world.make_rng("fails", lease_id, peer.name).roll_permille(
         FAILURE_PERMILLE
     ):

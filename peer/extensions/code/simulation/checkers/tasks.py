@@ -164,11 +164,7 @@ class TaskChecker(Checker):
         store = instance.home[TaskStore]
         attempts = store.list_attempts(store.get(row.id))
         is_expired = (int(attempt), worker, "lease_expired") in attempts
-        # An attempt that was resumed after a crash names the term into which it was carried.
-        is_carried = int(attempt) < store.get(row.id).origin.first_attempt
-        return (int(term) < row.term or is_expired or is_carried) and attempts[-1].worker == (
-            worker or ""
-        )
+        return (int(term) < row.term or is_expired) and attempts[-1].worker == (worker or "")
 
     def _check_lease_expiry(self, instance: Instance, lease_id: str, worker: str) -> None:
         """Fail if a lease expired although a recent, visible heartbeat renewed it."""
