@@ -282,3 +282,11 @@ def test_hostile_worker_cannot_take_a_task_back_with_further_reports(action: str
     scene.tick("kay")
     forge_report(scene, "librarian", "kay", action, 5)
     assert (scene.get("kay").attempt, scene.get("kay").result) == (2, None)
+
+
+def test_coordinator_without_a_schedule_replaces_a_dead_worker_within_an_hour() -> None:
+    scene = Scene()
+    scout = scene.peers["scout"]
+    scout.next_tick_ms = 6 * 3_600_000
+    scene.network.run_rounds(10, hours=0.1, only=("scout",))
+    assert homes.list_attempts(scout, scene.get("scout"))[0].outcome == "lease_expired"

@@ -5,7 +5,9 @@ from __future__ import annotations
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.lifecycle.incidents import record_incident
 from peer.extensions.tasks.lifecycle.leases import (
+    HEARTBEATS_PER_LEASE,
     MIN_OFFLINE_WORK_MS,
+    coordinator_lease_ms,
     get_advertised_capacity,
     has_left,
     lease_duration_ms,
@@ -14,6 +16,7 @@ from peer.extensions.tasks.lifecycle.leases import (
     update_ages,
 )
 from peer.extensions.tasks.state_keys import WORKER_LEASE_AGES
+from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.tasks import SHELL
 from peer.kernel.base.local_peer import LocalPeer
@@ -31,14 +34,15 @@ def expire_leases(peer: LocalPeer) -> list[str]:
         # A live worker cannot list its leases while the cluster key is being replaced (HB-10).
         is_held |= neighbour is not None and neighbour.is_work_unknown
         renewals[task.lease_id] = (neighbour, is_held)
-    ages = update_ages(peer, WORKER_LEASE_AGES, renewals) if tasks else {}
+    durations_ms = {task.lease_id: _compute_lease_ms(peer, task) for task in tasks}
+    # A machine that ticks rarely or wakes up has to see the silence several times.
+    steps_ms = {name: duration // HEARTBEATS_PER_LEASE for name, duration in durations_ms.items()}
+    ages = update_ages(peer, WORKER_LEASE_AGES, renewals, steps_ms) if tasks else {}
     reports = []
     for task in tasks:
         name = peer.short_name(task.assignee or "")
         age_ms = ages[task.lease_id]
-        lease_ms = lease_duration_ms(peer, neighbours.get(name), name)
-        if task.options.on or task.method == SHELL:  # No other peer could, or should, start sooner.
-            lease_ms = max(lease_ms, MIN_OFFLINE_WORK_MS)
+        lease_ms = durations_ms[task.lease_id]
         reason = f"{name} did not renew its lease for {age_ms // 60_000} minutes"
         if has_left(peer, task.assignee or ""):
             reason = f"{name} has left"
@@ -55,3 +59,13 @@ def expire_leases(peer: LocalPeer) -> list[str]:
                 store.mark_lease_expired(task)
                 reports.append(f"task {task.id[:8]} will be reassigned: {reason}")
     return reports
+
+
+def _compute_lease_ms(peer: LocalPeer, task: Task) -> int:
+    """Return how long a task's worker may be silent, which is usually as long as a coordinator."""
+    name = peer.short_name(task.assignee or "")
+    if task.options.on or task.method == SHELL:  # No other peer could, or should, start sooner.
+        return max(
+            lease_duration_ms(peer, peer.home.neighbours.all().get(name), name), MIN_OFFLINE_WORK_MS
+        )
+    return coordinator_lease_ms(peer, task.assignee or "")
