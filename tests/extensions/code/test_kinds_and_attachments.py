@@ -120,7 +120,7 @@ def test_night_from_an_untracked_specification_arrives_as_commits(
     shop.cli("config", "set", "work.normal", "hand", "--as", "core")
     (shop.repo / "spec.md").write_text("right\n")
     tasks = [{"name": "price", "text": "Implement spec.md.", "engine": "hand"}]
-    call_tool(shop, "submit_plan", tasks=tasks, attach=["spec.md"])
+    call_tool(shop, "submit_plan", tasks=tasks, attach="spec.md")
     shop.run_until_idle(IMPLEMENT)
     assert_merge_commits_the_price(shop)
 
@@ -163,9 +163,9 @@ def test_session_attaches_only_files_that_git_would_commit(shop: RepositoryPeer)
         "vault/.",
         str(shop.repo / "vault"),
     ):
-        call_tool(shop, "add_task", text="Read it.", attach=[name], fails=True)
-    call_tool(shop, "add_task", text="Read it.", attach=["test.sh"], repo="none", fails=True)
-    call_tool(shop, "add_task", text="Read it.", attach=[str(shop.repo / "test.sh")], kind="report")
+        call_tool(shop, "add_task", text="Read it.", attach=name, fails=True)
+    call_tool(shop, "add_task", text="Read it.", attach="test.sh", repo="none", fails=True)
+    call_tool(shop, "add_task", text="Read it.", attach=str(shop.repo / "test.sh"), kind="report")
     [task] = run(shop, "task", "list", "--all")
     options = run(shop, "task", "show", task["id"])["options"]
     assert (options["kind"], options["files"]) == ("report", ["test.sh"])
@@ -183,10 +183,8 @@ def test_task_attaches_only_files_of_its_directory_to_a_subtask(
 
     async def scenario() -> None:
         async with connect_mcp(shop.cli, "core") as agent:
-            await agent(
-                "add_task", text="Read it.", attach=[str(shop.repo / "test.sh")], fails=True
-            )
-            await agent("add_task", text="Read it.", attach=["notes.md"])
+            await agent("add_task", text="Read it.", attach=str(shop.repo / "test.sh"), fails=True)
+            await agent("add_task", text="Read it.", attach="notes.md")
 
     with monkeypatch.context() as patch:
         patch.setenv("PEER_TASK", format_attempt_id(shop.peer, parent))

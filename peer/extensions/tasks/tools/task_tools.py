@@ -320,18 +320,18 @@ class AttemptTools:
         *,
         engine: str = "",
         model: str = "",
-        attach: tuple[str, ...] = (),
+        attach: str = "",
     ) -> Iterator[str]:
         """Submit a background task for another agent, which sees only this text.
 
         `after`: IDs of tasks to wait for; it gets their results. `method`: a skill, or empty. `on`:
         a peer to run it. `squad`: a squad to run it. `engine`, `model`: a program, such as codex,
-        and its model. `attach`: files of your directory for it to read. Repeating a call adds no
+        and its model. `attach`: your files for it to read, one per line. Repeating a call adds no
         second task.
         """
         parent = self.task
         directory = locate_working_directory(peer.local, parent) if attach else ""
-        files = read_input_files(peer.local, directory, attach)
+        files = read_input_files(peer.local, directory, attach.splitlines())
         hashes = [hashlib.sha256(content).hexdigest() for content in files.values()]
         arguments = (text, after, method, on, squad, engine, model, *files, *hashes)
         digest = hashlib.sha256("\0".join(arguments).encode()).hexdigest()

@@ -91,7 +91,7 @@ class TaskController:
         text: str,
         *,
         kind: TaskKind = "change",
-        attach: tuple[str, ...] = (),
+        attach: str = "",
         on: str = "",
         squad: str = "",
         engine: str = "",
@@ -104,7 +104,7 @@ class TaskController:
     ) -> Iterator[str]:
         """Give work to a background agent, which sees only `text` and your last commit.
 
-        kind: report for a review or answer. attach: files to read.
+        kind: report for a review or answer. attach: files to read, one per line.
         on: a machine; default: your user's workers, else here. engine: claude, codex, etc.
         uncommitted: start from the working tree. repo: "none", or "." to send it to a teammate.
         check: a command besides the project's tests. after: task IDs. plan: only draft a plan for
@@ -124,14 +124,16 @@ class TaskController:
             peer.local, options, repo, runs_agent=plan or method == AGENT
         )
         dependencies = tuple(after.lower().replace(",", " ").split())
-        return self._submit(peer, NewTask(text, method, options, after=dependencies), attach, notes)
+        return self._submit(
+            peer, NewTask(text, method, options, after=dependencies), attach.splitlines(), notes
+        )
 
     def submit_plan(
         self,
         peer: Peer,
         tasks: list[PlannedTask],
         *,
-        attach: tuple[str, ...] = (),
+        attach: str = "",
         on: str = "",
         squad: str = "",
         uncommitted: bool = False,
@@ -143,7 +145,9 @@ class TaskController:
         """
         options = TaskOptions(on=on, squad=squad, uncommitted=uncommitted)
         options, notes = self._complete_options(peer.local, options, os.curdir, runs_agent=True)
-        return self._submit(peer, _build_plan(peer.local, tasks, options), attach, notes)
+        return self._submit(
+            peer, _build_plan(peer.local, tasks, options), attach.splitlines(), notes
+        )
 
     def update_task(
         self,
