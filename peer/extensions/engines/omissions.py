@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 
 from peer.interfaces.formatting.output import sanitize_line
+from soma_protocol.records import record
+from soma_protocol.wire import Text
 
 
-@dataclass(frozen=True, slots=True)
+@record
 class Omission:
     """One thing that was not run, imported, exported or merged.
 
@@ -18,9 +19,9 @@ class Omission:
         reason: Why it was left out, and how to include it if that is possible.
     """
 
-    kind: str
-    subject: str
-    reason: str
+    kind: Text
+    subject: Text
+    reason: Text
 
 
 def format_omissions(omissions: Iterable[Omission]) -> Iterator[str]:

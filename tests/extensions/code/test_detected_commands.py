@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from peer.extensions.code.merging import gate
-from peer.extensions.code.submission.initialize import initialize_repository
+from peer.extensions.code.submission.initialize import Initializer
 from peer.extensions.engines.git.command import Git
 from peer.extensions.tasks.repository import detection
 from peer.extensions.tasks.repository.repo_config import read_repository_config
@@ -23,7 +23,8 @@ __all__ = ["shop"]
 
 CARGO = """#!/bin/sh
 touch Cargo.lock
-[ "$1" = fetch ] || { mkdir -p target; touch target/app; [ ! -f broken ]; }
+[ "$1" = fetch ] || { mkdir -p target; touch target/app; [ ! -f broken ]; } || exit
+[ "$1" = fetch ] || ! grep -rqs '[(<]' src  # It rejects broken code, as a compiler would.
 """
 
 
@@ -92,10 +93,10 @@ def test_init_keeps_existing_text_and_tries_an_uncommitted_correction(shop: Repo
     shop.commit_files({"broken": "", ".peer.toml": "timeout = 5"})
     path = shop.repo / ".peer.toml"
     assert initialize(shop, 1).json["outcome"] == "failed"
-    corrected = path.read_text().replace("cargo test", "true")
+    corrected = path.read_text().replace("cargo test", "rm broken; cargo test")
     assert corrected.startswith("timeout = 5\n")
     path.write_text(corrected)
-    assert initialize(shop).json["check"] == "true"
+    assert initialize(shop).json["check"] == "rm broken; cargo test"
     assert path.read_text() == corrected
 
 
@@ -103,7 +104,7 @@ def test_init_does_not_try_a_missing_program(
     shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(detection, "is_installed", lambda name: False)
-    assert initialize_repository(shop.peer, str(shop.repo), print).trial.outcome == "not_tried"
+    assert Initializer(shop.peer, str(shop.repo), print).try_commands().trial.outcome == "not_tried"
 
 
 def test_init_refuses_an_agent_and_a_link(shop: RepositoryPeer) -> None:

@@ -9,6 +9,9 @@ from peer.extensions.code.attempts.commit_proposal import describe_commit_style
 from peer.extensions.code.workspace.checks import build_task_check_script
 from peer.extensions.code.workspace.setup import list_excluded_paths
 from peer.extensions.code.workspace.worktree import PreparedWorkspace
+from peer.extensions.engines.omissions import format_omissions
+from peer.extensions.tasks.repository.detection import list_omissions
+from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.worker.attempt import Attempt
@@ -66,6 +69,7 @@ _UNMARKED_CONFLICTS = (
     " path became a directory has a name with `~`. Decide what each should be, and say so in your"
     " result."
 )
+_MAX_LISTED_OMISSIONS = 50
 _MAX_LISTED_PATHS = 20
 _MAX_LISTED_CONFLICTS = 100
 
@@ -121,6 +125,12 @@ def describe_commands(attempt: Attempt) -> Iterator[str]:
     checks = [command for command in (config.check, task_check) if command]
     if checks and queue:
         yield _FRESH_CHECKOUT
+    if queue and (
+        omissions := list_omissions(open_mirror(attempt.peer, queue).git, queue.state.root, config)
+    ):
+        heading = "No check runs the following. Try those that test or build your change yourself:"
+        listing = "\n".join(format_omissions(omissions[:_MAX_LISTED_OMISSIONS]))
+        yield f"{heading}\n{quote_untrusted(listing)}"
     for command in checks:
         heading = "Your work is complete only when this command succeeds:"
         if is_uncommitted and command != task_check:

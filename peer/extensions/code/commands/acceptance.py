@@ -70,7 +70,7 @@ def ask_about_findings(
 
 def _confirm_finding(peer: LocalPeer, finding: Finding) -> bool:
     if not finding.path:
-        detail = " (no check has run on this result)" if finding.reason == "unchecked" else ""
+        detail = " (no check covers this change)" if finding.reason == "unchecked" else ""
         if paths := list_changed_tests(peer.home[TaskStore].get(finding.task)):
             names = output.sanitize_line(format_paths(paths))
             output.print_line(f"Changed tests or their setup: {names}", err=True)

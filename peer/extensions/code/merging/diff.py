@@ -36,9 +36,14 @@ from peer.extensions.code.merging.unmerged import (
 )
 from peer.extensions.code.verification.check_inputs import InputChanges
 from peer.extensions.engines.git.command import Git, split_paths
+from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.git.mirror import TaskMirror
 from peer.extensions.tasks.git.trees import Tree
-from peer.extensions.tasks.lifecycle.evidence import Evidence, derive_evidence
+from peer.extensions.tasks.lifecycle.evidence import (
+    Evidence,
+    derive_evidence,
+    list_check_omissions,
+)
 from peer.extensions.tasks.lifecycle.merge_records import recall_landing
 from peer.extensions.tasks.policy.acceptance import Finding, record_shown
 from peer.extensions.tasks.policy.user_review import list_shown_commits, record_diff
@@ -105,6 +110,7 @@ class TaskDiff(JsonModel):
         evidence: The evidence of each task that has a result, by ID.
         findings: The gate's findings in the tasks, accepted or not.
         failures: The tasks whose change cannot be shown, by branch.
+        omissions: The changed parts and the CI steps that the checks left out.
     """
 
     tasks: tuple[str, ...]
@@ -115,6 +121,7 @@ class TaskDiff(JsonModel):
     findings: tuple[Finding, ...]
     messages: tuple[CommitMessage, ...] = ()
     failures: tuple[QueueFailure, ...] = ()
+    omissions: tuple[Omission, ...] = ()
 
 
 def read_task_diff(
@@ -253,6 +260,7 @@ def _build_diff(
         files=tuple(files),
         evidence={task.id: evidence for task in tasks if (evidence := derive_evidence(task))},
         findings=tuple(findings),
+        omissions=list_check_omissions(tasks),
     )
 
 

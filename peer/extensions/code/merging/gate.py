@@ -29,7 +29,11 @@ from peer.extensions.code.verification.detected_check import list_check_changing
 from peer.extensions.tasks.git.message_text import remove_invisible
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.user_repository import UserRepository
-from peer.extensions.tasks.lifecycle.evidence import derive_evidence, describe_evidence
+from peer.extensions.tasks.lifecycle.evidence import (
+    derive_evidence,
+    describe_evidence,
+    list_check_omissions,
+)
 from peer.extensions.tasks.lifecycle.merge_records import find_pull_request
 from peer.extensions.tasks.policy import acceptance
 from peer.extensions.tasks.policy.acceptance import FileReason, Finding, compute_digest
@@ -165,7 +169,9 @@ def _inspect_evidence(task: Task, content: str) -> Iterator[Finding]:
         digest = acceptance.digest_empty_result(task, evidence)
         if content and evidence != "no_change":
             digest = compute_digest(task.id, content, evidence)
-        yield Finding(task.id, "", evidence, describe_evidence(evidence), digest)
+        gaps = [each.subject for each in list_check_omissions([task]) if each.kind == evidence]
+        description = ": ".join(filter(None, [describe_evidence(evidence), format_paths(gaps)]))
+        yield Finding(task.id, "", evidence, description, digest)
 
 
 def _inspect_result_files(peer: LocalPeer, task: Task) -> Iterator[Finding]:

@@ -10,6 +10,7 @@ from collections.abc import Mapping, Sequence
 
 from peer.extensions.code.merging.unmerged import TaskCommit, UserBranch
 from peer.extensions.code.verification.base_run import BaseRunner, Landing, Log, remove_commits
+from peer.extensions.code.verification.coverage import CoverageProbe, add_omissions, list_gaps
 from peer.extensions.code.workspace.checks import CheckResult, run_checks
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence
 from peer.extensions.tasks.lifecycle.merge_records import recall_landing
@@ -21,7 +22,7 @@ from peer.extensions.tasks.wire.task_messages import CheckSummary
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.records import project, replace
 
-_PASSES = ("checked", "recovered")
+_PASSES = ("checked", "recovered", "builds_only")
 
 
 def revise_evidence(
@@ -48,6 +49,7 @@ def revise_evidence(
     for (commit, owner), result in results.items():
         if commit in replayed and not result.status:
             revision.examine_pass(project(CheckSummary, result), commit, owner)
+    revision.measure_coverage({key: run for key, run in results.items() if key[0] in replayed})
     downgraded = [
         revision.tasks[task.id]
         for task in dict.fromkeys(step.task for step in commits)
@@ -104,6 +106,24 @@ class _Revision:
             for task_id in ids:
                 if derive_evidence(self.tasks[task_id]) in _PASSES:
                     self._set_check(task_id, replace(passed, is_flaky=True))
+
+    def measure_coverage(self, results: Mapping[tuple[str, Task | None], CheckResult]) -> None:
+        """Record the changed parts that a task's checks do not cover, if all have passed here."""
+        included = list(self.tasks.values())
+        probes = {
+            owner.options.check if owner else "": CoverageProbe(
+                self._peer, self._queue, commit, result.tests_passed, owner, included=included
+            )
+            for (commit, owner), result in results.items()
+            if not result.status
+        }
+        for step in self._commits:
+            task = self.tasks[step.task.id]
+            check = task.result_metadata.check
+            if check and task.options.check in probes and derive_evidence(task) in _PASSES:
+                own = [probes[key] for key in probes if key in ("", task.options.check)]
+                changed = self._branch.mirror.list_changed_files(step.parent, step.commit)
+                self._set_check(task.id, add_omissions(check, list_gaps(own, changed)))
 
     def _trace_failure(self, runner: BaseRunner, passed: CheckSummary, ids: Sequence[str]) -> None:
         last_positions = {step.task.id: index for index, step in enumerate(self._commits)}

@@ -15,6 +15,7 @@ from typing import NamedTuple
 from peer.extensions.code.queue.batching import BatchPlanner
 from peer.extensions.code.queue.merge_batches import PassedResult, record_batch
 from peer.extensions.code.verification.base_run import BaseRunner, Landing, Log, remove_commits
+from peer.extensions.code.verification.coverage import CoverageProbe, add_omissions, list_gaps
 from peer.extensions.code.verification.fingerprints import (
     COMMIT_PREFIX,
     fingerprint_change,
@@ -22,10 +23,12 @@ from peer.extensions.code.verification.fingerprints import (
 )
 from peer.extensions.code.workspace import checks
 from peer.extensions.code.workspace.checks import CheckResult
+from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.git import saved_work
 from peer.extensions.tasks.git.user_repository import name_integration_branch
 from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.lifecycle.baselines import TIMEOUT_STATUS
+from peer.extensions.tasks.repository.detection import list_omissions
 from peer.extensions.tasks.repository.repositories import require_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
@@ -97,6 +100,7 @@ class BatchCheck:
         self._log = log
         self._should_stop = should_stop
         self._mirror = require_mirror(peer, queue)
+        self._probes: dict[str, CoverageProbe] = {}
         self._is_shared = len(stack) > 1
         self._config = queue.state.config
         if queue.state.snapshot and not any(member.commit for member in stack):
@@ -131,9 +135,12 @@ class BatchCheck:
             if result.command:
                 summaries[run] = summary
         repeated = {member for run in results if results[run].is_flaky for member in run.members}
+        skipped = list_omissions(self._mirror.git, self._queue.state.root, self._config)
         passed = []
         for member in self._stack:
             check = self._derive_evidence(member, summaries, is_flaky=member in repeated)
+            if check and member.commits and not check.is_setup:
+                check = add_omissions(check, [*self._list_gaps(member, results), *skipped])
             passed.append(PassedResult(member.task, member.commit, self._describe(member, check)))
         with self._peer.home.transaction():
             record_batch(self._peer, self._queue, passed)
@@ -149,19 +156,46 @@ class BatchCheck:
         own = [_Run("", command, tuple(members)) for command, members in groups.items() if command]
         return [*own, _Run(self._config.check, "", self._stack)]
 
-    def _execute(self, run: _Run, commit: str, log: Log, *, repeat: bool = True) -> CheckResult:
+    def _select_commands(self, run: _Run) -> tuple[MergeQueue, Task]:
+        """Return the queue and the run's last task, with only the checks of that run."""
         state = replace(self._queue.state, config=replace(self._config, check=run.check))
         task = run.members[-1].task
+        options = replace(task.options, check=run.task_check)
+        return self._queue._replace(state=state), task._replace(options=options)
+
+    def _execute(self, run: _Run, commit: str, log: Log, *, repeat: bool = True) -> CheckResult:
+        queue, task = self._select_commands(run)
         return checks.run_checks(
             self._peer,
-            self._queue._replace(state=state),
+            queue,
             commit,
-            task._replace(options=replace(task.options, check=run.task_check)),
+            task,
             included=[member.task for member in self._stack],
             log=log,
             should_stop=self._should_stop,
             repeat=repeat,
         )
+
+    def _list_gaps(self, member: StackedResult, results: dict[_Run, CheckResult]) -> list[Omission]:
+        """Return the parts that a result has changed and its passed checks do not cover."""
+        runs = [run for run in results if member in run.members and (run.check or run.task_check)]
+        for run in runs:
+            if run.task_check not in self._probes:
+                queue, task = self._select_commands(run)
+                self._probes[run.task_check] = CoverageProbe(
+                    self._peer,
+                    queue,
+                    run.members[-1].head,
+                    results[run].tests_passed,
+                    task,
+                    included=[other.task for other in self._stack],
+                    log=self._log,
+                    should_stop=self._should_stop,
+                )
+        probes = [self._probes[run.task_check] for run in reversed(runs)]
+        changed = set(self._mirror.list_changed_files(self._find_base(member), member.tree))
+        # Nobody has verified detected commands, so they have to notice each change.
+        return list_gaps(probes, changed, is_per_file=bool(self._config.detected))
 
     def _check_top(self, run: _Run, failures: KnownFailures) -> CheckResult:
         top = run.members[-1]
@@ -237,6 +271,7 @@ class BatchCheck:
         if not own:
             return None
         check = replace(own[0], is_flaky=any(summary.is_flaky for summary in own))
+        check = replace(check, tests_passed=max(summary.tests_passed for summary in own))
         run = _Run(self._config.check, task.options.check, (member,))
         runner = self._create_runner(run)
         if self._is_shared:

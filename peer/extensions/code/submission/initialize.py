@@ -1,8 +1,8 @@
-"""Try a repository's commands as its baseline would run them, and write its `.peer.toml`.
+"""Try a repository's commands, have an agent draft better ones, and write its `.peer.toml`.
 
 The trial uses the last commit with the working tree's `.peer.toml`, so that the user can edit the
-file and try again before committing it. Text is only ever appended to the file. That also happens
-after a failed trial, because the file is the place to correct the commands.
+file and try again before committing it. Detected commands are appended even after a failed trial,
+because the file is the place to correct them. A draft is written only once it has been verified.
 """
 
 from __future__ import annotations
@@ -14,28 +14,24 @@ from typing import Literal
 
 import tomlkit
 
-from peer.extensions.code.workspace.checks import run_checks
+from peer.extensions.code.submission.drafting import apply_reply, ask_agent, build_request
+from peer.extensions.code.submission.trial import Trial, try_config
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.repository.config_rules import CONFIG_FILE
-from peer.extensions.tasks.repository.detection import describe_missing_programs, detect_in_commit
-from peer.extensions.tasks.repository.mirrors import name_trial_queue
 from peer.extensions.tasks.repository.repo_config import (
     MAX_CONFIG_BYTES,
     build_repository_config,
     sets_commands,
 )
-from peer.extensions.tasks.repository.repositories import prepare_submission
 from peer.extensions.tasks.repository.toml_source import decode_source
-from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
-from peer.extensions.tasks.workspace.hints import describe_refusals
-from peer.extensions.tasks.workspace.runner import AccessNeededError, CheckBlockedError
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.shell import join_command
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import record, replace
 
+MAX_DRAFTS = 3
 _HEADER = """\
 # How tasks set up and check this repository. They use the committed version;
 # `peer task init` tries this one. Once the file is committed, a task for
@@ -55,25 +51,8 @@ _OPTIONS = """
 
 
 @record
-class Trial:
-    """The result of running setup and the check.
-
-    Attributes:
-        outcome: `not_tried` means that this machine lacks something that the commands need.
-        problems: Each reason why the trial did not pass, with its fix if that is known.
-        output: The end of a failed command's output. It is untrusted.
-        sandbox: The sandbox mode in which the commands ran, or "" if nothing ran.
-    """
-
-    outcome: Literal["passed", "failed", "not_tried", "no_check"]
-    problems: tuple[str, ...] = ()
-    output: str = ""
-    sandbox: str = ""
-
-
-@record
 class Initialization:
-    """The result of `initialize_repository`.
+    """The result of a step of `Initializer`.
 
     Attributes:
         path: The path of `.peer.toml`.
@@ -81,19 +60,19 @@ class Initialization:
         config: The configuration that was tried.
         trial: The result of trying it.
         commit_commands: The commands that commit the file, unless it is committed already.
+        draft: The text of an agent's draft, if that is the configuration. It is untrusted.
     """
 
     path: str
-    change: Literal["created", "extended", "unchanged"]
+    change: Literal["created", "extended", "replaced", "unchanged"]
     config: RepositoryConfig
     trial: Trial
-    commit_commands: tuple[str, ...]
+    commit_commands: tuple[str, ...] = ()
+    draft: str = ""
 
 
-def initialize_repository(
-    peer: LocalPeer, directory: str, log: Callable[[str], None]
-) -> Initialization:
-    """Try the configured or detected commands, and write detected ones to `.peer.toml`.
+class Initializer:
+    """The steps of `peer task init`, between which the user decides.
 
     Args:
         peer: The local peer.
@@ -104,24 +83,68 @@ def initialize_repository(
         HumanNeededError: An agent made the call.
         UsageError: Tasks cannot run in the repository, or its `.peer.toml` is invalid.
     """
-    require_user(peer.caller, f"try and write {CONFIG_FILE}")
-    top = UserRepository(os.path.abspath(directory)).working_tree
-    if not top:
-        raise UsageError("the repository has no working tree; run this in a clone of it")
-    repository = UserRepository(top)
-    path = Path(top, CONFIG_FILE)
-    source = _read_source(path)
-    config = build_repository_config(repository.git, repository.head, source)
-    trial = _try_commands(peer, repository, config, log)
-    if _read_source(path) != source:
-        raise UsageError(f"{CONFIG_FILE} has changed during the trial; run this command again")
-    result = Initialization(str(path), "unchanged", config, trial, ())
-    if not sets_commands(source) and (config.detected or not source):
-        result = replace(result, change="extended" if path.exists() else "created")
-        commands = _format_commands(config)
-        with path.open("ab") as file:
-            file.write((commands if source else _HEADER + commands + _OPTIONS).encode())
-    return replace(result, commit_commands=_list_commit_commands(repository))
+
+    def __init__(self, peer: LocalPeer, directory: str, log: Callable[[str], None]) -> None:
+        require_user(peer.caller, f"try and write {CONFIG_FILE}")
+        top = UserRepository(os.path.abspath(directory)).working_tree
+        if not top:
+            raise UsageError("the repository has no working tree; run this in a clone of it")
+        self._peer = peer
+        self._log = log
+        self._repository = UserRepository(top)
+        self._path = Path(top, CONFIG_FILE)
+        self._source = _read_source(self._path)
+
+    def try_commands(self, draft: str = "") -> Initialization:
+        """Try the text of a draft, or else the configured or detected commands."""
+        repository = self._repository
+        config = build_repository_config(repository.git, repository.head, draft or self._source)
+        trial = try_config(self._peer, repository, config, self._log)
+        return Initialization(str(self._path), "unchanged", config, trial, draft=draft)
+
+    def draft_commands(self, current: Initialization, engine: str = "") -> Initialization:
+        """Ask an agent to improve on a trial until a draft passes, and return the best (DRAFT-1).
+
+        Raises:
+            SomaError: The agent has not delivered a valid draft.
+        """
+        best, problem = None, ""
+        for number in range(1, MAX_DRAFTS + 1):
+            self._log(f"--- an agent is writing draft {number} of at most {MAX_DRAFTS}")
+            request = build_request(self._repository, current.config, current.trial, problem)
+            reply = ask_agent(self._peer, self._repository, request, engine)
+            try:
+                draft, problem = apply_reply(self._source or _HEADER, reply), ""
+                if draft == current.draft:
+                    break
+                current = self.try_commands(draft)
+            except UsageError as error:
+                problem = str(error)
+                continue
+            if best is None or current.trial.is_acceptable or not best.trial.is_acceptable:
+                best = current
+            if current.trial.outcome == "passed" or not current.trial.sandbox:
+                break  # If nothing ran, only the user can help.
+        if best is None:
+            raise SomaError(f"the agent's draft is invalid: {problem}", "try another --engine")
+        return best
+
+    def save(self, result: Initialization) -> Initialization:
+        """Write a verified draft or the detected commands, and report the change."""
+        source, text = self._source, result.draft
+        if text and not result.trial.is_acceptable:
+            return result
+        if _read_source(self._path) != source:
+            raise UsageError(f"{CONFIG_FILE} has changed during the trial; run this command again")
+        if not (text or sets_commands(source)) and (result.config.detected or not source):
+            commands = _format_commands(result.config)
+            text = source + commands if source else _HEADER + commands + _OPTIONS
+        if text and text != source:
+            result = replace(result, change="replaced" if sets_commands(source) else "extended")
+            if not self._path.exists():
+                result = replace(result, change="created")
+            self._path.write_bytes(text.encode())
+        return replace(result, commit_commands=_list_commit_commands(self._repository))
 
 
 def _read_source(path: Path) -> str:
@@ -130,39 +153,6 @@ def _read_source(path: Path) -> str:
     if path.is_symlink() or not path.is_file() or path.stat().st_size > MAX_CONFIG_BYTES:
         raise UsageError(f"{CONFIG_FILE} is not a regular file of at most 16 KiB; replace it")
     return decode_source(CONFIG_FILE, path.read_bytes())
-
-
-def _try_commands(
-    peer: LocalPeer,
-    repository: UserRepository,
-    config: RepositoryConfig,
-    log: Callable[[str], None],
-) -> Trial:
-    if not config.check:
-        problem = "no check is set, and none was detected in your last commit"
-        return Trial("no_check", (f"{problem}; set `check` to the command that runs the tests",))
-    if config.detected and (
-        problem := describe_missing_programs(detect_in_commit(repository.git, repository.head))
-    ):
-        return Trial("not_tried", (problem,))
-    state = prepare_submission(peer, repository.path, "", config=config)
-    queue_id = name_trial_queue(peer.address, state.repository)
-    queue = MergeQueue("", "", repository.path, replace(state, id=queue_id))
-    with peer.home.transaction():
-        peer.home[MergeQueueStore].delete(queue_id)
-    try:
-        result = run_checks(peer, queue, state.root, log=log)
-    except CheckBlockedError as error:
-        if isinstance(error, AccessNeededError):  # Only a stored queue's request can be approved.
-            with peer.home.transaction():
-                peer.home[MergeQueueStore].put(queue)
-        return Trial("not_tried", (str(error),))
-    if not result.status:
-        return Trial("passed", sandbox=result.sandbox)
-    hints = describe_refusals(peer, result.refusals, config, is_trial=True)
-    is_lacking = any(refusal.kind in ("unreachable", "program") for refusal in result.refusals)
-    problems = (result.describe(), *hints)
-    return Trial("not_tried" if is_lacking else "failed", problems, result.output, result.sandbox)
 
 
 def _format_commands(config: RepositoryConfig) -> str:

@@ -25,7 +25,7 @@ from peer.extensions.code.workspace.checks import CheckResult
 from peer.extensions.tasks.git.merge_trees import merge_trees
 from peer.extensions.tasks.git.mirror import TaskMirror
 from peer.extensions.tasks.git.saved_work import limit_file_list
-from peer.extensions.tasks.git.trees import Tree, TreeEntry
+from peer.extensions.tasks.git.trees import Tree, TreeEntry, amend_tree
 from peer.extensions.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.wire.task_messages import CheckSummary
@@ -266,6 +266,4 @@ class BaseRunner:
         return self._run_tree(changes.restore_tree([*kept, *product]), commit, self._log)
 
     def _run_tree(self, tree: str, commit: str, log: Log) -> CheckResult:
-        # A check may read the history, so only the files differ from the commit that has passed.
-        parents, _, message = self._git.run("log", "-1", "--format=%P%n%B", commit).partition("\n")
-        return self._run_check(self._git.create_commit(tree, parents.split(), "peer", message), log)
+        return self._run_check(amend_tree(self._git, commit, tree), log)

@@ -88,7 +88,9 @@ class InputChanges:
             for path in self._paths
             if not path.startswith(packages) and (role := self.classify(path))
         }
-        versions |= {path: self._store_text(path, text) for path, text in self._escapes.items()}
+        versions |= {
+            path: self._result.store_text(path, text) for path, text in self._escapes.items()
+        }
         current = self._result.entries
         return {path: entry for path, entry in versions.items() if entry != current.get(path)}
 
@@ -236,11 +238,7 @@ class InputChanges:
         text = restore_sections(path, old, new)
         if text in (old, new):
             return original if text == old else current
-        return self._store_text(path, text)
-
-    def _store_text(self, path: str, text: str) -> TreeEntry:
-        blob = self._base.git.run("hash-object", "-w", "--stdin", stdin=text)
-        return self._result.entries[path]._replace(object_id=blob)
+        return self._result.store_text(path, text)
 
     def _is_product_module(self, path: str) -> bool:
         """Return whether the product imports a file that is only named like a test."""

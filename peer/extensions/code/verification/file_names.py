@@ -7,6 +7,7 @@ name, `**` does not, and `{a,b}` lists alternatives. The first matching row deci
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import Literal
 
 # `test`: a test, or its helper, fixture or snapshot.
@@ -99,9 +100,14 @@ def classify_name(
 
 def match_path(path: str, patterns: str) -> bool:
     """Return whether a path matches any of some patterns, which white space separates."""
+    return bool(_compile_patterns(patterns).search(f"/{path}"))
+
+
+@lru_cache(maxsize=256)
+def _compile_patterns(patterns: str) -> re.Pattern[str]:
     expression = "|".join(
         ("^" if pattern.startswith("/") else "/") + pattern for pattern in patterns.split()
     )
     for wildcard, replacement in _WILDCARDS.items():
         expression = expression.replace(wildcard, replacement)
-    return bool(re.search(rf"(?s)(?:{expression})\Z", f"/{path}"))
+    return re.compile(rf"(?s)(?:{expression})\Z")

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from peer.extensions.engines.omissions import format_omissions
 from peer.extensions.tasks.formatting.findings import (
     escape_path,
     format_accept_command,
@@ -29,6 +30,7 @@ def format_diff(diff: TaskDiff, *, with_patches: bool) -> Iterator[str]:
     for task_id, evidence in diff.evidence.items():
         if task_id not in flagged_ids:
             yield f"{task_id[:8]}  evidence: {describe_evidence(evidence)}"
+    yield from format_omissions(diff.omissions)
     yield from format_findings(diff.findings)
     yield from format_accept_command(diff.findings)
 

@@ -23,6 +23,7 @@ from pathlib import Path
 from peer.extensions.code.workspace.check_slots import open_check_slot
 from peer.extensions.code.workspace.checkout import create_checkout, locate_checkout
 from peer.extensions.code.workspace.environments.prepare import SetupTarget, run_with_setup
+from peer.extensions.code.workspace.summaries import count_passed_tests
 from peer.extensions.engines.sandbox.policy import SandboxMode
 from peer.extensions.engines.wire import Refusal
 from peer.extensions.tasks.lifecycle.baselines import CANNOT_RUN_STATUSES, TIMEOUT_STATUS
@@ -76,6 +77,7 @@ class CheckResult:
         is_flaky: Whether a check has failed on the same files before this pass.
         refusals: The resources that a failed run could not use; `hints` explains them.
         limit: The limit of this machine at which the run was stopped, if any.
+        tests_passed: The number of passed tests that the output reports, or 0 if it is unknown.
     """
 
     status: int = 0
@@ -87,6 +89,7 @@ class CheckResult:
     is_flaky: bool = False
     refusals: tuple[Refusal, ...] = ()
     limit: ExceededLimit | None = None
+    tests_passed: int = 0
 
     @property
     def has_failed_check(self) -> bool:
@@ -326,11 +329,21 @@ def _run_in_checkout(
     positions = [0, *(position for position in (1, 2) if commands[position])]
     scripts = (*commands[:2], build_task_check_script(queue.state.config, commands[2]))
     steps = [Step(scripts[position]) for position in positions[1:]]
-    end = run_with_setup(runner, SetupTarget(queue, checkout, commit, copies), steps, "share")
+    counts = [0]  # One for each command, because a task's own check often repeats some tests.
+
+    def count_tests(line: str) -> None:
+        runner.log(line)
+        if line.startswith("--- ") and line[4:] in scripts:
+            counts.append(0)
+        else:
+            counts[-1] += count_passed_tests(line)
+
+    target = SetupTarget(queue, checkout, commit, copies)
+    end = run_with_setup(replace(runner, log=count_tests), target, steps, "share")
     result = _build_result(
         commands, positions[end.index], end.status, end.output, runner.sandbox_mode
     )
-    return replace(result, refusals=end.refusals, limit=end.limit)
+    return replace(result, refusals=end.refusals, limit=end.limit, tests_passed=max(counts))
 
 
 def _build_result(
@@ -366,15 +379,18 @@ def _load_pass(path: Path, commands: Sequence[str], oldest_ms: int) -> CheckResu
     except OSError:
         return None
     last = max(position for position, command in enumerate(commands) if command)
-    sandbox, _, flag = header.partition(" ")
-    return replace(_build_result(commands, last, 0, output, sandbox), is_flaky=bool(flag))
+    sandbox, *fields = header.split(" ")
+    result = _build_result(commands, last, 0, output, sandbox)
+    count = next((int(field) for field in fields if field.isdecimal()), 0)
+    return replace(result, is_flaky="flaky" in fields, tests_passed=count)
 
 
 def _store_result(path: Path, result: CheckResult) -> None:
     with suppress(OSError, HomeError):  # The check only has to run again.
         make_private_folder(str(path.parent))
         flag = " flaky" if result.is_flaky else ""
-        write_private(str(path), f"{result.sandbox}{flag}\n{result.output}".encode())
+        header = f"{result.sandbox} {result.tests_passed}{flag}"
+        write_private(str(path), f"{header}\n{result.output}".encode())
         passes = sorted(path.parent.iterdir(), key=os.path.getmtime)
         for old_pass in passes[:-MAX_REMEMBERED_PASSES]:
             old_pass.unlink()

@@ -4,6 +4,8 @@ For each language, the first row of the table that has a marker file and finds t
 commands. If the top directory has none, its subdirectories are examined, as in a repository with
 `backend` and `frontend`. The last resort is `make test`.
 A missing program never removes a check, so it cannot let a result pass.
+
+This first guess is not meant to grow: an agent drafts the commands of other projects.
 """
 
 from __future__ import annotations
@@ -17,12 +19,14 @@ from peer.extensions.engines.ecosystems.node import list_generated_directories
 from peer.extensions.engines.ecosystems.project import AUXILIARY, Commands, Project
 from peer.extensions.engines.ecosystems.python import VENV_MODULE
 from peer.extensions.engines.ecosystems.table import ECOSYSTEMS, MAKE, Ecosystem
+from peer.extensions.engines.omissions import Omission
 from peer.kernel.platform.programs import find_program
 from peer.kernel.platform.shell import quote_posix
 from soma_protocol.records import record
 
 MAX_COMMAND_CHARS = 6_000
 _MAX_SUBPROJECTS = 8
+_LOCK_FILE = re.compile(r"[.-]lock(b|\.json|\.yaml)?$")
 _MAX_MODULES = 200
 _BUILT_PER_MODULE = ("JavaScript", "Java")
 # With one of these at the top, a subdirectory's tests cover only a binding or a helper.
@@ -34,19 +38,21 @@ _OTHER_BUILD_FILES = (
 
 @record
 class Detection:
-    """The detected commands. All fields are empty if no tests were found.
+    """The detected commands. They are empty if no tests were found.
 
     Attributes:
         tools: The names of the table's rows that apply.
         setup: The shell command that installs the dependencies.
         check: The shell command that builds the project and runs its tests.
         missing_programs: The programs that the commands need and this machine lacks.
+        omissions: The tools, the directories and the steps of scripts that the commands leave out.
     """
 
     tools: tuple[str, ...] = ()
     setup: str = ""
     check: str = ""
     missing_programs: tuple[str, ...] = ()
+    omissions: tuple[Omission, ...] = ()
 
 
 def detect_commands(project: Project) -> Detection:
@@ -63,11 +69,38 @@ def detect_commands(project: Project) -> Detection:
     setup = _join_steps([(directory, commands.setup) for directory, _, commands in plans])
     check = _join_steps([(directory, commands.check) for directory, _, commands in plans])
     if len(setup + check) > MAX_COMMAND_CHARS or not (setup + check).isprintable():
-        return Detection()
+        return Detection(omissions=tuple(_find_omissions(project, [])))
     tools = dict.fromkeys(ecosystem.name for _, ecosystem, _ in plans)
     programs = dict.fromkeys(name for _, _, commands in plans for name in commands.programs)
     missing = tuple(name for name in programs if not project.has_program(name))
-    return Detection(tuple(tools), setup, check, missing)
+    return Detection(tuple(tools), setup, check, missing, tuple(_find_omissions(project, plans)))
+
+
+def _find_omissions(
+    project: Project, plans: Sequence[tuple[str, Ecosystem, Commands]]
+) -> Iterator[Omission]:
+    for step in dict.fromkeys(step for _, _, commands in plans for step in commands.skipped):
+        yield Omission("script", step, "a step of the test script, not in the check")
+    manager = str(project.parse("package.json").get("packageManager", "npm"))
+    if manager.partition("@")[0] not in {row.name.lower() for row in ECOSYSTEMS}:
+        yield Omission("tool", manager, "this tool is not detected")
+    planned = {(directory, ecosystem.language) for directory, ecosystem, _ in plans}
+    languages = {name: row.language for row in ECOSYSTEMS for name in (*row.markers, *row.locks)}
+    for path in sorted(project.paths):
+        directory, name = posixpath.split(path)
+        is_lock = _LOCK_FILE.search(name)
+        if not (is_lock or name in languages or name in _OTHER_BUILD_FILES.split()):
+            continue
+        if any(AUXILIARY.fullmatch(each) or "test" in each for each in directory.split("/")):
+            continue
+        if name not in languages:
+            yield Omission("tool", path, "its tool is not detected")
+        # A package without a lock file of its own is usually a member of a workspace.
+        elif (directory, languages[name]) not in planned and (
+            is_lock or languages[name] not in {row.language for _, row, _ in plans}
+        ):
+            planned.add((directory, languages[name]))
+            yield Omission("project", path, "no commands were detected for this project")
 
 
 def list_output_patterns(project: Project, check: str) -> list[str]:

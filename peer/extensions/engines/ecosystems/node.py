@@ -141,7 +141,8 @@ def _plan(project: Project, manager: str, setup: str, recursive: str) -> Command
         check[:0] = root.plan_build() or run_in_members("build", builds)
     if any(_WATCHES_OUTSIDE_CI.search(str(each.scripts)) for each in (root, *members.values())):
         check.insert(0, "export CI=true")
-    return Commands((setup,), tuple(check), ("node", manager.partition(" ")[0]))
+    skipped = tuple(step for package in (root, *members.values()) for step in package.skipped)
+    return Commands((setup,), tuple(check), ("node", manager.partition(" ")[0]), skipped)
 
 
 def _list_workspaces(project: Project) -> list[str]:
@@ -174,6 +175,7 @@ class _Package:
         self._manager = manager
         self._is_locked = is_locked
         self._manifest = project.parse("package.json")
+        self.skipped: list[str] = []
         self.scripts = {
             name: script
             for name, script in read_object(self._manifest, "scripts").items()
@@ -206,9 +208,11 @@ class _Package:
         steps = [step.strip() for step in self.scripts[name].split("&&")]
         kept = [_stop_watching(step) for step in steps if not self._is_skipped(step)]
         commands = list(map(self._format_step, kept))
+        hooks = [self.scripts[key] for key in (f"pre{name}", f"post{name}") if key in self.scripts]
+        self.skipped += filter(self._is_skipped, hooks)
         if kept != steps and all(commands):
+            self.skipped += filter(self._is_skipped, steps)
             return [*before, *commands, *after]
-        hooks = self.scripts.keys() & {f"pre{name}", f"post{name}"}
         runs_hooks = not ("cli-dist" in self._manager or self._project.has(".yarnrc.yml"))
         if runs_hooks and len(before + after) < len(hooks):
             return [*before, f"npm run {name} --ignore-scripts", *after]

@@ -1,7 +1,7 @@
 """The table of package managers and build tools.
 
-Detection, the sandbox's default hosts, the download caches and their keys all come from it, so
-supporting another tool means adding a row.
+Detection, the sandbox's default hosts, the download caches and their keys all come from it.
+Other tools need no row: `.peer.toml` has their commands and hosts.
 """
 
 from __future__ import annotations

@@ -10,9 +10,11 @@ import click
 
 from peer.extensions.tasks.formatting.tasks import describe_task_state
 from peer.extensions.tasks.hooks import TaskHooks
-from peer.extensions.tasks.lifecycle.baselines import MISSING_FILE_HINT, can_repair
+from peer.extensions.tasks.lifecycle.baselines import MISSING_FILE_HINT, can_draft, can_repair
 from peer.extensions.tasks.operations.task import retry_task
+from peer.extensions.tasks.policy.hooks import ResultHooks
 from peer.extensions.tasks.progress.start import StartStatus, assess_start, has_passed_baseline
+from peer.extensions.tasks.repository.config_rules import DRAFT_QUESTION
 from peer.extensions.tasks.repository.network_access import (
     build_access_request,
 )
@@ -281,7 +283,17 @@ def _wait(peer: LocalPeer, ids: list[str], timeout_s: float, *, can_ask: bool) -
 
 def _offer_repair(peer: LocalPeer, status: StartStatus) -> TaskSummary | None:
     task = peer.home[TaskStore].get(status.task)
-    if status.stage != "baseline_failed" or not can_repair(peer, task):
+    if status.stage != "baseline_failed":
+        return None
+    question = f"The detected commands fail. {DRAFT_QUESTION}"
+    if can_draft(peer, task) and click.confirm(question, default=True, err=True):
+        for hooks in list_hooks(ResultHooks):
+            if hooks.draft_commands(peer, task):
+                raise HumanNeededError(
+                    "the work waits for the new commands",
+                    "commit them, then run `peer task rebase`",
+                )
+    if not can_repair(peer, task):
         return None
     output.print_note(MISSING_FILE_HINT)
     question = "The check already fails on your commit. Have an agent repair it first?"

@@ -9,6 +9,7 @@ from typing import Any, get_args
 import click
 from click.core import ParameterSource
 
+from peer.extensions.engines.omissions import format_omissions
 from peer.extensions.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.extensions.tasks.cli.plans import reject_task_options, run_plan
 from peer.extensions.tasks.cli.start import (
@@ -326,7 +327,8 @@ def _list_result_notes(task: TaskSummary) -> Iterator[str]:
     if task.engine:
         yield f"run by {task.runner_with_engine}"
     if task.evidence:
-        yield f"evidence: {describe_result(task.evidence, task.changed_tests)}"
+        yield f"evidence: {describe_result(task.evidence, task.changed_tests, task.tests_passed)}"
+    yield from format_omissions(task.not_checked)
     if task.awaited_pull_request and not task.needs_acceptance:
         yield describe_publication(task) or f"not published yet; see `peer task show {short_id}`"
     elif task.is_unmerged:

@@ -7,6 +7,7 @@ from datetime import datetime
 from textwrap import wrap
 from typing import TYPE_CHECKING, Any
 
+from peer.extensions.engines.omissions import format_omissions
 from peer.extensions.tasks.formatting.equipment import describe_lacks, describe_model
 from peer.extensions.tasks.hooks import can_open_pull_requests
 from peer.extensions.tasks.lifecycle.evidence import (
@@ -382,6 +383,7 @@ def _format_result(task: TaskSummary) -> Iterator[str]:
     yield from (f"  planned    {other[:ID_CHARS]}" for other in details.get("planned_tasks", ()))
     if task.evidence:
         yield f"  evidence   {sanitize_line(describe_result(task.evidence, task.changed_tests))}"
+        yield from (f"             {line}" for line in format_omissions(task.not_checked))
     yield from _format_result_metadata(details)
     for hint in task.hints:
         yield from wrap_advice(f"  hint       {sanitize_line(hint)}", _COLUMNS)
@@ -450,6 +452,7 @@ def format_task_outcome(task: TaskSummary, start: int, max_chars: int) -> list[s
     parts = [task.reason, task.result or ""] if has_ended else [task.reason, task.question or ""]
     if task.evidence and task.changed_tests:
         parts.insert(0, f"evidence: {describe_result(task.evidence, task.changed_tests)}")
+    parts += format_omissions(task.not_checked)
     for name, value in metadata.items() if has_ended else ():
         if name != "refusals":
             parts.append(f"{name}: {_format_metadata(name, value)}")
@@ -505,6 +508,8 @@ def _format_metadata(name: str, value: Any) -> str:
         return str(value)
     # Only the evidence says what a pass is worth.
     outcome = f"failed with status {value['status']}" if value.get("status") else "exit status 0"
+    if value.get("tests_passed"):
+        outcome += f", {format_count(value['tests_passed'], 'test')} passed"
     if value.get("is_setup"):
         outcome = f"only the setup ran; {outcome}"
     if value.get("base_status"):

@@ -68,6 +68,11 @@ class Tree:
         """Return the paths whose content, mode or existence differs in another tree."""
         return sorted({path for path, _ in self.entries.items() ^ other.entries.items()})
 
+    def store_text(self, path: str, text: str) -> TreeEntry:
+        """Write a blob, and return the entry that an existing file would have with that text."""
+        blob = self.git.run("hash-object", "-w", "--stdin", stdin=text)
+        return self.entries[path]._replace(object_id=blob)
+
     def replace_entries(self, entries: Mapping[str, TreeEntry | None]) -> str:
         """Write a tree in which some entries are replaced, or deleted by None; return its hash."""
         absent = TreeEntry("0", "0" * len(self.name))
@@ -79,3 +84,9 @@ class Tree:
             self.git.run("read-tree", self.name, GIT_INDEX_FILE=index)
             self.git.run("update-index", "-z", "--index-info", stdin=listing, GIT_INDEX_FILE=index)
             return self.git.run("write-tree", GIT_INDEX_FILE=index)
+
+
+def amend_tree(git: Git, commit: str, tree: str) -> str:
+    """Return a commit with other files, but the same history and message, which checks may read."""
+    parents, _, message = git.run("log", "-1", "--format=%P%n%B", commit).partition("\n")
+    return git.create_commit(tree, parents.split(), "peer", message)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from typing import Literal
 
+from peer.extensions.tasks.repository.config_rules import DRAFT_HINT
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -66,6 +67,12 @@ def can_repair(peer: LocalPeer, task: Task) -> bool:
     return is_paused and classify_failure(peer, task) == "tests"
 
 
+def can_draft(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a task's baseline has failed with commands that were only detected."""
+    state = peer.home[MergeQueueStore].get(task.code.queue).state
+    return state.baseline == "failed" and bool(state.config.detected)
+
+
 def describe_remedy(peer: LocalPeer, task: Task) -> str:
     """Return the next steps for a task that its baseline has paused, one on each line."""
     short_id = task.id[:8]
@@ -76,11 +83,8 @@ def describe_remedy(peer: LocalPeer, task: Task) -> str:
         steps.append(MISSING_FILE_HINT)
     if cause == "refusal" and has_check_failed(task.result_metadata.check):
         steps.append(f"if the tests fail for another reason: `peer task retry {short_id} --repair`")
-    if (
-        cause != "task_check"
-        and peer.home[MergeQueueStore].get(task.code.queue).state.config.detected
-    ):
-        steps.append("to correct the detected commands, write .peer.toml with `peer task init`")
+    if can_draft(peer, task):
+        steps.insert(0, f"the commands are only a guess; {DRAFT_HINT}, commit it and {_REBASE}")
     return "\n".join([*steps, f"to start anyway: `peer task retry {short_id} --start-anyway`"])
 
 

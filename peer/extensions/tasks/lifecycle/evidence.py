@@ -9,13 +9,18 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import Literal
 
+from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.storage.rows import Task
+from peer.kernel.base.text import format_count
 
-Evidence = Literal["checked", "unchecked", "flaky", "tests_changed", "no_change", "recovered"]
+Evidence = Literal[
+    "checked", "builds_only", "unchecked", "flaky", "tests_changed", "no_change", "recovered"
+]
 
 _DESCRIPTIONS: dict[Evidence, str] = {
     "checked": "checked",
+    "builds_only": "builds only",
     "unchecked": "unchecked",
     "flaky": "passed only on repeat",
     "tests_changed": "passed only with its own changes to the tests",
@@ -49,7 +54,8 @@ def derive_evidence(task: Task) -> Evidence | None:
         return "tests_changed"
     if check.is_flaky:
         return "flaky"
-    return "recovered" if task.origin.is_recovered else "checked"
+    is_recovered = task.origin.is_recovered and check.coverage == "checked"
+    return "recovered" if is_recovered else check.coverage
 
 
 def describe_evidence(evidence: Evidence) -> str:
@@ -69,9 +75,23 @@ def list_changed_tests(task: Task) -> tuple[str, ...]:
     return check.check_inputs if check and derive_evidence(task) else ()
 
 
-def describe_result(evidence: Evidence, changed_tests: Sequence[str]) -> str:
-    """Return the phrase for some evidence, followed by the first of `list_changed_tests`."""
+def list_check_omissions(tasks: Iterable[Task]) -> tuple[Omission, ...]:
+    """Return the changed parts and the steps that the checks of some results left out."""
+    checks = filter(None, (task.result_metadata.check for task in tasks))
+    return tuple(dict.fromkeys(omission for check in checks for omission in check.omissions))
+
+
+def get_tests_passed(task: Task) -> int:
+    """Return the number of tests that a result has passed, or 0 if it is unknown."""
+    check = task.result_metadata.check
+    return check.tests_passed if check and not check.status else 0
+
+
+def describe_result(evidence: Evidence, changed_tests: Sequence[str], tests_passed: int = 0) -> str:
+    """Return the phrase for some evidence, its number of tests, and the first changed tests."""
     phrase = describe_evidence(evidence)
+    if tests_passed and evidence == "checked":
+        phrase += f", {format_count(tests_passed, 'test')} passed"
     if not changed_tests:
         return phrase
     label = "" if evidence == "tests_changed" else "; changes existing tests or their setup"

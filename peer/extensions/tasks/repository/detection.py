@@ -12,10 +12,13 @@ from peer.extensions.engines.ecosystems.detection import (
     list_used_ecosystems,
 )
 from peer.extensions.engines.ecosystems.project import Project
+from peer.extensions.engines.ecosystems.workflows import list_skipped_steps
 from peer.extensions.engines.git.command import Git
+from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.git.mirror import TaskMirror
 from peer.extensions.tasks.git.rules import GitRules
 from peer.extensions.tasks.git.trees import Tree
+from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from soma_protocol.records import replace
 
 _MAX_REMEMBERED_COMMITS = 32
@@ -31,7 +34,7 @@ def detect_in_commit(git: Git, commit: str) -> Detection:
         return detection
     answers: dict[str, bool] = {}
     project = replace(
-        _open_project(git, tree),
+        open_project(git, tree),
         has_program=lambda name: answers.setdefault(name, is_installed(name)),
     )
     detection = detect_commands(project)
@@ -39,6 +42,14 @@ def detect_in_commit(git: Git, commit: str) -> Detection:
         _detections.clear()
     _detections[tree] = (detection, answers)
     return detection
+
+
+def list_omissions(git: Git, commit: str, config: RepositoryConfig) -> list[Omission]:
+    """Return what detection omits from a commit's commands, and the CI steps that they lack."""
+    is_guess = config.detected or not (config.setup or config.check)
+    undetected = detect_in_commit(git, commit).omissions if is_guess else ()
+    commands = f"({config.setup})\n{config.check}"
+    return [*undetected, *list_skipped_steps(open_project(git, commit), commands)]
 
 
 def describe_missing_programs(detection: Detection) -> str:
@@ -60,11 +71,12 @@ def read_workspace_rules(mirror: TaskMirror, commit: str, check: str) -> GitRule
     rules = mirror.read_rules()
     if not list_used_ecosystems(check):
         return rules
-    patterns = list_output_patterns(_open_project(mirror.git, commit), check)
+    patterns = list_output_patterns(open_project(mirror.git, commit), check)
     return replace(rules, excludes="\n".join([*patterns, rules.excludes]))
 
 
-def _open_project(git: Git, commit: str) -> Project:
+def open_project(git: Git, commit: str) -> Project:
+    """Return the files of a commit or a tree as the input of detection."""
     tree = Tree(git, commit)
     return Project(
         paths=tree.entries,

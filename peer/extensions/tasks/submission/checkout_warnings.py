@@ -26,8 +26,12 @@ from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.user_repository import UserRepository, read_status
 from peer.extensions.tasks.policy.confinement import runs_unconfined
 from peer.extensions.tasks.policy.workers import list_possible_workers
-from peer.extensions.tasks.repository.config_rules import CONFIG_FILE
-from peer.extensions.tasks.repository.detection import describe_missing_programs, detect_in_commit
+from peer.extensions.tasks.repository.config_rules import CONFIG_FILE, DRAFT_HINT
+from peer.extensions.tasks.repository.detection import (
+    describe_missing_programs,
+    detect_in_commit,
+    list_omissions,
+)
 from peer.extensions.tasks.repository.network_access import find_access_blocker
 from peer.extensions.tasks.repository.repo_config import read_repository_config
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
@@ -342,20 +346,25 @@ def list_config_warnings(
 def list_missing_check_warnings(
     repository: UserRepository, options: TaskOptions, start: str = ""
 ) -> list[str]:
-    """Warn if a task has no check, or if this machine lacks a program for the detected one."""
+    """Warn if a task has no check, or if the detected one lacks a step or a program."""
+    warnings = []
     with suppress(SomaError):  # Submitting the task reports an unusable repository.
         git = repository.git
         start = start or repository.head
         config = read_repository_config(git, start)
-        if config.detected and not options.is_remote:
-            warning = describe_missing_programs(detect_in_commit(git, start))
-            return [warning] if warning else []
-        if not (options.check or config.check):
-            return [
-                f"without a check, a result stays unchecked and needs your acceptance; commit a "
-                f'{CONFIG_FILE} with a line such as check = "make test", or pass --check COMMAND'
-            ]
-    return []
+        if (options.check or config.check) and not config.detected:
+            return []
+        if omissions := list_omissions(git, start, config):
+            subjects = _format_paths(omission.subject for omission in omissions)
+            warnings.append(f"detection leaves out {subjects}; {DRAFT_HINT}")
+        if not config.detected:
+            warnings.append(
+                f"without a check, a result stays unchecked and needs your acceptance; {DRAFT_HINT}"
+                ", or pass --check COMMAND"
+            )
+        elif not options.is_remote:
+            warnings.append(describe_missing_programs(detect_in_commit(git, start)))
+    return list(filter(None, warnings))
 
 
 def list_missing_file_warnings(

@@ -184,6 +184,7 @@ def _build_message(peer: LocalPeer, task: Task, address: str) -> TaskState:
             is_setup=check.is_setup,
             is_flaky=check.is_flaky,
             base_status=check.base_status,
+            coverage=check.coverage,
         )
         record = replace(
             record, result=None, result_metadata=SharedMetadata(check=verdict), notes=()

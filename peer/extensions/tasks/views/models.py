@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
+from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.progress.model import Progress
 from peer.extensions.tasks.pull_requests import PullRequestSummary
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES
@@ -69,8 +70,10 @@ class TaskSummary(JsonModel):
         reason_code: Its `ReasonCode`, or None if it has none.
         hints: The hosts, ports, paths and programs that its latest attempt or failed check could
             not use, each with its remedy.
-        evidence: How far its result was verified: checked, unchecked, flaky, tests_changed or
-            no_change. It is None without a result, or if there is nothing to check.
+        evidence: How far its result was verified: checked, builds_only, unchecked, flaky,
+            tests_changed or no_change. It is None without a result, or with nothing to check.
+        tests_passed: The number of passed tests that its check reported, or 0 if it is unknown.
+        not_checked: The changed parts and the CI steps that its check left out.
         changed_tests: The existing tests and other files of the check that it edited or deleted.
         needs_acceptance: Whether it is done, and the user has yet to accept its evidence or a file.
         held_by: The ids of the predecessors that prevent its merge, because they need acceptance,
@@ -153,6 +156,8 @@ class TaskSummary(JsonModel):
     worker_models: dict[str, str] | None = None
     lacks: tuple[Row, ...] = ()
     evidence: Evidence | None = None
+    tests_passed: int = 0
+    not_checked: tuple[Omission, ...] = ()
     changed_tests: tuple[str, ...] = ()
     needs_acceptance: bool = False
     held_by: tuple[str, ...] = ()

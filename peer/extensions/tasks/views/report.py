@@ -13,7 +13,9 @@ from peer.extensions.tasks.lifecycle.evidence import (
     derive_evidence,
     describe_evidence,
     describe_result,
+    get_tests_passed,
     list_changed_tests,
+    list_check_omissions,
     summarize_evidence,
 )
 from peer.extensions.tasks.lifecycle.merge_records import (
@@ -266,7 +268,9 @@ def _describe_ready_task(task: Row) -> Entry:
     facts = []
     if task["files"] is not None:
         facts.append(f"{format_count(task['files'], 'file')}, +{task['added']} -{task['removed']}")
-    facts.append(describe_result(task["evidence"], task["changed_tests"]))
+    facts.append(describe_result(task["evidence"], task["changed_tests"], task["tests_passed"]))
+    if task["not_checked"]:
+        facts.append(f"not checked: {format_paths(task['not_checked'])}")
     if task["gated_paths"]:
         facts.append(f"accept by name: {format_paths(task['gated_paths'])}")
     if task["held_by"]:
@@ -311,6 +315,8 @@ def _list_unmerged_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
             "text": one_line(task.text, 100),
             "agent": describe_agent(peer, task),
             "evidence": derive_evidence(task),
+            "tests_passed": get_tests_passed(task),
+            "not_checked": [omission.subject for omission in list_check_omissions([task])],
             "changed_tests": list_changed_tests(task),
             "gated_paths": list_gated_paths(peer, task),
             "needs_acceptance": needs_acceptance(peer, task),

@@ -6,7 +6,12 @@ from collections import Counter
 from typing import get_args
 
 from peer.extensions.engines.selection.candidate import Candidate
-from peer.extensions.tasks.lifecycle.evidence import derive_evidence, list_changed_tests
+from peer.extensions.tasks.lifecycle.evidence import (
+    derive_evidence,
+    get_tests_passed,
+    list_changed_tests,
+    list_check_omissions,
+)
 from peer.extensions.tasks.lifecycle.merge_records import (
     find_pull_request,
     is_reverted,
@@ -83,6 +88,8 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> T
         hints=list_task_hints(peer, task),
         result=task.result,
         evidence=derive_evidence(task),
+        tests_passed=get_tests_passed(task),
+        not_checked=list_check_omissions([task]),
         changed_tests=list_changed_tests(task),
         needs_acceptance=needs_acceptance(peer, task),
         held_by=tuple(other.id for other in find_holders(peer, [task])[task.id]),

@@ -11,6 +11,7 @@ from __future__ import annotations
 from dataclasses import field
 from typing import Annotated, Any, ClassVar, Literal
 
+from peer.extensions.engines.omissions import Omission
 from peer.extensions.engines.wire import Level, Refusals
 from peer.extensions.tasks.wire.succession import MAX_TERM, Succession
 from peer.extensions.tasks.wire.task_records import MergeQueueState, TaskCode
@@ -157,6 +158,10 @@ class SharedOrigin:
     moved_from: AddressText | None = None
 
 
+MAX_OMISSIONS = 24
+Coverage = Literal["unchecked", "builds_only", "checked"]  # The weakest comes first.
+
+
 @record(kw_only=True)
 class CheckSummary:
     """The result of a task's checks.
@@ -176,6 +181,9 @@ class CheckSummary:
         refusals: The resources that a failed `command` could not use.
         batch_size: The number of results that were checked together, if there were several.
         batch_tree: The tree with all of them. The repository's check ran only there.
+        tests_passed: The number of passed tests that the output reports, or 0 if it is unknown.
+        coverage: How well the checks cover the changed part that they cover least.
+        omissions: The changed parts that they do not cover, and the steps that they do not run.
     """
 
     status: int = 0
@@ -191,6 +199,9 @@ class CheckSummary:
     refusals: Refusals = ()
     batch_size: Count | None = None
     batch_tree: Line | None = None
+    tests_passed: Count = 0
+    coverage: Coverage = "checked"
+    omissions: Annotated[tuple[Omission, ...], AtMost(MAX_OMISSIONS)] = ()
 
 
 @record(kw_only=True)

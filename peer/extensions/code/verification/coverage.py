@@ -1,0 +1,204 @@
+"""Measure whether a check covers some code, by breaking that code on purpose (COVER-2).
+
+This is mutation testing with two mutants. If the check fails on a break that still compiles, the
+code is `checked`. If it fails only on a syntax error, the code `builds_only`, and otherwise it is
+`unchecked`. Each mutant runs like any check, with setup, in a fresh checkout.
+
+Covered code usually costs one run, which is remembered for the commits that follow (COVER-3).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Literal, get_args
+
+from peer.extensions.code.git.patches import escape_bytes
+from peer.extensions.code.verification.file_names import classify_name
+from peer.extensions.code.verification.languages import MARKER, SYNTAX_ERROR, insert_failures
+from peer.extensions.code.verification.parts import Part, PartIndex
+from peer.extensions.code.workspace import checks
+from peer.extensions.engines.omissions import Omission
+from peer.extensions.tasks.git.path_text import format_paths
+from peer.extensions.tasks.git.trees import Tree, amend_tree
+from peer.extensions.tasks.policy.acceptance import compute_digest
+from peer.extensions.tasks.repository.repositories import require_mirror
+from peer.extensions.tasks.repository.repository_data import PASSES, locate_repository_data
+from peer.extensions.tasks.storage.merge_queues import MergeQueue
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.wire.task_messages import MAX_OMISSIONS, CheckSummary, Coverage
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import one_line
+from peer.kernel.storage.paths import write_private
+from soma_protocol.errors import HomeError
+from soma_protocol.records import replace
+
+MAX_PARTS = 20  # Per result. Each costs a run of the check, or a few if it is not covered.
+_MAX_BROKEN_FILES = 500
+_MAX_REMEMBERED_COMMITS = 200
+_REASONS = {
+    "builds_only": "the check notices a syntax error there, but was not seen to run it",
+    "unchecked": "the check passes even with a syntax error there",
+}
+
+
+def add_omissions(check: CheckSummary, omissions: Sequence[Omission]) -> CheckSummary:
+    """Return a check's summary with further omissions, and the weakest coverage among them."""
+    kinds = {check.coverage, *(omission.kind for omission in omissions)}
+    listed = [*dict.fromkeys([*omissions, *check.omissions])]
+    if len(listed) > MAX_OMISSIONS:
+        rest = f"{len(listed) - MAX_OMISSIONS + 1} more"
+        listed[MAX_OMISSIONS - 1 :] = [Omission("more", rest, "see `peer task init`")]
+    return replace(
+        check,
+        coverage=next(kind for kind in get_args(Coverage) if kind in kinds),
+        omissions=tuple(replace(each, subject=one_line(each.subject, 200)) for each in listed),
+    )
+
+
+class CoverageProbe:
+    """Runs a queue's commands on broken versions of a commit that has passed them.
+
+    Args:
+        peer: The local peer.
+        queue: The merge queue, which has the commands.
+        commit: The commit.
+        tests_passed: The number of tests that its pass has reported.
+        task: The task whose own check is included, if any.
+        included: The tasks whose code the commit has.
+        log: Receives a heading for each part.
+        should_stop: Polled several times a second.
+
+    The methods raise the errors of `run_checks`.
+    """
+
+    def __init__(
+        self,
+        peer: LocalPeer,
+        queue: MergeQueue,
+        commit: str,
+        tests_passed: int,
+        task: Task | None = None,
+        *,
+        included: Sequence[Task] = (),
+        log: Callable[[str], None] = lambda line: None,
+        should_stop: Callable[[], bool] = lambda: False,
+    ) -> None:
+        config = queue.state.config
+        self._commands = "\n".join([config.setup, config.check, task.options.check if task else ""])
+        self._git = require_mirror(peer, queue).git
+        self._tree = Tree(self._git, commit)
+        self._directory = locate_repository_data(peer, queue, PASSES)
+        self._tests_passed = tests_passed
+        self._log = log
+        self._run_checks = partial(
+            checks.run_checks, peer, queue, task=task, included=included, should_stop=should_stop
+        )
+        self._measured: dict[str, Coverage] = {}
+        self.parts = PartIndex(self._tree, self._commands)
+
+    def find_gaps(self, parts: Sequence[Part], only: Collection[str] = ()) -> dict[Part, Omission]:
+        """Return the parts that are not `checked`. An omission's kind is the part's coverage.
+
+        Args:
+            parts: The parts to measure.
+            only: If a part has any of these files, its other files stay intact.
+        """
+        gaps = {}
+        for part in parts:
+            code = self.parts.code.get(part, [])
+            selected = [path for path in code if path in only]
+            key = compute_digest(self._commands, ascii((str(part), selected)))
+            if key not in self._measured:
+                self._measured[key] = self._measure(part, selected or code, key)
+            if (coverage := self._measured[key]) != "checked":
+                subject = format_paths(selected) or escape_bytes(str(part))
+                gaps[part] = Omission(coverage, subject, _REASONS[coverage])
+        return gaps
+
+    def _measure(self, part: Part, paths: Sequence[str], key: str) -> Coverage:
+        memo = Path(self._directory, f"{key}.covered")
+        with suppress(OSError):
+            if self._inherits_coverage(memo.read_text(encoding="ascii")):
+                return "checked"
+        self._log(f"--- breaking the {escape_bytes(str(part))} to see whether the check notices")
+        paths = sorted(paths, key=lambda path: path.count("/"))[:_MAX_BROKEN_FILES]
+        texts = {path: text for path in paths if (text := self._tree.read_text(path)) is not None}
+        coverage = self._run_mutants(part, texts)
+        if coverage == "checked":
+            with suppress(OSError, HomeError):  # It only has to be measured again.
+                write_private(str(memo), self._git.resolve_tree(self._tree.name).encode())
+        return coverage
+
+    def _inherits_coverage(self, tree: str) -> bool:
+        """Return whether a tree is an ancestor's, and its settings and test files still exist."""
+        history = self._git.run(
+            "log", f"-{_MAX_REMEMBERED_COMMITS}", "--format=%T", self._tree.name
+        )
+        return tree in history.split() and not any(
+            self.parts.is_setting(path) or (classify_name(path) and path not in self._tree.entries)
+            for path in Tree(self._git, tree).list_differences(self._tree)
+        )
+
+    def _run_mutants(self, part: Part, texts: Mapping[str, str]) -> Coverage:
+        broken = insert_failures(part.language, texts)
+        outcome = self._run(broken)
+        if outcome == "executed":
+            return "checked"
+        # A linter also fails the control, and a failure by chance is unlikely to be repeated.
+        if outcome == "failed":
+            control = insert_failures(part.language, texts, is_enabled=False)
+            if self._run(control) == "passed":
+                outcome = self._run(broken)
+                if outcome != "passed":
+                    return "checked"
+        if self._run(dict.fromkeys(texts, SYNTAX_ERROR)) == "passed":
+            return "unchecked"
+        # Without a break that gets as far as the tests, the only evidence is that they have run.
+        is_inconclusive = not broken or (outcome == "failed" and self._tests_passed)
+        return "checked" if is_inconclusive and self.parts.has_all_tests(part) else "builds_only"
+
+    def _run(self, texts: Mapping[str, str]) -> Literal["passed", "failed", "executed"]:
+        """Run the check with other files; `executed` means that it failed by running a break."""
+        if not texts:
+            return "passed"
+        has_marker = False
+
+        def watch_output(line: str) -> None:
+            nonlocal has_marker
+            has_marker |= MARKER in line
+
+        tree = self._tree.replace_entries(
+            {path: self._tree.store_text(path, text) for path, text in texts.items()}
+        )
+        commit = amend_tree(self._git, self._tree.name, tree)
+        result = self._run_checks(commit, log=watch_output, repeat=False)
+        if not result.status:
+            return "passed"
+        return "executed" if has_marker and not result.is_setup else "failed"
+
+
+def list_gaps(
+    probes: Sequence[CoverageProbe], changed: Collection[str], *, is_per_file: bool = False
+) -> list[Omission]:
+    """Return the changed parts that none of some checks covers.
+
+    Args:
+        probes: The checks, at least one. Each is tried only on the gaps of those before it.
+        changed: The changed paths.
+        is_per_file: Whether to break only the changed files of a part.
+    """
+    parts = probes[0].parts.select(changed)
+    if len(parts) > MAX_PARTS:
+        return [Omission("unchecked", f"{len(parts)} parts", "they are too many to measure")]
+    best: dict[Part, Omission] = {}
+    for probe in probes:
+        gaps = probe.find_gaps(parts, changed if is_per_file else ())
+        best = {
+            part: best.get(part, gap) if gap.kind == "unchecked" else gap
+            for part, gap in gaps.items()
+        }
+        parts = list(best)
+    return list(best.values())
