@@ -107,17 +107,16 @@ def test_merge_measures_the_users_current_check(shop: RepositoryPeer) -> None:
 
 
 @pytest.mark.skipif(not shutil.which("make"), reason="needs make")
-def test_detected_check_must_notice_the_changed_file_and_names_skipped_steps(
+def test_detected_check_names_the_part_and_the_step_that_it_skips(
     shop: RepositoryPeer,
 ) -> None:
     """COVER-2, DETECT-3."""
     workflow = "{on: push, jobs: {a: {steps: [{run: make test}, {run: make pages}]}}}"
-    files = {path: text for path, text in FILES.items() if path.endswith("price.py")}
     shop.commit_files(
-        files | {"Makefile": f"test:\n\t{TEST_API}\n", ".github/workflows/ci.yml": workflow}
+        FILES | {"Makefile": f"test:\n\t{TEST_API}\n", ".github/workflows/ci.yml": workflow}
     )
     task = run_task(shop, "echo 'broken (' >web/price.py")
     assert task.evidence == "unchecked"
-    assert [omission.subject for omission in task.not_checked] == ["web/price.py", "make pages"]
+    assert [omission.kind for omission in task.not_checked] == ["unchecked", "ci_step"]
     assert "make pages" in shop.list_prompts()[0]
     assert run_task(shop, "echo >>api/price.py").evidence == "checked"

@@ -123,7 +123,8 @@ class _Revision:
             if check and task.options.check in probes and derive_evidence(task) in _PASSES:
                 own = [probes[key] for key in probes if key in ("", task.options.check)]
                 changed = self._branch.mirror.list_changed_files(step.parent, step.commit)
-                self._set_check(task.id, add_omissions(check, list_gaps(own, changed)))
+                gaps = list_gaps(own, own[0].parts.select(changed))
+                self._set_check(task.id, add_omissions(check, gaps))
 
     def _trace_failure(self, runner: BaseRunner, passed: CheckSummary, ids: Sequence[str]) -> None:
         last_positions = {step.task.id: index for index, step in enumerate(self._commits)}

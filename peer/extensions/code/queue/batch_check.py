@@ -193,9 +193,8 @@ class BatchCheck:
                     should_stop=self._should_stop,
                 )
         probes = [self._probes[run.task_check] for run in reversed(runs)]
-        changed = set(self._mirror.list_changed_files(self._find_base(member), member.tree))
-        # Nobody has verified detected commands, so they have to notice each change.
-        return list_gaps(probes, changed, is_per_file=bool(self._config.detected))
+        changed = self._mirror.list_changed_files(self._find_base(member), member.tree)
+        return list_gaps(probes, probes[0].parts.select(changed))
 
     def _check_top(self, run: _Run, failures: KnownFailures) -> CheckResult:
         top = run.members[-1]

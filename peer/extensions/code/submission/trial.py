@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Literal
 
-from peer.extensions.code.verification.coverage import CoverageProbe, add_omissions
+from peer.extensions.code.verification.coverage import CoverageProbe, add_omissions, list_gaps
 from peer.extensions.code.workspace.checks import run_checks
 from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.git.user_repository import UserRepository
@@ -96,7 +96,7 @@ def _try_commands(
     if not result.status:
         probe = CoverageProbe(peer, queue, state.root, result.tests_passed, log=log)
         main = probe.parts.list_main_parts()
-        gaps = [*probe.find_gaps(main).values()]
+        gaps = list_gaps([probe], main)
         coverage = add_omissions(CheckSummary(), gaps).coverage
         gaps += [
             Omission("unmeasured", str(part), "not tried until a task changes it")

@@ -9,19 +9,17 @@ Covered code usually costs one run, which is remembered for the commits that fol
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import Literal, get_args
 
-from peer.extensions.code.git.patches import escape_bytes
 from peer.extensions.code.verification.file_names import classify_name
 from peer.extensions.code.verification.languages import MARKER, SYNTAX_ERROR, insert_failures
 from peer.extensions.code.verification.parts import Part, PartIndex
 from peer.extensions.code.workspace import checks
 from peer.extensions.engines.omissions import Omission
-from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.trees import Tree, amend_tree
 from peer.extensions.tasks.policy.acceptance import compute_digest
 from peer.extensions.tasks.repository.repositories import require_mirror
@@ -35,7 +33,7 @@ from peer.kernel.storage.paths import write_private
 from soma_protocol.errors import HomeError
 from soma_protocol.records import replace
 
-MAX_PARTS = 20  # Per result. Each costs a run of the check, or a few if it is not covered.
+MAX_PARTS = 100  # Each costs a run of the check, or a few if it is not covered.
 _MAX_BROKEN_FILES = 500
 _MAX_REMEMBERED_COMMITS = 200
 _REASONS = {
@@ -96,35 +94,23 @@ class CoverageProbe:
         self._run_checks = partial(
             checks.run_checks, peer, queue, task=task, included=included, should_stop=should_stop
         )
-        self._measured: dict[str, Coverage] = {}
+        self._measured: dict[Part, Coverage] = {}
         self.parts = PartIndex(self._tree, self._commands)
 
-    def find_gaps(self, parts: Sequence[Part], only: Collection[str] = ()) -> dict[Part, Omission]:
-        """Return the parts that are not `checked`. An omission's kind is the part's coverage.
+    def measure(self, part: Part) -> Coverage:
+        """Return how well the commands cover a part."""
+        if part not in self._measured:
+            self._measured[part] = self._recall_or_measure(part)
+        return self._measured[part]
 
-        Args:
-            parts: The parts to measure.
-            only: If a part has any of these files, its other files stay intact.
-        """
-        gaps = {}
-        for part in parts:
-            code = self.parts.code.get(part, [])
-            selected = [path for path in code if path in only]
-            key = compute_digest(self._commands, ascii((str(part), selected)))
-            if key not in self._measured:
-                self._measured[key] = self._measure(part, selected or code, key)
-            if (coverage := self._measured[key]) != "checked":
-                subject = format_paths(selected) or escape_bytes(str(part))
-                gaps[part] = Omission(coverage, subject, _REASONS[coverage])
-        return gaps
-
-    def _measure(self, part: Part, paths: Sequence[str], key: str) -> Coverage:
-        memo = Path(self._directory, f"{key}.covered")
+    def _recall_or_measure(self, part: Part) -> Coverage:
+        memo = Path(self._directory, f"{compute_digest(self._commands, str(part))}.covered")
         with suppress(OSError):
             if self._inherits_coverage(memo.read_text(encoding="ascii")):
                 return "checked"
-        self._log(f"--- breaking the {escape_bytes(str(part))} to see whether the check notices")
-        paths = sorted(paths, key=lambda path: path.count("/"))[:_MAX_BROKEN_FILES]
+        self._log(f"--- breaking the {part} to see whether the check notices")
+        paths = sorted(self.parts.code.get(part, ()), key=lambda path: path.count("/"))
+        del paths[_MAX_BROKEN_FILES:]
         texts = {path: text for path in paths if (text := self._tree.read_text(path)) is not None}
         coverage = self._run_mutants(part, texts)
         if coverage == "checked":
@@ -180,25 +166,13 @@ class CoverageProbe:
         return "executed" if has_marker and not result.is_setup else "failed"
 
 
-def list_gaps(
-    probes: Sequence[CoverageProbe], changed: Collection[str], *, is_per_file: bool = False
-) -> list[Omission]:
-    """Return the changed parts that none of some checks covers.
-
-    Args:
-        probes: The checks, at least one. Each is tried only on the gaps of those before it.
-        changed: The changed paths.
-        is_per_file: Whether to break only the changed files of a part.
-    """
-    parts = probes[0].parts.select(changed)
-    if len(parts) > MAX_PARTS:
-        return [Omission("unchecked", f"{len(parts)} parts", "they are too many to measure")]
-    best: dict[Part, Omission] = {}
-    for probe in probes:
-        gaps = probe.find_gaps(parts, changed if is_per_file else ())
-        best = {
-            part: best.get(part, gap) if gap.kind == "unchecked" else gap
-            for part, gap in gaps.items()
-        }
-        parts = list(best)
-    return list(best.values())
+def list_gaps(probes: Sequence[CoverageProbe], parts: Sequence[Part]) -> list[Omission]:
+    """Return the parts that none of some checks covers. Each `kind` is the best coverage."""
+    gaps = []
+    for position, part in enumerate(parts):
+        if position >= MAX_PARTS:
+            gaps.append(Omission("unchecked", str(part), "there are too many parts to measure"))
+        elif not any(probe.measure(part) == "checked" for probe in probes):
+            coverage = max((probe.measure(part) for probe in probes), key=get_args(Coverage).index)
+            gaps.append(Omission(coverage, str(part), _REASONS[coverage]))
+    return gaps

@@ -11,6 +11,7 @@ import posixpath
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from peer.extensions.code.git.patches import escape_bytes
 from peer.extensions.code.verification.file_names import classify_name, match_path
 from peer.extensions.code.verification.languages import LANGUAGES, Language, find_language
 from peer.extensions.code.verification.scripts import ScriptFinder
@@ -30,7 +31,7 @@ class Part(NamedTuple):
 
     def __str__(self) -> str:
         """Return the name that users see."""
-        return f"{self.language.name} code in {self.directory or '.'}/"
+        return f"{self.language.name} code in {escape_bytes(self.directory) or '.'}/"
 
 
 class PartIndex:
