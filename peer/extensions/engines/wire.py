@@ -11,6 +11,7 @@ MAX_QUESTION_CHARS = 4_000
 MAX_REFUSALS = 8
 # A subject appears in suggested commands, so it has no quotes, wildcards or control characters.
 REFUSAL_SUBJECT = r"[A-Za-z0-9/_][A-Za-z0-9 /._@+,:=\u00c0-\u052f\u3041-\ud7a3-]{0,199}"
+POLICY_SUBJECT = "policy"  # Of a `private` refusal: everything that the sandbox withholds.
 MAX_TOOL_SERVERS = 8
 MAX_TOOL_DEFINITION_CHARS = 8_000
 SERVER_NAME_PATTERN = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,39}"
@@ -34,7 +35,7 @@ class Refusal:
             `private` path that should stay hidden.
         subject: Its name, number or absolute path.
         machine: The peer that ran the command.
-        is_guess: Whether that peer has not checked that the path or port exists.
+        is_guess: Whether that peer has not checked that the path or port exists, or is meant.
     """
 
     kind: RefusalKind

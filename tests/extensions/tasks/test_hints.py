@@ -20,6 +20,7 @@ from peer.kernel.base.config.settings_editor import extend_setting
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
+from tests.support.tasks.checks import serve_tcp
 from tests.support.tasks.network import make_squad_network
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="uses the paths and ports of Linux")
@@ -67,7 +68,9 @@ def list_allowing_lines(peer: LocalPeer, kind: RefusalKind, subject: str) -> lis
         ("cat: '/srv/my data/a': No such file or directory", "path", "/srv/my data/a"),
         ("cat: /home/kay/.ssh/config: No such file", "private", "/home/kay/.ssh/config"),
         ("touch: cannot touch '/usr/a': Read-only file system", "read_only", "/usr/a"),
-        ("ssh: Could not resolve hostname github.com: Try again", "direct", "github.com"),
+        ("P1001: Can't reach database server at `localhost`:`5432`", "port", "5432"),
+        ("Verbindung zu 127.0.0.1:5432 abgelehnt", "port", "5432"),
+        ("Datei fehlt: /srv/data/a", "path", "/srv/data/a"),
     ],
 )
 def test_error_message_names_its_refusal(
@@ -83,9 +86,8 @@ def test_error_message_names_its_refusal(
         "GET /home 404 Not Found\nNot Found: /api/users/1",
         "No such file or directory: '/srv/task/prices.csv'",
         "No such file or directory: '/tmp/pytest-0/prices.csv'",
-        "No such file or directory: '/home/kay/does-not-exist'",
         "TypeError: Cannot create property 'a' on string (/usr/lib/a.js:1:2)",
-        "listening on localhost:8000\nFAILED test_payment_is_refused",
+        "500 tests ran\nFAILED test_payment_is_refused",
         "connect ECONNREFUSED 127.0.0.1:6379\nconnect ECONNREFUSED 127.0.0.1:65534",
         "getaddrinfo ENOTFOUND api.example.com",
         "deny network-outbound files.pypi.org:443",
@@ -96,8 +98,19 @@ def test_ordinary_test_failure_is_no_refusal(peer: LocalPeer, output: str) -> No
     assert not find_refusals(peer, output, may_probe=True)
 
 
+def test_only_a_trusted_run_learns_that_a_number_is_an_open_port(peer: LocalPeer) -> None:
+    """HINT-3."""
+    with serve_tcp() as port:
+        assert not find_refusals(peer, f"base {port} injoignable")
+        [refusal] = find_refusals(peer, f"base {port} injoignable", may_probe=True)
+        assert (refusal.subject, refusal.is_guess) == (str(port), True)
+        [refusal] = find_refusals(peer, f"localhost:{port} injoignable", may_probe=True)
+        assert not refusal.is_guess
+    assert not find_refusals(peer, "localhost:65534 injoignable", may_probe=True)
+
+
 def test_refused_host_outlasts_a_long_session(peer: LocalPeer) -> None:
-    noise = "".join(f"item {number} not found\n" for number in range(500))
+    noise = "".join(f"item {number} not found\n" for number in range(900))
     assert find_refusals(peer, f"deny network-outbound a.org:443\n{noise}")
 
 

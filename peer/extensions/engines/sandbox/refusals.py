@@ -1,7 +1,8 @@
 """Find out which hosts, ports, paths and programs a sandboxed command was refused.
 
-Hosts come from the proxy's record. The kernel keeps none, so everything else comes from error
-messages, and is kept only if the policy really excludes it.
+Hosts come from the proxy's record. The kernel keeps none, so the candidates for ports and paths are
+all numbers and paths in the output, whatever words surround them. A candidate is kept only if the
+policy really excludes it. `build_policy_refusal` stands for everything that the output omits.
 
 The output is untrusted and the findings return to the submitter. Unless the run is trusted, they
 therefore never depend on whether a hidden file exists or a port is open, and count as guesses.
@@ -9,6 +10,7 @@ therefore never depend on whether a hidden file exists or a port is open, and co
 
 from __future__ import annotations
 
+import errno
 import os
 import re
 import socket
@@ -25,47 +27,45 @@ from peer.extensions.engines.sandbox.paths import find_innermost, has_prefix
 from peer.extensions.engines.sandbox.policy import Sandbox, list_private_paths
 from peer.extensions.engines.sandbox.ports import CAN_FORWARD_PORTS, LOOPBACK_HOSTS
 from peer.extensions.engines.sandbox.proxy_log import read_proxy_log
-from peer.extensions.engines.wire import MAX_REFUSALS, REFUSAL_SUBJECT, Refusal, RefusalKind
+from peer.extensions.engines.wire import (
+    MAX_REFUSALS,
+    POLICY_SUBJECT,
+    REFUSAL_SUBJECT,
+    Refusal,
+    RefusalKind,
+)
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secrets import find_secret
 from peer.kernel.platform.programs import find_program
 
-_MAX_LINES = 100
+_MAX_LINES = 500
 _MAX_LINE_CHARS = 1_000
-_MAX_PORTS = 10
+_MAX_PORTS = 100
 _MAX_PORT = 65_535
 _MIN_EPHEMERAL_PORT = 32_768
 _CONNECT_TIMEOUT_S = 0.2
 _PROBED_KINDS = ("port", "path", "read_only", "private")
 # Without a look at the disk, any other path is more likely a URL's path or a test's invention.
 _LIKELY_PATH = r"/(home|Users|root|srv|mnt|media|data|var|Volumes|work\w*)/"
-_INVENTED_PATH = r"(?i)non.?exist|not.?exist|no.?such|missing"
-_RESERVED_HOST = r"(^|\.)(invalid|test|localhost|example(\.(com|net|org))?)$"
-_FILE_ERROR = (
-    r"no such file|not found|not exist|enoent|can(?:no|')t (?:open|find|access|cd|load)"
-    r"|nosuchfile|permission denied|eacces|not permitted|eperm|directory nonexistent"
-)
-_WRITE_ERROR = (
-    rf"read-only file system|\berofs\b|can(?:no|')t (?:create|touch|write).*(?:{_FILE_ERROR})"
-)
-_CONNECTION_ERROR = r"refused|(?:failed to|could ?n.t|can'?n?o?t) connect|not permitted|eperm"
-_LOCAL_PORT = r"(?:localhost|127\.0\.0\.1|::1)[\]\"'), :/]{1,4}(?:port[ =])?(\d{2,5})\b"
+_LOOPBACK = r"localhost|127\.0\.0\.1|::1\b"
+_PORT = r"(?<![\w.-])[1-9]\d{1,4}(?!\w|[.-]\d)"
 # Claude Code and Codex run their own proxies, and report its decisions with a command's output.
 _AGENT_REFUSAL = r'(?:^deny network-outbound |network access to \\?")([\w.-]+)(?::(\d+))?'
-_FAILED_LOOKUP = (
-    r"(?:getaddrinfo (?:eai_again|enotfound)|resolve host(?:name)?:?|unknownhostexception:"
-    r'|translate host name|dial tcp: lookup) "?([\w-]+(?:\.[\w-]+)+)'
-)
-_CLUE = re.compile(f"{_FILE_ERROR}|{_WRITE_ERROR}|{_CONNECTION_ERROR}|{_FAILED_LOOKUP}")
 _PATH = re.compile(
     r"""['"‘`](/[^'"’`]+)['"’]|(?<=: )(/[^:'"]+)(?=: )|(?<![^\s(=])(/[^\s:,;'"()]+)"""
 )
+# A missing program is not withheld by the policy, so only the message can name it.
 _MISSING_PROGRAM = re.compile(
     r"(?:(?::|line) \d+|\b(?:ba|da)?sh|exec): ([\w.+-]+): (?:command )?not found"
     r'|command not found: ([\w.+-]+)|spawn(?:Sync)? ([\w.+-]+) ENOENT|exec: "([\w.+-]+)": exec'
     r"|(?:env|make(?:\[\d+\])?): ['‘]?([\w+-][\w.+-]*)['’]?: No such file"
 )
 _Finding = tuple[RefusalKind, str]
+
+
+def build_policy_refusal(peer: LocalPeer) -> Refusal:
+    """Return the record that a command failed in this peer's sandbox. It reveals nothing else."""
+    return Refusal(kind="private", subject=POLICY_SUBJECT, machine=peer.address, is_guess=True)
 
 
 class RefusalFinder:
@@ -85,12 +85,12 @@ class RefusalFinder:
         self._agent_refusals: dict[tuple[str, str], None] = {}
 
     def add_output(self, text: str) -> None:
-        """Remember the lines of a command's output that may report a refusal."""
+        """Remember the lines of a command's output that may name a port, path or program."""
         for line in text.splitlines():
             start = re.sub(r"\x1b\[[\d;]*m", "", line[:_MAX_LINE_CHARS])
             if len(self._agent_refusals) < _MAX_LINES:
                 self._agent_refusals |= dict.fromkeys(re.findall(_AGENT_REFUSAL, start.lower()))
-            if _CLUE.search(start.lower()):
+            if re.search(f"/|{_PORT}", start) or _MISSING_PROGRAM.search(start):
                 self._lines[start] = None
                 if len(self._lines) > _MAX_LINES:
                     del self._lines[next(iter(self._lines))]
@@ -104,17 +104,19 @@ class RefusalFinder:
         text = "\n".join(self._lines)
         findings = list(self._find_programs(text))
         if (sandbox := self._sandbox) is not None:
-            findings += _find_hosts(sandbox, self._agent_refusals, text.lower())
-            findings += self._find_ports(sandbox, text.lower())
+            findings += _find_hosts(sandbox, self._agent_refusals)
+            findings += self._find_ports(sandbox, text)
             findings += self._find_paths(sandbox)
         findings = [item for item in findings if re.fullmatch(REFUSAL_SUBJECT, item[1])]
+        # A number without an address may equal an open port by chance.
+        bare_numbers = set(re.findall(_PORT, text)).difference(_list_local_ports(text))
         findings.sort(key=lambda finding: get_args(RefusalKind).index(finding[0]))
         return tuple(
             Refusal(
                 kind=kind,
                 subject=subject,
                 machine=self._peer.address,
-                is_guess=not self._may_probe
+                is_guess=(not self._may_probe or subject.removeprefix("localhost:") in bare_numbers)
                 and (kind in _PROBED_KINDS or subject.startswith("localhost:")),
             )
             for kind, subject in list(dict.fromkeys(findings))[:MAX_REFUSALS]
@@ -138,8 +140,10 @@ class RefusalFinder:
                     yield "program", name
 
     def _find_ports(self, sandbox: Sandbox, text: str) -> Iterator[_Finding]:
-        errors = "\n".join(line for line in text.splitlines() if re.search(_CONNECTION_ERROR, line))
-        for port in list(dict.fromkeys(map(int, re.findall(_LOCAL_PORT, errors))))[-_MAX_PORTS:]:
+        numbers = re.findall(_PORT, text) if self._may_probe else []
+        ports = [number for number in map(int, numbers) if number >= MIN_PORT]
+        ports += map(int, _list_local_ports(text))
+        for port in list(dict.fromkeys(reversed(ports)))[:_MAX_PORTS]:
             if port in (*sandbox.ports, *PROXY_PORTS) or port > _MAX_PORT:
                 continue
             if _is_listening(port) if self._may_probe else MIN_PORT <= port < _MIN_EPHEMERAL_PORT:
@@ -148,16 +152,14 @@ class RefusalFinder:
     def _find_paths(self, sandbox: Sandbox) -> Iterator[_Finding]:
         private_home = sandbox.environment["HOME"]
         for line in reversed(self._lines):
-            is_write = re.search(_WRITE_ERROR, line.lower())
-            if not (is_write or re.search(_FILE_ERROR, line.lower())):
-                continue
+            is_write = "EROFS" in line or os.strerror(errno.EROFS).lower() in line.lower()
             paths = ["".join(groups).rstrip(".") for groups in _PATH.findall(line)]
             # An earlier path usually names the program or the script that reports the error.
             for spelling in paths[-1:] if is_write or not self._may_probe else paths[-3:]:
                 path = os.path.normpath("/" + spelling.lstrip("/"))
                 if not re.fullmatch(REFUSAL_SUBJECT, path) or path.count("/") == 1:
                     continue
-                if not self._may_probe and re.search(_INVENTED_PATH, path):
+                if has_prefix(sandbox.directory, [path]):
                     continue
                 if not has_prefix(path, sandbox.writable):
                     if is_write:
@@ -188,9 +190,7 @@ class RefusalFinder:
         yield "private" if is_private else "path", path
 
 
-def _find_hosts(
-    sandbox: Sandbox, agent_refusals: Iterable[tuple[str, str]], text: str
-) -> Iterator[_Finding]:
+def _find_hosts(sandbox: Sandbox, agent_refusals: Iterable[tuple[str, str]]) -> Iterator[_Finding]:
     connections = read_proxy_log(sandbox.control)
     connections += [
         (False, host, port)
@@ -205,10 +205,11 @@ def _find_hosts(
             yield "host", host
         elif port.isdecimal():
             yield _classify_port(int(port))
-    proxied_hosts = {host for _, host, _ in connections}
-    for host in re.findall(_FAILED_LOOKUP, text):
-        if host not in proxied_hosts and not re.search(_RESERVED_HOST, host):
-            yield "direct", host
+
+
+def _list_local_ports(text: str) -> list[str]:
+    """Return the numbers that closely follow a name of this machine."""
+    return re.findall(rf"(?:{_LOOPBACK})[^\d\n]{{1,12}}({_PORT})", text)
 
 
 def _classify_port(port: int) -> _Finding:

@@ -163,6 +163,6 @@ def start_mcp_servers(
 def describe_refusals(turn: RunningTurn, refusals: Iterable[Refusal]) -> Iterator[str]:
     """Yield a remark, with the option that allows it, for each host or port that was refused."""
     for refusal in refusals:
-        if refusal.kind in ("host", "port"):
+        if refusal.kind in ("host", "port") and not refusal.is_guess:
             command = f"peer agent add {turn.peer.name} --{refusal.kind} {refusal.subject}"
-            yield f"the sandbox refused a connection; allow it with `{command}`"
+            yield f"the sandbox blocks a {refusal.kind}; allow it with `{command}`"

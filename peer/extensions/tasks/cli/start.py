@@ -24,6 +24,7 @@ from peer.extensions.tasks.tool_servers.approvals import list_task_requests
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.extensions.tasks.waiting import wait_for_start, wait_for_tasks
+from peer.extensions.tasks.workspace.hints import list_task_hints
 from peer.interfaces.cli.commands.approve import format_approval
 from peer.interfaces.cli.errors import print_error
 from peer.interfaces.cli.invocation import Invocation
@@ -295,7 +296,8 @@ def _offer_repair(peer: LocalPeer, status: StartStatus) -> TaskSummary | None:
                 )
     if not can_repair(peer, task):
         return None
-    output.print_note(MISSING_FILE_HINT)
+    for hint in (*list_task_hints(peer, task), MISSING_FILE_HINT):
+        output.print_note(output.sanitize_line(hint))
     question = "The check already fails on your commit. Have an agent repair it first?"
     if not click.confirm(question, default=True, err=True):
         return None

@@ -14,6 +14,7 @@ from functools import partial
 from peer.extensions.engines.json_fields import clean_text
 from peer.extensions.engines.sandbox.policy import Sandbox
 from peer.extensions.engines.sandbox.probe import update_sandbox_problem
+from peer.extensions.engines.sandbox.refusals import build_policy_refusal
 from peer.extensions.tasks.dispatch.select_engine import reject_task
 from peer.extensions.tasks.lifecycle.evidence import qualify_state
 from peer.extensions.tasks.lifecycle.methods import uses_agent
@@ -223,6 +224,8 @@ def _collect_output(
     if exit_code:
         last_line = one_line((stderr_lines or lines or ["no output"])[-1], 200)
         is_confined = _is_command_confined(task) and attempt.sandbox_mode == "on"
+        if is_confined:
+            attempt.refusals.append(build_policy_refusal(attempt.peer))
         location = " in the sandbox" if is_confined else ""
         return AttemptOutcome(
             error=f"the command exited with code {exit_code}{location}: {last_line}"

@@ -10,10 +10,10 @@ import json
 import os
 import posixpath
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from peer.extensions.engines.sandbox.paths import has_prefix
-from peer.extensions.engines.wire import Refusal
+from peer.extensions.engines.wire import POLICY_SUBJECT, Refusal
 from peer.extensions.tasks.repository.config_rules import (
     CONFIG_FILE,
     find_host_problem,
@@ -65,8 +65,11 @@ _HINTS = {
 }
 
 
-def list_task_hints(peer: LocalPeer, task: Task) -> tuple[str, ...]:
-    """Return the hints for a task's latest failed check and its latest attempt."""
+def list_task_hints(peer: LocalPeer, task: Task, *, is_brief: bool = False) -> tuple[str, ...]:
+    """Return the hints for a task's latest failed check and its latest attempt.
+
+    With `is_brief`, a command replaces the list of everything that the sandbox withholds.
+    """
     metadata = task.result_metadata
     refusals = (*(metadata.check.refusals if metadata.check else ()), *metadata.refusals)
     if not refusals:
@@ -75,12 +78,16 @@ def list_task_hints(peer: LocalPeer, task: Task) -> tuple[str, ...]:
         # A coordinator must not talk the user into opening a sandbox that never ran the task.
         refusals = tuple(refusal for refusal in refusals if refusal.machine != peer.address)
     queue = peer.home[MergeQueueStore].find(task.code.queue)
-    return describe_refusals(peer, refusals, queue.state.config if queue else None)
+    shown = [refusal for refusal in refusals if not (is_brief and _is_policy(refusal))]
+    hints = describe_refusals(peer, shown, queue.state.config if queue else None)
+    if len(shown) < len(refusals):
+        return (*hints, f"`peer task show {task.id[:8]}` lists what the sandbox withheld")
+    return hints
 
 
 def prepend_hints(peer: LocalPeer, task: Task, remedy: str) -> str:
     """Return a task's hints, followed by the general remedy for its state."""
-    return "; ".join([*list_task_hints(peer, task), remedy])
+    return "; ".join([*list_task_hints(peer, task, is_brief=True), remedy])
 
 
 def describe_refusals(
@@ -91,6 +98,8 @@ def describe_refusals(
     is_trial: bool = False,
 ) -> tuple[str, ...]:
     """Return one sentence for each kind of refusal and machine: the problem, then the fix.
+
+    After a failure in a sandbox, the lines of `_list_withheld` follow.
 
     Args:
         peer: The local peer.
@@ -117,7 +126,30 @@ def describe_refusals(
             verb = {"ports": "blocks the local port", "work.read": "hides"}.get(remedy, "refused")
             hint = f"the sandbox on {machine} {verb} {listed}; {fix}"
         hints.append(f"possible cause, judging by the output: {hint}" if is_guess else hint)
+    if machines := {peer.short_name(item.machine) for item in refusals if _is_policy(item)}:
+        hints += _list_withheld(" and ".join(sorted(machines)), config)
     return tuple(hints)
+
+
+def _is_policy(refusal: Refusal) -> bool:
+    return (refusal.kind, refusal.subject) == ("private", POLICY_SUBJECT)
+
+
+def _list_withheld(machine: str, config: RepositoryConfig | None) -> Iterator[str]:
+    """Yield a heading, and each kind of thing that a sandbox withholds with the line to allow it.
+
+    Agents read this too, so it depends on no file, port or variable of any machine (HINT-3).
+    """
+    yield f"unless allowed there, the sandbox on {machine} withholds:"
+    if config is None:
+        yield "- local ports: only `peer do --no-sandbox`"
+    else:
+        ports = ", ".join([*map(str, config.ports), "PORT"])
+        yield f"- local ports: `ports = [{ports}]` in {CONFIG_FILE} (Linux only)"
+        yield f'- ignored files such as .env: `copy = ["FILE"]` in {CONFIG_FILE}'
+    yield "- variables, registry logins: `peer config set work.env --add NAME`"
+    yield "- home and other files: `peer config set work.read --add PATH`"
+    yield "- Docker, SSH, writing elsewhere: only `peer do --no-sandbox`"
 
 
 def _is_well_formed(refusal: Refusal) -> bool:

@@ -22,9 +22,9 @@ from peer.extensions.engines.sandbox.policy import (
     open_sandbox,
 )
 from peer.extensions.engines.sandbox.probe import update_sandbox_problem
-from peer.extensions.engines.sandbox.refusals import RefusalFinder
+from peer.extensions.engines.sandbox.refusals import RefusalFinder, build_policy_refusal
 from peer.extensions.engines.sandbox.spawn import build_unconfined_environment, start_process
-from peer.extensions.engines.wire import Refusal
+from peer.extensions.engines.wire import MAX_REFUSALS, Refusal
 from peer.extensions.tasks.lifecycle import faults
 from peer.extensions.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.extensions.tasks.policy.confinement import describe_missing_sandbox
@@ -34,7 +34,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.platform.shell import build_shell_command, find_posix_shell, join_posix
 from soma_protocol.errors import HumanNeededError, MachineFaultError, SomaError
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 
 MAX_OUTPUT_LINES = 80
 MAX_OUTPUT_CHARS = 8_000
@@ -181,7 +181,7 @@ class CommandRunner:
         return self._attribute_failure(result, monitor)
 
     def _attribute_failure(self, result: StepResult, monitor: ResourceMonitor) -> StepResult:
-        """Add an exceeded limit to a result, or raise an error if the steps are not to blame."""
+        """Add an exceeded limit or the sandbox to a failure; raise if the machine is to blame."""
         if limit := monitor.exceeded:
             self.log(limit.message)
             output = f"{result.output}\n{limit.message}"[-MAX_OUTPUT_CHARS:]
@@ -195,6 +195,9 @@ class CommandRunner:
                 raise MachineFaultError(fault, faults.describe_remedy(fault))
         if result.index < 0:
             raise OSError(f"the command did not start: {one_line(result.output, 200)}")
+        if result.status and self.sandbox_mode == "on":
+            refusals = (build_policy_refusal(self.peer), *result.refusals)
+            return replace(result, refusals=refusals[:MAX_REFUSALS])
         return result
 
 

@@ -89,15 +89,22 @@ def skip_backoff(account: PeerCli, task_id: str) -> None:
     account("task", "retry", task_id)
 
 
+def select_findings(hints: list[str]) -> list[str]:
+    """Return the hints without the general list, which is a heading and its items."""
+    return [hint for hint in hints if not (hint.endswith(":") or hint.startswith("- "))]
+
+
 def run_suggested_commands(account: PeerCli, hints: list[str]) -> None:
-    for command in re.findall(r"`peer ([^`]+)`", " ".join(hints)):
+    for command in re.findall(r"`peer ([^`]+)`", " ".join(select_findings(hints))):
         account(*shlex.split(command))
     skip_probe(account)
 
 
 def append_suggested_lines(shop: Path, hints: list[str]) -> None:
     with (shop / ".peer.toml").open("a") as file:
-        file.writelines(f"{line}\n" for line in re.findall(r"`(\w+ = .+?)`", " ".join(hints)))
+        file.writelines(
+            f"{line}\n" for line in re.findall(r"`(\w+ = .+?)`", " ".join(select_findings(hints)))
+        )
 
 
 def approve_request(account: PeerCli) -> None:
@@ -132,7 +139,7 @@ def test_trial_names_only_the_port_and_path_that_exist(account: PeerCli) -> None
         shop = create_shop(account, setup="frob || true", check=check)
         arguments = ["task", "init", "--json", str(shop)]
         _, *hints = account.run(arguments).json["problems"]
-        assert len(hints) == 2
+        assert len(select_findings(hints)) == 2
         assert "/srv/shop" not in str(hints)
         append_suggested_lines(shop, hints)
         run_suggested_commands(account, hints)
@@ -150,7 +157,7 @@ def test_remote_shell_task_names_its_needs_but_not_the_workers_settings(online: 
     online("config", "set", "work.hosts", "intranet.example.org", "--as", "scout")
     read = f"cat '{create_data(online, 'my prices.csv')}'"
     task = fail_shell_task(online, f"{read}; {DOWNLOAD} && {read}", "--squad=dev")
-    assert ["--as scout" in hint for hint in task["hints"]] == [True, True]
+    assert ["--as scout" in hint for hint in select_findings(task["hints"])] == [True, True]
     assert "intranet" not in str(task)
     run_suggested_commands(online, task["hints"])
     assert "intranet" in online("config", "show", "--json", "--as", "scout").stdout
@@ -166,7 +173,7 @@ def test_remote_baseline_passes_once_its_path_and_program_are_provided(account: 
     shop = create_shop(account, check=check)
     task_id = account("do", "--json", "--on", "scout", "--repo", str(shop), "Work.").json["id"]
     hints = wait_for_task(account, task_id, "needs_input")["hints"]
-    assert len(hints) == 2
+    assert len(select_findings(hints)) == 2
     install_program(account, "frob", "#!/bin/sh\ngrep 12\n")
     run_suggested_commands(account, hints)
     account("task", "rebase")
@@ -182,12 +189,13 @@ def test_refusals_that_no_setting_should_lift_are_named(account: PeerCli) -> Non
     program = install_program(account, "tool", "")
     command = f"cat {link}; touch {program}; curl -fs https://packages.invalid"
     task = fail_shell_task(account, command)
-    assert {item["kind"]: item["subject"] for item in task["result_metadata"]["refusals"]} == {
+    refusals = [item for item in task["result_metadata"]["refusals"] if item["subject"] != "policy"]
+    assert {item["kind"]: item["subject"] for item in refusals} == {
         "private": str(link),
         "read_only": str(program),
         "unreachable": "packages.invalid",
     }
-    assert "peer config" not in str(task["hints"])
+    assert "peer config" not in str(select_findings(task["hints"]))
 
 
 def test_host_that_only_the_agent_needs_is_named(online: PeerCli) -> None:
@@ -195,3 +203,18 @@ def test_host_that_only_the_agent_needs_is_named(online: PeerCli) -> None:
     install_program(online, "agent", f"#!/bin/sh\n{DOWNLOAD} && echo 12 >price && echo ok\n")
     task = wait_for_task(online, online("do", "--json", "--repo", str(shop), "Work.").json["id"])
     assert 'hosts = ["packages.invalid"]' in " ".join(task["hints"])
+
+
+@pytest.mark.parametrize("step", ["setup", "check"])
+def test_silent_failure_lists_the_withheld_things_without_the_machines_own(
+    account: PeerCli, step: str
+) -> None:
+    """HINT-4."""
+    account.env["SHOP_LOGIN"] = "hunter2"
+    shop = create_shop(account, **{step: "false"})
+    shown = account.run(["do", "--wait", "--repo", str(shop), "Raise the price."]).stderr
+    [task] = account("task", "list", "--json").json
+    for line in ("ports = [", "copy = [", "work.env", "work.read", "--no-sandbox"):
+        assert line in shown
+        assert line in str(task["hints"])
+    assert not re.search("SHOP_LOGIN|hunter2", shown + str(task))
