@@ -5,12 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from peer.interfaces.formatting.output import sanitize_line
+from peer.kernel.base.text import JsonModel
 from soma_protocol.records import record
 from soma_protocol.wire import Text
 
 
 @record
-class Omission:
+class Omission(JsonModel):
     """One thing that was not run, imported, exported or merged.
 
     Attributes:

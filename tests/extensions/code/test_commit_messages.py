@@ -186,3 +186,69 @@ def test_setup_runs_once_for_all_messages(shop: RepositoryPeer) -> None:
     merge_tasks(shop.peer, ())
     assert read_log(shop, "%s", 2) == ["setup first second", "setup first"]
     assert read_log(shop, "%(trailers)") == [f"Peer-Task: {last.id}"]
+
+
+SCANNER = "! git diff --cached -- price.txt | grep ^+MARKER"
+
+
+def merge_and_list_omissions(shop: RepositoryPeer, *options: str) -> list[str]:
+    outcome = call(shop, "merge", *options)
+    assert outcome["merged"]
+    return [omission["subject"] for omission in outcome["omissions"]]
+
+
+@pytest.mark.parametrize("options", [["--no-verify"], []])
+def test_pre_commit_hook_stops_a_merge_until_it_is_skipped_or_satisfied(
+    shop: RepositoryPeer, options: list[str]
+) -> None:
+    """MORN-40."""
+    task = run_task(shop, propose("Subject", "echo MARKER > price.txt"))
+    shop.commit_files({"later": "1"})
+    write_hook(shop, SCANNER, ".git/hooks/pre-commit")
+    shop.cli("task", "merge", "--as", "core", code=1)
+    assert read_log(shop, "%(trailers)") == []
+    if not options:  # The first commit keeps the marker, so the verdict is incomplete.
+        shop.command(task, "reject", "remove the marker")
+        shop.run_until_idle(propose("Fix", "echo 12 > price.txt"))
+    assert merge_and_list_omissions(shop, *options) == ["pre-commit hook"]
+
+
+def test_result_cannot_replace_the_pre_commit_hook_that_judges_it(shop: RepositoryPeer) -> None:
+    """MORN-40."""
+    write_hook(shop, SCANNER, "tools/pre-commit")
+    run_git(shop.repo, "add", ".")
+    run_git(shop.repo, "commit", "-qm", "add a hook")
+    run_task(shop, propose("Subject", "echo MARKER > price.txt; echo true > tools/pre-commit"))
+    for layout in shop.try_each(["tracked", "link", "husky"]):
+        if layout == "link":
+            (shop.repo / ".git/hooks/pre-commit").symlink_to("../../tools/pre-commit")
+        elif layout == "husky":
+            write_hook(shop, '. "$(dirname "$0")/h"', "tools/_/pre-commit")
+            write_hook(shop, 'sh "$(dirname "$0")/../pre-commit"', "tools/_/h")
+            run_git(shop.repo, "config", "core.hooksPath", "tools/_")
+        else:
+            run_git(shop.repo, "config", "core.hooksPath", "tools")
+        accept_done_tasks(shop.peer)
+        with pytest.raises(HookRejectedError):
+            merge_tasks(shop.peer, ())
+
+
+@pytest.mark.parametrize(
+    "script", [SCANNER, "exit 1", "test ! -f a || missing-linter", "echo 2 > a; git add a"]
+)
+def test_merge_lists_each_hook_that_gave_no_verdict(shop: RepositoryPeer, script: str) -> None:
+    """MORN-41."""
+    land(shop, {"a": "1\n"})
+    write_hook(shop, "exit 1", ".git/hooks/post-commit")
+    write_hook(shop, script, ".git/hooks/pre-commit")
+    accept_done_tasks(shop.peer)
+    skipped = [] if script == SCANNER else ["pre-commit hook"]
+    assert merge_and_list_omissions(shop) == [*skipped, "post-commit hook"]
+    assert (shop.repo / "a").read_text() == "1\n"
+
+
+def test_merge_lists_the_agents_ignored_files_but_no_caches(shop: RepositoryPeer) -> None:
+    """MORN-41."""
+    shop.commit_files({".gitignore": "lib/\ncache/\n"})
+    run_task(shop, propose("Subject", "mkdir lib cache; touch a lib/b cache/CACHEDIR.TAG"))
+    assert merge_and_list_omissions(shop) == ["lib/"]

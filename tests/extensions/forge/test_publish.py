@@ -51,7 +51,11 @@ def test_change_and_correction_from_a_fork_share_one_request(
     assert not run_git(shop.repo, "ls-remote", source.push_url(BOT), "refs/heads/peer/*")
     run_git(shop.repo, "remote", "add", "upstream", project.location.url)
 
+    for name in ("pre-commit", "pre-push"):
+        (shop.repo / ".git/hooks" / name).write_text("#!/bin/sh\n")
+        (shop.repo / ".git/hooks" / name).chmod(0o755)
     outcome = call(shop, "task", "merge", "--pr")
+    assert [omission["subject"] for omission in outcome["omissions"]] == ["pre-push hook"]
     (first,) = outcome["pull_requests"]
     assert (outcome["merged"], first["tasks"]) == ([], [task.id])
     land(shop, {"b": "1\n"}, task=return_task(shop.peer, task, "Add the missing file."))

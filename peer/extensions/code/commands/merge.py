@@ -36,7 +36,7 @@ from peer.interfaces.formatting.messages import format_quoted_text
 @click.option(
     "--signoff/--no-signoff", default=None, help="Add Signed-off-by (default: git's format.signOff)"
 )
-@click.option("--no-verify", is_flag=True, help="Do not run the commit-msg hook")
+@click.option("--no-verify", is_flag=True, help="Skip the pre-commit and commit-msg hooks")
 def merge(
     invocation: Invocation,
     ids: tuple[str, ...],
@@ -100,6 +100,8 @@ def merge(
 def _print_check_output(error: MergeError) -> None:
     for line in format_quoted_text(error.check_output) if error.check_output else ():
         click.echo(line, err=True)
+    for hint in error.hints:
+        output.print_note(output.sanitize_line(hint))
 
 
 def _exit_with_failures(failures: Sequence[QueueFailure]) -> None:

@@ -1,4 +1,4 @@
-"""Find the user's `commit-msg` hook, and install it in a checkout of the user's commit.
+"""Find the user's git hooks, and install them in a checkout.
 
 The user's working tree may have another branch, even a task's result. A file that git tracks is
 therefore never copied from it, and links and absolute paths into it are redirected to the checkout.
@@ -21,15 +21,14 @@ from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.kernel.platform.untrusted_files import write_untrusted_file
 from soma_protocol.errors import UsageError
 
-HOOK = "commit-msg"
 MAX_HOOK_FILES = 1_000
 MAX_HOOK_BYTES = 64 << 20
 # A checkout's `.git` is a file. This is as deep as `.git/hooks`, so `../..` still leads to the top.
 _COPIED_DIRECTORY = ".peer-git/hooks"
 
 
-class MessageHook:
-    """The `commit-msg` hook that git would run on top of a commit of the user. It may not exist."""
+class UserHooks:
+    """The hooks that git would run on top of a commit of the user."""
 
     def __init__(self, repository: UserRepository, commit: str) -> None:
         self._repository = repository
@@ -46,14 +45,19 @@ class MessageHook:
         # Husky has a shim for every hook, which runs the file of that name one level higher.
         self._is_husky = self._directory.name == "_" and (self._directory / "h").exists()
 
-    def exists(self) -> bool:
-        """Return whether there is a hook to run."""
-        if self._is_husky and not self._read_mode(self._directory.parent / HOOK):
+    def exists(self, hook: str) -> bool:
+        """Return whether there is a hook file of this name to run."""
+        if self._is_husky and not self._read_mode(self._directory.parent / hook):
             return False
-        return self._read_mode(self._directory / HOOK) in (EXECUTABLE_MODE, LINK_MODE)
+        return self._read_mode(self._directory / hook) in (EXECUTABLE_MODE, LINK_MODE)
 
-    def install(self, directory: str, git_directory: str) -> tuple[str, list[str]]:
+    def install(
+        self, hook: str, git: Git, directory: str, git_directory: str
+    ) -> tuple[str, list[str]]:
         """Add the hook's untracked files to a checkout in which nothing has run yet.
+
+        If the checkout's index changes the hook or a file next to it, the working tree gets the
+        user's version back, so that a result does not supply the hook that judges it.
 
         Returns:
             The hook's path in the checkout, and the outside files to which links lead.
@@ -65,6 +69,10 @@ class MessageHook:
         checkout = Path(directory).resolve()
         source = self._directory.parent if self._is_husky else self._directory
         target = Path(self._locate_in_tree(source) or _COPIED_DIRECTORY)
+        script = self._locate_in_tree(Path(os.path.realpath(source / hook)))
+        for name in split_paths(git.run("diff-index", "--cached", "-z", "--name-only", "HEAD")):
+            if name == script or target in Path(name).parents[:-1] or target.is_relative_to(name):
+                git.run("restore", "--source=HEAD", "--", name, GIT_LITERAL_PATHSPECS="1")
         linked: list[str] = []
         for path in self._list_untracked_files(source):
             name = (target / path.relative_to(source)).as_posix()
@@ -75,7 +83,7 @@ class MessageHook:
         if source == self._git_directory / "hooks":  # A hook may ask git for its siblings.
             hooks = Path(git_directory, "hooks")
             shutil.copytree(checkout / target, hooks, symlinks=True, dirs_exist_ok=True)
-        return (checkout / target / self._directory.relative_to(source) / HOOK).as_posix(), linked
+        return (checkout / target / self._directory.relative_to(source) / hook).as_posix(), linked
 
     @cached_property
     def _working_trees(self) -> list[Path]:

@@ -50,7 +50,7 @@ class MessageOptions:
 
     Attributes:
         signoff: Whether to add `Signed-off-by`. None follows git's `format.signOff`.
-        verify: Whether to run the `commit-msg` hook.
+        verify: Whether to run the `pre-commit` and `commit-msg` hooks.
     """
 
     signoff: bool | None = None

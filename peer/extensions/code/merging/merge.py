@@ -36,6 +36,7 @@ from peer.extensions.code.merging.errors import (
 )
 from peer.extensions.code.merging.gate import require_acceptance
 from peer.extensions.code.merging.hooks import MergeHooks, Publisher
+from peer.extensions.code.merging.message_hook import verify_change
 from peer.extensions.code.merging.outcome import MergeOutcome, Publication
 from peer.extensions.code.merging.recheck import Replay, check_replay
 from peer.extensions.code.merging.refresh import record_merge, refresh_queues, stage_merged
@@ -54,6 +55,7 @@ from peer.extensions.code.merging.unmerged import (
     split_by_target,
 )
 from peer.extensions.engines.git.command import GitError
+from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.dispatch.assign import sync_tasks
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.read_only import ChangeRefusedError, check_read_only_paths
@@ -173,7 +175,11 @@ def merge_tasks(
                 replays = [
                     replay_tasks(peer, group, reviewed, log, recheck=recheck) for group in groups
                 ]
-                replays = [replay for replay in replays if replay.commits]
+                replays = [
+                    verify_change(peer, replay, log, verify=messages.verify)
+                    for replay in replays
+                    if replay.commits
+                ]
                 heads = _deliver_replays(peer, replays, messages, log)
                 deliveries.append(Delivery(replays, heads))
                 _record_batch(peer, groups, heads)
@@ -266,6 +272,11 @@ def build_outcome(
     tests = {path for task in tasks.values() for path in list_changed_tests(task)}
     publications = tuple(filter(None, (delivery.publication for delivery in deliveries)))
     published = {task_id for publication in publications for task_id in publication.tasks}
+    omissions = [omission for replay in replays for omission in replay.omissions]
+    for task in tasks.values():
+        if paths := task.result_metadata.omitted:
+            reason = f"written in task {task.id[:8]}, but ignored or excluded"
+            omissions.append(Omission("file", paths, reason))
     return MergeOutcome(
         merged=tuple(task_id for task_id in tasks if task_id not in published),
         commit=heads[-1] if heads else None,
@@ -277,6 +288,7 @@ def build_outcome(
         is_failing=any(replay.is_failing for replay in replays),
         failures=tuple(failures),
         changed_tests=tuple(sorted(tests)),
+        omissions=tuple(dict.fromkeys(omissions)),
     )
 
 

@@ -1,29 +1,33 @@
-"""Run the user's `commit-msg` hook on the messages of a merge (MORN-21).
+"""Run the user's `pre-commit` and `commit-msg` hooks for a merge (MORN-21, MORN-40).
 
-The hook runs like a check, after setup, but in a checkout of the user's own commit. It therefore
-sees no file of a result. All messages for one branch share one checkout, one setup and one sandbox.
+Each hook runs like a check, after setup, in a checkout of its own on top of the user's commit.
+`pre-commit` runs once, with the whole change staged. `commit-msg` sees no file of a result, and all
+messages for one branch share its sandbox. Every other hook is reported as an omission.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 
-from peer.extensions.code.git.hooks import HOOK, MessageHook
+from peer.extensions.code.git.hooks import UserHooks
 from peer.extensions.code.merging.errors import MergeBlockedError, MergeError
+from peer.extensions.code.merging.recheck import Replay
 from peer.extensions.code.merging.unmerged import UserBranch
 from peer.extensions.code.workspace import checks
 from peer.extensions.code.workspace.checkout import Checkout, create_checkout, locate_checkout
 from peer.extensions.code.workspace.environments.prepare import SetupTarget, run_with_setup
 from peer.extensions.engines.git.command import split_paths
+from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.git.message_text import MAX_MESSAGE_BYTES
 from peer.extensions.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.extensions.tasks.repository.copies import install_copies, load_copies
 from peer.extensions.tasks.repository.repo_config import read_repository_config
-from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.task_paths import WORKSPACE
+from peer.extensions.tasks.workspace.hints import describe_refusals
 from peer.extensions.tasks.workspace.runner import CheckBlockedError, Step, StepResult
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secrets import mask_secrets
@@ -32,6 +36,8 @@ from peer.kernel.platform.untrusted_files import open_untrusted_file
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
+_VERIFYING_HOOKS = ("pre-commit", "commit-msg")
+_COMMIT_HOOKS = (*_VERIFYING_HOOKS, "prepare-commit-msg", "post-commit", "reference-transaction")
 _MESSAGE_FILE = "COMMIT_EDITMSG"
 _COPIED_SETTINGS = r"^(gerrit\..*|core\.commentchar)$"
 _FAILURES = {
@@ -42,7 +48,7 @@ _FAILURES = {
 
 
 class HookRejectedError(MergeError):
-    """The `commit-msg` hook has failed on a message."""
+    """A hook has refused a change or a message."""
 
     can_skip_hook = True
 
@@ -52,12 +58,73 @@ class HookBlockedError(MergeBlockedError):
 
     can_skip_hook = True
 
-    def __init__(self, reason: str, output: str = "") -> None:
+    def __init__(self, reason: str) -> None:
         super().__init__(
-            f"the {HOOK} hook cannot run ({reason}), so the branch is unchanged",
+            f"the commit-msg hook cannot run ({reason}), so the branch is unchanged",
             "fix that, or merge again with --no-verify to skip the hook",
         )
-        self.check_output = output
+
+
+def verify_change(
+    peer: LocalPeer, replay: Replay, log: Callable[[str], None], *, verify: bool
+) -> Replay:
+    """Run the `pre-commit` hook if `verify` is set, and add the skipped hooks to the omissions.
+
+    Raises:
+        HookRejectedError: The hook fails with the change, and passes without it.
+    """
+    branch = replay.branch
+    if branch.is_uncommitted:
+        return replay
+    hooks = UserHooks(branch.repository, branch.head)
+    final_hooks = ("pre-push",) if branch.is_remote else ("pre-merge-commit", "post-merge")
+    omissions = list(replay.omissions)
+    for name in filter(hooks.exists, (*_COMMIT_HOOKS, *final_hooks)):
+        reason = ""
+        if name not in _VERIFYING_HOOKS:
+            reason = "a merge never runs it"
+        elif not verify:
+            reason = "skipped by --no-verify"
+        elif name == "pre-commit":
+            log(f"running the pre-commit hook of {branch.name}")
+            try:
+                reason = _run_pre_commit(peer, replay)
+            except (CheckBlockedError, OSError, UsageError) as error:
+                reason = f"it did not run: {error}"
+        if reason:
+            omissions.append(Omission("hook", f"{name} hook", reason))
+    return replay._replace(omissions=tuple(omissions))
+
+
+def _run_pre_commit(peer: LocalPeer, replay: Replay) -> str:
+    """Return why the hook's verdict is missing or incomplete, or "" if it has passed."""
+    branch, commits = replay.branch, replay.commits
+    tasks = [step.task for step in commits]
+
+    def run_on(commit: str) -> StepResult:
+        is_unedited = f'test "$(git write-tree)" = {branch.mirror.git.resolve_tree(commit)}'
+        with _open_hook(peer, branch, tasks, "pre-commit", commit) as (_, path, run):
+            return run([join_posix([path]), is_unedited])
+
+    end = run_on(commits[-1].commit)
+    if not end.status:
+        changes = [branch.mirror.list_changed_files(step.parent, step.commit) for step in commits]
+        paths = [path for change in changes for path in change]
+        return "it saw only the last version of each file" if len(set(paths)) < len(paths) else ""
+    if end.index != 1:
+        return "it passed, but its edits are not merged" if end.index else "setup fails before it"
+    if end.status in _FAILURES:
+        return f"it did not run: {_FAILURES[end.status]}"
+    if run_on(branch.head).index <= 1:
+        return "it cannot run here: it fails without the change too"
+    error = HookRejectedError(
+        "the pre-commit hook refuses the change, so the branch is unchanged",
+        f"run `peer task reject {tasks[0].id[:8] if len(set(tasks)) == 1 else 'ID'} REASON` to "
+        "have the agent fix that, or merge again with --no-verify",
+    )
+    error.check_output = mask_secrets(end.output)
+    error.hints = describe_refusals(peer, end.refusals, branch.queue.state.config)
+    raise error
 
 
 def run_message_hook(
@@ -81,24 +148,22 @@ def run_message_hook(
         HookBlockedError: The hook cannot run.
     """
     try:
-        if not MessageHook(branch.repository, branch.head).exists():
+        if not UserHooks(branch.repository, branch.head).exists("commit-msg"):
             return list(texts)
-        log(f"running the {HOOK} hook of {branch.name}")
-        config = read_repository_config(branch.repository.git, branch.head)
-        queue = branch.queue._replace(
-            state=replace(branch.queue.state, config=config, clone=branch.clone)
-        )
-        slot = checks.open_runner(peer, None, tasks, config, lambda line: None, lambda: False)
-        with slot as (runner, directory):
-            checks.require_access(runner, queue)
-            checkout = locate_checkout(os.path.realpath(directory), WORKSPACE)
-            path, readable = _check_out_base(peer, queue, branch, checkout, texts)
-            copies = load_copies(peer, queue, *tasks)
-            install_copies(copies, checkout.directory)
-            steps = _build_steps(branch, checkout, path, len(texts))
-            target = SetupTarget(queue, checkout, branch.head, copies)
-            end = run_with_setup(runner, target, steps, "restore", readable)
-            _require_success(end, tasks)
+        log(f"running the commit-msg hook of {branch.name}")
+        with _open_hook(peer, branch, tasks, "commit-msg", branch.head) as (checkout, path, run):
+            current = Path(checkout.git_directory, _MESSAGE_FILE).as_posix()  # Hooks assume it.
+            scripts = []
+            for index, text in enumerate(texts):
+                stored = _locate_message(checkout, index).as_posix()
+                Path(stored).write_bytes(f"{text}\n".encode())
+                commands = (["mv", stored, current], [path, current], ["mv", current, stored])
+                scripts.append(" && ".join(map(join_posix, commands)))
+            if (end := run(scripts)).status:
+                failure = _build_message_error(end, tasks)
+                failure.check_output = mask_secrets(end.output)
+                failure.hints = describe_refusals(peer, end.refusals, branch.queue.state.config)
+                raise failure
             return [_read_message(checkout, index) for index in range(len(texts))]
     except HookBlockedError:
         raise
@@ -106,21 +171,42 @@ def run_message_hook(
         raise HookBlockedError(str(error)) from error
 
 
-def _check_out_base(
-    peer: LocalPeer, queue: MergeQueue, branch: UserBranch, checkout: Checkout, texts: Sequence[str]
-) -> tuple[str, list[str]]:
-    """Check out the branch with the messages, and return the result of `MessageHook.install`."""
-    git = create_checkout(peer, queue, branch.mirror, branch.head, checkout)
-    if branch.name != "HEAD":  # Some hooks take a ticket's number from the name.
-        git.run("branch", "-M", "--", branch.name)
-    for index, text in enumerate(texts):
-        _locate_message(checkout, index).write_bytes(f"{text}\n".encode())
-    hook = MessageHook(branch.repository, branch.head)
-    return hook.install(checkout.directory, checkout.git_directory)
+@contextmanager
+def _open_hook(
+    peer: LocalPeer, branch: UserBranch, tasks: Sequence[Task], name: str, commit: str
+) -> Iterator[tuple[Checkout, str, Callable[[Sequence[str]], StepResult]]]:
+    """Install a hook in a checkout of the branch, in which the files of a commit are staged.
+
+    Yields:
+        The checkout, the hook's path, and a function that runs setup and then some scripts.
+    """
+    config = read_repository_config(branch.repository.git, branch.head)
+    state = replace(branch.queue.state, config=config, clone=branch.clone)
+    queue = branch.queue._replace(state=state)
+    slot = checks.open_runner(peer, None, tasks, config, lambda line: None, lambda: False)
+    with slot as (runner, directory):
+        checks.require_access(runner, queue)
+        checkout = locate_checkout(os.path.realpath(directory), WORKSPACE)
+        git = create_checkout(peer, queue, branch.mirror, commit, checkout)
+        git.run("reset", "--soft", branch.head)
+        # Hooks take a ticket's number from the name, or refuse commits to a pull request's base.
+        if branch.name != "HEAD" and not (branch.is_remote and name == "pre-commit"):
+            git.run("branch", "-M", "--", branch.name)
+        hooks = UserHooks(branch.repository, branch.head)
+        path, readable = hooks.install(name, git, checkout.directory, checkout.git_directory)
+        copies = load_copies(peer, queue, *tasks)
+        install_copies(copies, checkout.directory)
+        target = SetupTarget(queue, checkout, commit, copies)
+
+        def run(scripts: Sequence[str]) -> StepResult:
+            steps = _build_steps(branch, scripts)
+            return run_with_setup(runner, target, steps, "restore", readable)
+
+        yield checkout, path, run
 
 
-def _build_steps(branch: UserBranch, checkout: Checkout, hook_path: str, count: int) -> list[Step]:
-    """Return the step that runs the hook, with the user's identity, for each message."""
+def _build_steps(branch: UserBranch, scripts: Sequence[str]) -> list[Step]:
+    """Return the steps that run scripts with the user's identity."""
     repository = branch.repository
     listing = repository.open_as_user().query("config", "-z", "--get-regexp", _COPIED_SETTINGS)
     settings = dict(entry.partition("\n")[::2] for entry in split_paths(listing))
@@ -128,33 +214,22 @@ def _build_steps(branch: UserBranch, checkout: Checkout, hook_path: str, count: 
     settings["author.name"], settings["author.email"] = repository.read_identity("AUTHOR")
     # These follow setup, which can change git's configuration.
     commands = [["git", "config", "--", name, value] for name, value in settings.items()]
-    current = Path(checkout.git_directory, _MESSAGE_FILE).as_posix()  # Some hooks assume the name.
-    steps = []
-    for index in range(count):
-        stored = _locate_message(checkout, index).as_posix()
-        commands += (["mv", stored, current], [hook_path, current], ["mv", current, stored])
-        steps.append(Step(" && ".join(["export GIT_EDITOR=:", *map(join_posix, commands)])))
-        commands = []
-    return steps
+    first = " && ".join([*map(join_posix, commands), scripts[0]])
+    return [Step(f"export GIT_EDITOR=: && {script}") for script in (first, *scripts[1:])]
 
 
-def _require_success(end: StepResult, tasks: Sequence[Task]) -> None:
-    """Raise if setup has failed, or the hook on the message of one of the tasks."""
-    if not end.status:
-        return
-    output = mask_secrets(end.output)
+def _build_message_error(end: StepResult, tasks: Sequence[Task]) -> MergeError:
+    """Return the error for a failure of setup, or of the hook on the message of a task."""
     if end.index == 0:
-        raise HookBlockedError("setup fails on your branch", output)
+        return HookBlockedError("setup fails on your branch")
     if end.status in _FAILURES:
-        raise HookBlockedError(_FAILURES[end.status], output)
-    error = HookRejectedError(
-        f"the {HOOK} hook failed on the message of task {tasks[end.index - 1].id[:8]}, so the "
+        return HookBlockedError(_FAILURES[end.status])
+    return HookRejectedError(
+        f"the commit-msg hook failed on the message of task {tasks[end.index - 1].id[:8]}, so the "
         "branch is unchanged",
         "if the hook lacks a program, add it to `setup` in .peer.toml. Otherwise merge again with "
         "--no-verify, and reword the commit with git",
     )
-    error.check_output = output
-    raise error
 
 
 def _locate_message(checkout: Checkout, index: int) -> Path:

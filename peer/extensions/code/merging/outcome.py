@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from peer.extensions.code.merging.errors import QueueFailure
+from peer.extensions.engines.omissions import Omission
 from peer.kernel.base.text import JsonModel
 from soma_protocol.records import record
 
@@ -48,6 +49,7 @@ class MergeOutcome(JsonModel):
         is_failing: Whether a check fails in one of them, as it did without the tasks.
         failures: The tasks that could not be merged, by branch.
         changed_tests: The existing tests and other files of the check that the tasks changed.
+        omissions: The hooks that did not run, and the files of the tasks that are in no commit.
     """
 
     merged: tuple[str, ...]
@@ -60,6 +62,7 @@ class MergeOutcome(JsonModel):
     is_failing: bool = False
     failures: tuple[QueueFailure, ...] = ()
     changed_tests: tuple[str, ...] = ()
+    omissions: tuple[Omission, ...] = ()
 
     @property
     def delivered(self) -> tuple[str, ...]:

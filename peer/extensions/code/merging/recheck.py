@@ -15,6 +15,7 @@ from peer.extensions.code.merging.unmerged import (
     UserBranch,
 )
 from peer.extensions.code.workspace.checks import CheckResult, run_checks
+from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.git.clone.manifest import load_manifest
 from peer.extensions.tasks.repository.repo_config import read_repository_config
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
@@ -38,6 +39,7 @@ class Replay(NamedTuple):
     checked_by: frozenset[str] = frozenset()
     is_failing: bool = False
     downgraded: Sequence[Task] = ()
+    omissions: tuple[Omission, ...] = ()
 
 
 def check_replay(
@@ -226,8 +228,8 @@ def _build_check_error(
         )
     if branch.is_remote and is_behind and not state.pull_request:
         message += f"; first pull {target}, and push any commits that the tasks need"
-    hints = describe_refusals(peer, result.refusals, state.config)
-    error = MergeError("; ".join([message, *hints]))
+    error = MergeError(message)
+    error.hints = describe_refusals(peer, result.refusals, state.config)
     error.check_output = result.output
     error.can_rebase = (task is None or is_behind) and not is_snapshot
     return error

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 
 from peer.extensions.code.merging.outcome import MergeOutcome, Publication
 from peer.extensions.code.merging.unmerged import list_tasks_elsewhere
+from peer.extensions.engines.omissions import format_omissions
 from peer.extensions.tasks.lifecycle.states import is_ready
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
@@ -42,6 +43,7 @@ def format_merge(outcome: MergeOutcome, tasks: Sequence[Task]) -> Iterator[str]:
     if outcome.changed_tests:
         yield "this changes existing tests or their setup:"
         yield from (f"  {sanitize_line(path)}" for path in outcome.changed_tests)
+    yield from format_omissions(outcome.omissions)
     for name in outcome.checked_by:
         yield f"the evidence comes from {sanitize_line(name)}; the checks were not repeated here"
     for task_id in outcome.skipped:

@@ -23,6 +23,7 @@ from peer.extensions.code.operations.task import merge_tasks
 from peer.extensions.code.state_keys import WEB_MERGE
 from peer.extensions.code.web import decisions
 from peer.extensions.code.web.changes import build_changes
+from peer.extensions.engines.omissions import format_omissions
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.syncing import refresh_results
 from peer.extensions.tasks.views.models import TaskSummary
@@ -254,6 +255,7 @@ def _describe_failure(run: MergeRun, failure: QueueFailure) -> Row:
         "check_output": error.check_output,
         "can_rebase": error.can_rebase,
         "can_skip_recheck": error.can_skip_recheck,
+        "hints": error.hints,
         "can_skip_hook": error.can_skip_hook,
     }
 
@@ -265,7 +267,7 @@ def _describe_outcome(outcome: MergeOutcome) -> str:
     message = f"merged {count} into {outcome.describe_targets()}"
     if outcome.checked_by:
         message += f", without repeating the checks of {' and '.join(outcome.checked_by)} here"
-    return message
+    return "; ".join([message, *format_omissions(outcome.omissions)])
 
 
 def start_rebase(peer: Peer, form: Form) -> FormResult:

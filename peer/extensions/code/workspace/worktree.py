@@ -21,6 +21,7 @@ import json
 import os
 from collections.abc import Sequence
 from contextlib import suppress
+from pathlib import Path
 from typing import Any
 
 from peer.extensions.code.git.agent_commits import read_agent_messages
@@ -66,7 +67,8 @@ from soma_protocol.records import field_names, record, replace
 
 _STATE_FILE = "workspace.json"
 _JUDGED_OUTCOMES = ("landed", "conflict", "check_failed", "rejected")
-_INSTALLED = (".venv/", ".egg-info/", "node_modules/")  # No user expects these in a result.
+# No user expects these in a result.
+_INSTALLED = (".venv/", ".egg-info/", "node_modules/", "__pycache__/")
 _MAX_OMITTED_PATHS = 200
 _SAVED_MESSAGE = "Save the work of an attempt"
 
@@ -87,7 +89,7 @@ class WorkspaceState:
         has_unsaved_work: Whether an agent may have changed files since `commit`.
         started_ns: The file system's time at which an agent first ran in this directory, or 0.
         omitted_paths: The first of the paths that the last snapshot left out.
-        reserved_paths: A short list of those that git does not ignore, for messages.
+        reserved_paths: A short list of those that an agent wrote or that git does not ignore.
         conflicts: All paths that have had a conflict.
         unmarked_conflicts: Those in which git could not mark it, such as deleted or binary files.
         saved: The commit that `save_workspace` last returned, or "".
@@ -399,6 +401,8 @@ class _Workspace:
                     excluded,
                     user_refs=refs,
                 )
+        written = [path for path in snapshot.ignored_paths if path not in excluded]
+        notable = (*snapshot.reserved_paths, *filter(self._is_agent_output, written))
         has_changed = commit != state.commit and not is_by_setup
         self._update(
             commit=commit,
@@ -408,9 +412,17 @@ class _Workspace:
             has_unsaved_work=False,
             omitted_paths=(snapshot.reserved_paths + snapshot.ignored_paths)[:_MAX_OMITTED_PATHS],
             reserved_paths=format_paths(
-                [path for path in snapshot.reserved_paths if not path.endswith(_INSTALLED)]
+                [path for path in notable if not path.endswith(_INSTALLED)]
             ),
         )
+
+    def _is_agent_output(self, name: str) -> bool:
+        """Return whether a path has changed since an agent started, and is not a tagged cache."""
+        path = Path(self._checkout.directory, name)
+        with suppress(OSError):
+            is_cache = name.endswith("/") and os.path.lexists(path / "CACHEDIR.TAG")
+            return not is_cache and 0 < self.state.started_ns <= path.lstat().st_ctime_ns
+        return False
 
     def _create_checkout(self, commit: str) -> None:
         """Replace the checkout with one that has a commit's files on top of the attempt's base."""

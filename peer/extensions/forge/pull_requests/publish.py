@@ -24,6 +24,7 @@ from peer.extensions.code.merging.errors import (
     collect_failure,
 )
 from peer.extensions.code.merging.merge import Delivery
+from peer.extensions.code.merging.message_hook import verify_change
 from peer.extensions.code.merging.outcome import MergeOutcome, Publication
 from peer.extensions.code.merging.recheck import Replay
 from peer.extensions.code.merging.refresh import refresh_queues
@@ -167,6 +168,7 @@ def _publish(peer: LocalPeer, selection: Selection, options: _Options) -> Delive
             f"task {tasks[0].id[:8]} changes nothing on {replay.branch.label}",
             f"pull that branch, or run `peer task cancel {tasks[0].id[:8]}`",
         )
+    replay = verify_change(peer, replay, options.log, verify=options.messages.verify)
     commit = create_commits(
         peer, replay, row, head, options=options.messages, token=destination.token, log=options.log
     )
@@ -337,6 +339,9 @@ def _open_request(
     ]
     evidence = summarize_evidence(derive_evidence(task) for task in tasks.values())
     source = f"Opened by `peer` for {format_count(len(tasks), 'task')}{evidence}."
+    # A reason can name a local path, so only the names are published.
+    if hooks := [omission.subject for omission in replay.omissions if omission.kind == "hook"]:
+        source += f" Skipped in whole or in part: {', '.join(hooks)}."
     _require_not_halted(peer)
     return forge.create_pull_request(
         title=title,

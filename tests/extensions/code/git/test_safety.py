@@ -99,7 +99,7 @@ def test_task_result_lists_the_tool_config_files_left_out_of_its_commit(
         "mkdir .vscode; echo 1 | tee .vscode/launch.json .mcp.json build.log; touch .bashrc new"
     )
     assert shop.get_metadata(task)["changed"] == ["new"]
-    assert shop.get_metadata(task)["omitted"] == ".mcp.json, .vscode/launch.json"
+    assert shop.get_metadata(task)["omitted"] == ".mcp.json, .vscode/launch.json, build.log"
 
 
 def test_workers_global_gitignore_does_not_apply_to_another_peers_task(
