@@ -61,7 +61,10 @@ from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.read_only import ChangeRefusedError, check_read_only_paths
 from peer.extensions.tasks.git.working_tree import update_working_tree
 from peer.extensions.tasks.lifecycle.baselines import list_merge_predecessors
-from peer.extensions.tasks.lifecycle.evidence import list_changed_tests
+from peer.extensions.tasks.lifecycle.evidence import (
+    list_changed_tests,
+    list_check_omissions,
+)
 from peer.extensions.tasks.lifecycle.merge_records import (
     get_target,
     is_for_pull_request,
@@ -273,6 +276,7 @@ def build_outcome(
     publications = tuple(filter(None, (delivery.publication for delivery in deliveries)))
     published = {task_id for publication in publications for task_id in publication.tasks}
     omissions = [omission for replay in replays for omission in replay.omissions]
+    omissions += list_check_omissions(tasks.values())
     for task in tasks.values():
         if paths := task.result_metadata.omitted:
             reason = f"written in task {task.id[:8]}, but ignored or excluded"
