@@ -10,7 +10,7 @@ from peer.extensions.code.submission.initialize import Initialization, Initializ
 from peer.extensions.engines.omissions import format_omissions
 from peer.extensions.tasks.cli.start import is_interactive
 from peer.extensions.tasks.commands.task import group
-from peer.extensions.tasks.repository.config_rules import DRAFT_HINT, DRAFT_QUESTION
+from peer.extensions.tasks.lifecycle.baselines import DRAFT_HINT, DRAFT_QUESTION
 from peer.extensions.tasks.storage.rows import Task
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.progress import Progress

@@ -10,11 +10,15 @@ import click
 
 from peer.extensions.tasks.formatting.tasks import describe_task_state
 from peer.extensions.tasks.hooks import TaskHooks
-from peer.extensions.tasks.lifecycle.baselines import MISSING_FILE_HINT, can_draft, can_repair
+from peer.extensions.tasks.lifecycle.baselines import (
+    DRAFT_QUESTION,
+    MISSING_FILE_HINT,
+    can_draft,
+    can_repair,
+)
 from peer.extensions.tasks.operations.task import retry_task
 from peer.extensions.tasks.policy.hooks import ResultHooks
 from peer.extensions.tasks.progress.start import StartStatus, assess_start, has_passed_baseline
-from peer.extensions.tasks.repository.config_rules import DRAFT_QUESTION
 from peer.extensions.tasks.repository.network_access import (
     build_access_request,
 )

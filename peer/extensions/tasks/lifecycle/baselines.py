@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 from typing import Literal
 
-from peer.extensions.tasks.repository.config_rules import DRAFT_HINT
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -26,6 +25,8 @@ _WRONG_RUNNER = re.compile(
     r"|No module named '?pytest|Failed to spawn|command not found|Don't know how to build task",
     re.IGNORECASE,
 )
+DRAFT_HINT = "have an agent draft .peer.toml with `peer task init --draft`"
+DRAFT_QUESTION = "Have an agent draft .peer.toml from your workflows and guides?"
 MISSING_FILE_HINT = "if the check needs an uncommitted file, commit it or use `copy` in .peer.toml"
 _REBASE = "run `peer task rebase`"
 _REMEDIES: dict[Cause, str] = {

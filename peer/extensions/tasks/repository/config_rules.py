@@ -7,8 +7,6 @@ import re
 from peer.extensions.engines.sandbox.environment import MIN_PORT, PROXY_PORTS
 
 CONFIG_FILE = ".peer.toml"
-DRAFT_HINT = "have an agent draft .peer.toml with `peer task init --draft`"
-DRAFT_QUESTION = "Have an agent draft .peer.toml from your workflows and guides?"
 MAX_ENTRY_CHARS = 200
 _MAX_PORT = 65_535
 # The last label starts with a letter, which rules out every spelling of an IP address.

@@ -24,9 +24,10 @@ from peer.extensions.tasks.git.external_content import (
 )
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.user_repository import UserRepository, read_status
+from peer.extensions.tasks.lifecycle.baselines import DRAFT_HINT
 from peer.extensions.tasks.policy.confinement import runs_unconfined
 from peer.extensions.tasks.policy.workers import list_possible_workers
-from peer.extensions.tasks.repository.config_rules import CONFIG_FILE, DRAFT_HINT
+from peer.extensions.tasks.repository.config_rules import CONFIG_FILE
 from peer.extensions.tasks.repository.detection import (
     describe_missing_programs,
     detect_in_commit,
