@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import groupby
 
 from peer.interfaces.formatting.output import sanitize_line
 from peer.kernel.base.text import JsonModel
@@ -26,6 +27,6 @@ class Omission(JsonModel):
 
 
 def format_omissions(omissions: Iterable[Omission]) -> Iterator[str]:
-    """Yield a printable line for each omission."""
-    for omission in omissions:
-        yield sanitize_line(f"left out: {omission.subject} ({omission.reason})")
+    """Yield a printable line for each run of omissions that have the same reason."""
+    for reason, group in groupby(omissions, lambda omission: omission.reason):
+        yield sanitize_line(f"left out: {' · '.join(each.subject for each in group)} ({reason})")

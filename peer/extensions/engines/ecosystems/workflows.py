@@ -25,7 +25,7 @@ _PREPARATION = re.compile(
     r"|(\S+ ){1,3}(install|sync|venv|--version)( |$)|(p?npm (ci|i)\b|yarn( --|$))"
     r"|[\w-]+/\S*(checkout|setup|cache|artifact|toolchain|install)\S*@"
 )
-_LAUNCHER = re.compile(r"run|exec|npx|uv|poetry|python[\d.]*|-m|-[qv]+|--(quiet|verbose)?")
+_LAUNCHER = re.compile(r"run|exec|npx|uv|poetry|python[\d.]*|-I?m|-[qv]+|--(quiet|verbose)?")
 
 
 def list_workflows(project: Project) -> list[str]:
@@ -52,7 +52,7 @@ def list_skipped_steps(project: Project, commands: str) -> list[Omission]:
             is_run = any(directory == place and words <= others for place, others in own)
             if not (is_run or _PREPARATION.match(command)):
                 subject = one_line(f"cd {directory} && {command}" if directory else command, 200)
-                omissions[subject] = Omission("ci_step", subject, "a CI step, not in the check")
+                omissions[subject] = Omission("ci_step", subject, "in CI, but not in the check")
     return list(omissions.values())
 
 
@@ -83,7 +83,7 @@ def _find_steps(node: object, directory: str, seen: set[int]) -> Iterator[tuple[
 def _split_commands(script: str, start: str) -> Iterator[tuple[str, str]]:
     """Yield the directory and the text of each command in a shell script."""
     directory = start
-    for piece in map(str.strip, re.split(r"&&|[;\n]", script.replace("\\\n", " "))):
+    for piece in map(str.strip, re.split(r"&&|\n", script.replace("\\\n", " "))):
         command = piece.lstrip("( ")
         ends_subshell = command.count(")") > command.count("(")
         if command.startswith("cd "):
