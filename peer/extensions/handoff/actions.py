@@ -91,7 +91,7 @@ def take_back_handoff(
         peer: The local peer.
         id: The task's id or a prefix of it. The default is the current working tree's handoff.
         confirm: Called before any file changes, with a plan that has the `diff`. It raises to
-            decline, or returns the accepted paths of findings and of `list_hidden_files()`.
+            decline, or returns the accepted paths of findings.
         worktree: The path of a new git worktree that gets the work instead.
         markers: Whether to write conflicting lines between markers instead of raising.
         wait: Whether to wait up to two minutes for the work of a running agent.

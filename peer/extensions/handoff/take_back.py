@@ -19,6 +19,7 @@ from peer.extensions.code.merging.errors import MergeError, StrandedError
 from peer.extensions.code.merging.gate import require_acceptance
 from peer.extensions.code.merging.merge import check_paths, lock_merges
 from peer.extensions.code.merging.refresh import record_merge
+from peer.extensions.code.merging.search_paths import exclude_changed_programs
 from peer.extensions.code.merging.unmerged import TaskCommit, UserBranch, read_commit
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.tasks.dispatch.assign import sync_tasks
@@ -27,7 +28,6 @@ from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.git.working_tree import (
     PartialUpdateError,
-    list_ignored_additions,
     restore_torn_files,
     update_working_tree,
 )
@@ -49,7 +49,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel
 from peer.kernel.platform.shell import quote_argument
 from peer.kernel.storage.paths import make_private_folder, write_private
-from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
+from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.records import record, replace
 
 _JOURNAL = "taking-back"  # The commits before and after an unfinished update of the files.
@@ -92,13 +92,6 @@ class ReturnPlan:
     def directory(self) -> str:
         """The working tree that gets the files."""
         return self.new_worktree or self.branch.repository.path
-
-    def list_hidden_files(self) -> list[str]:
-        """Return the new files in the user's working tree that `git status` would not show."""
-        if self.new_worktree:
-            return []
-        _, old, new = self.step
-        return list_ignored_additions(self.branch.repository, self.branch.mirror, old, new)
 
 
 @record
@@ -268,7 +261,7 @@ def apply_return(peer: LocalPeer, plan: ReturnPlan, paths: Collection[str] = ())
     Args:
         peer: The local peer.
         plan: The plan whose diff the user has confirmed.
-        paths: The hidden files, and those with findings, that the user has accepted.
+        paths: The files with findings that the user has accepted.
 
     Returns:
         The task's new row.
@@ -290,12 +283,12 @@ def apply_return(peer: LocalPeer, plan: ReturnPlan, paths: Collection[str] = ())
         if plan.new_worktree:
             _create_worktree(plan)
         elif plan.diff.files:
-            _write_files(peer, plan, paths)
+            _write_files(peer, plan)
         _record_return(peer, plan)
     return peer.home[TaskStore].get(task.id)
 
 
-def _write_files(peer: LocalPeer, plan: ReturnPlan, paths: Collection[str]) -> None:
+def _write_files(peer: LocalPeer, plan: ReturnPlan) -> None:
     branch = plan.branch
     task, old, new = plan.step
     again = f"run `peer handoff back {task.id[:8]}` again"
@@ -304,11 +297,7 @@ def _write_files(peer: LocalPeer, plan: ReturnPlan, paths: Collection[str]) -> N
     if (current.head, current.worktree) != (branch.head, branch.worktree):
         raise MergeError(f"{branch.name} has just moved, so nothing was changed", again)
     check_paths(peer, branch, [plan.step])
-    if hidden := [path for path in plan.list_hidden_files() if path not in paths]:
-        raise HumanNeededError(
-            f"the work adds {format_paths(hidden)}, which git would ignore, so nothing was changed",
-            "accept that at a terminal without --yes, or add --worktree DIR",
-        )
+    exclude_changed_programs(plan.directory, branch.mirror.git, old, new)
     try:
         update_working_tree(branch.repository, branch.mirror, old, new, dry_run=True)
     except SomaError as error:

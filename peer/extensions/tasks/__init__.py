@@ -68,6 +68,7 @@ class Extension(Manifest):
         "cancel task": "is a message about a task; stop the task with `peer task cancel ID`"
     }
     approval_kinds = {
+        "generated": "approvals.results:PatternApprovals",
         "hosts": "approvals.access:HostApprovals",
         "permission": "approvals.results:PermissionApprovals",
         "plan": "approvals.results:PlanApprovals",

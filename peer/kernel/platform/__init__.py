@@ -25,6 +25,8 @@ from __future__ import annotations
 import os
 import sys
 
+INHERITED_PATH = tuple(os.get_exec_path())  # The user's shell also searches relative entries.
+
 
 def restrict_own_search_path() -> None:
     """Keep this process and its children from searching the current directory for programs."""

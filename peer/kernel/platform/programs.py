@@ -20,7 +20,7 @@ _IS_WINDOWS = sys.platform == "win32"
 # Linux allows 128 KiB per argument. Windows allows 32,767 characters in all, after quoting.
 MAX_ARGUMENT_BYTES = 15_000 if _IS_WINDOWS else 100_000
 _BATCH_SUFFIXES = (".bat", ".cmd")
-_WINDOWS_SUFFIXES = (".com", ".exe", *_BATCH_SUFFIXES)
+WINDOWS_SUFFIXES = (".com", ".exe", *_BATCH_SUFFIXES)
 _CMD_SYNTAX = r'["%!^&|<>\r\n]'
 _MAX_SHIM_CHARS = 16_384
 # The last command of a shim: Node.js and its options, if any, then a path relative to the shim.
@@ -157,8 +157,8 @@ def _is_absolute(path: str) -> bool:
 
 
 def _executable_suffixes(name: str) -> list[str]:
-    if not _IS_WINDOWS or name.lower().endswith(_WINDOWS_SUFFIXES):
+    if not _IS_WINDOWS or name.lower().endswith(WINDOWS_SUFFIXES):
         return [""]
     # PATHEXT also lists scripts such as `.js`, which only a shell can start.
-    suffixes = os.environ.get("PATHEXT", ";".join(_WINDOWS_SUFFIXES)).lower().split(";")
-    return [suffix for suffix in suffixes if suffix in _WINDOWS_SUFFIXES]
+    suffixes = os.environ.get("PATHEXT", ";".join(WINDOWS_SUFFIXES)).lower().split(";")
+    return [suffix for suffix in suffixes if suffix in WINDOWS_SUFFIXES]

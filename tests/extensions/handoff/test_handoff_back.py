@@ -13,6 +13,7 @@ from unittest.mock import Mock
 import pytest
 
 from peer.extensions.code.merging.errors import MergeError
+from peer.extensions.code.merging.gate import list_gated_files
 from peer.extensions.code.merging.merge import merge_tasks
 from peer.extensions.code.views.result_items import list_result_items
 from peer.extensions.engines.base.conversation import ConversationEntry
@@ -154,7 +155,7 @@ def test_edit_during_the_confirmation_changes_nothing(shop: RepositoryPeer) -> N
         plan = plan_return(shop.peer, task)
         edit(shop, script)
         before = read_files(shop.repo)
-        with pytest.raises(MergeError):
+        with pytest.raises(HumanNeededError if ".gitignore" in script else MergeError):
             apply_return(shop.peer, plan)
         assert read_files(shop.repo) == before
 
@@ -413,7 +414,7 @@ def test_file_that_git_would_hide_needs_acceptance(shop: RepositoryPeer, hidden:
     task = hand_off(shop)
     shop.run_agents(f"{WORK}; exit 1")
     plan = plan_return(shop.peer, shop.reload(task))
-    assert not plan.list_hidden_files()
+    assert not list_gated_files(shop.peer, plan.step)
     git = plan.branch.mirror.git
     index = str(shop.repo.parent / "index")
     blob = git.run("hash-object", "-w", "--stdin", stdin="*\n")
@@ -423,14 +424,16 @@ def test_file_that_git_would_hide_needs_acceptance(shop: RepositoryPeer, hidden:
     tree = git.run("write-tree", GIT_INDEX_FILE=index)
     forged = plan.step._replace(commit=git.create_commit(tree, [plan.step.parent], "peer", "Work"))
     edit(shop, "echo .env.local >> .gitignore")
-    assert replace(plan, step=forged).list_hidden_files() == hidden
+    assert [finding.path for finding in list_gated_files(shop.peer, forged)] == hidden
+    with pytest.raises(HumanNeededError):
+        apply_return(shop.peer, replace(plan, step=forged))
     edit(shop, "echo agent >> .gitignore")
     result = shop.cli.run(["handoff", "back", task.id, "--as", "core", "--yes"])
     assert result.exit_code == HumanNeededError.exit_code
     with pytest.raises(HumanNeededError):
         apply_return(shop.peer, plan)
     assert not (shop.repo / "agent").exists()
-    apply_return(shop.peer, plan, ["agent"])
+    apply_return(shop.peer, plan_return(shop.peer, shop.reload(task)), ["agent"])
     assert (shop.repo / "agent").exists()
 
 

@@ -4,7 +4,7 @@ Every way out calls `require_acceptance`: a merge, a pull request, a change of t
 fetch and the branch `peer/COORDINATOR/TARGET` (GATE-1). It has four kinds of findings:
 
 - evidence other than `checked`, or any evidence for a stranger's issue,
-- files that run by themselves (`self_running`),
+- files that run by themselves (`self_running`), or that are new and ignored in the user's checkout,
 - files whose change a diff cannot show faithfully (`hidden_content`),
 - files that gain one of the user's secrets, such as a password from `.env`, or anything that looks
   like a secret if they would be pushed without a command of the user.
@@ -27,12 +27,19 @@ from peer.extensions.code.merging.self_running import Triggers, classify_attachm
 from peer.extensions.code.merging.unmerged import TaskCommit, recall_commit
 from peer.extensions.code.verification.detected_check import list_check_changing_paths
 from peer.extensions.tasks.git.message_text import remove_invisible
+from peer.extensions.tasks.git.objects import read_blob
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.user_repository import UserRepository
+from peer.extensions.tasks.git.working_tree import list_ignored_additions
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence, describe_evidence
 from peer.extensions.tasks.lifecycle.merge_records import find_pull_request
 from peer.extensions.tasks.policy import acceptance
-from peer.extensions.tasks.policy.acceptance import FileReason, Finding, compute_digest
+from peer.extensions.tasks.policy.acceptance import (
+    GENERATED_REASONS,
+    FileReason,
+    Finding,
+    compute_digest,
+)
 from peer.extensions.tasks.policy.user_review import list_shown_commits
 from peer.extensions.tasks.repository.locations import locate_repository
 from peer.extensions.tasks.repository.repositories import open_mirror
@@ -46,6 +53,7 @@ from peer.kernel.base.secrets import SecretDetector
 from peer.kernel.base.text import format_count
 from soma_protocol.errors import HumanNeededError, UsageError
 
+_MAX_CONTENT_BYTES = 16 << 20
 _DESCRIPTIONS: dict[FileReason, str] = {
     "hook": "runs as a git hook",
     "ci": "controls CI, which has the repository's secrets",
@@ -55,8 +63,14 @@ _DESCRIPTIONS: dict[FileReason, str] = {
     "install": "controls what package tools run",
     "configuration": "configures git, another tool or later tasks",
     "script": "is named by a hook or a setting",
+    "on_path": "is on your PATH",
+    "executable": "is a new executable",
+    "shadowing_module": "can replace a Python module or tool of the same name",
+    "ignore_rules": "changes which files git ignores",
+    "ignored": "is new, and git would ignore it or cannot tell",
     "secret": "appears to contain a secret, which a push would publish",
-    "binary": "is binary or larger than 16 MiB",
+    "binary": "is binary",
+    "unread": "is larger than 16 MiB, so it was not inspected",
     "too_large": "has a change that is too large for the diff",
     "long_line": "has a line that is too long to read",
     "symbolic_link": "is a symbolic link",
@@ -114,8 +128,13 @@ def require_acceptance(
     inspector = _Inspector(peer, derived[0].task, repository) if derived else None
     for task, parent, commit in derived:
         assert inspector is not None
-        accepted = {finding.path for finding in findings if finding.task == task.id}
-        if paths := inspector.classify_files([(parent, commit)]).keys() - accepted:
+        accepted = {item.path: item.reason for item in findings if item.task == task.id}
+        if paths := [
+            path
+            for path, (reason, *_) in inspector.classify_files([(parent, commit)]).items()
+            if path not in accepted
+            or (accepted[path] in GENERATED_REASONS and reason not in GENERATED_REASONS)
+        ]:
             raise HumanNeededError(
                 f"on top of other changes, task {task.id[:8]} needs your acceptance of "
                 f"{format_paths(paths)}",
@@ -200,11 +219,11 @@ class _Inspector:
             directories = [task.options.repo] if task.is_own and task.options.repo else []
             self._locate_secrets = SecretDetector(peer, directories).locate_known
         self._triggers = Triggers()
-        try:
-            repository = repository or locate_repository(peer, queue)
-        except UsageError:  # Without the repository, no hook of the user can be affected.
-            return
-        self._triggers.add_checkout(repository)
+        self._repository = repository
+        with suppress(UsageError):  # Without the repository, no hook of the user can be affected.
+            self._repository = repository or locate_repository(peer, queue)
+        if self._repository:
+            self._triggers.add_checkout(self._repository)
 
     def inspect_task(self) -> tuple[list[Finding], str]:
         """Return the findings in the task's files, and a digest of its whole change."""
@@ -230,31 +249,49 @@ class _Inspector:
         return findings
 
     def classify_files(self, ranges: Sequence[Range]) -> dict[str, list[FileReason]]:
-        """Return the reasons for which files in some ranges need acceptance, by path."""
+        """Return the reasons for which files in some ranges need acceptance, by path.
+
+        The `GENERATED_REASONS` come last, so the first reason tells whether a pattern can apply.
+        """
         git = self._mirror.git
         reasons: dict[str, list[FileReason]] = {}
         for span in dict.fromkeys(ranges):
             files = self._read_patches(span)
             new_paths = [file.path for file in files if file.status in "AR"]
-            colliding = list_colliding_paths(new_paths, self._triggers.add_tree(git, span[1]))
+            sizes = self._triggers.add_tree(git, span[1])
+            colliding = list_colliding_paths(new_paths, sizes)
+            ignored = set[str]()
+            if new_paths and self._repository:
+                ignored.update(list_ignored_additions(self._repository, self._mirror, *span))
             check_paths = list_check_changing_paths(git, *span) if self._is_detected else []
             for file in files:
                 candidates: list[FileReason | None] = [
                     self._triggers.classify(file),
                     "install" if self._triggers.changes_install_steps(git, file) else None,
                     "configuration" if {file.path, file.old_path} & {*check_paths} else None,
-                    classify_content(file),
-                    "secret" if self._adds_secret(file) else None,
+                    *self._classify_content(file, sizes.get(file.path, 0)),
+                    "ignored" if file.path in ignored else None,
                     "name_collision" if file.path in colliding else None,
                 ]
                 for reason in candidates:
                     if reason:
                         reasons.setdefault(escape_bytes(file.path), []).append(reason)
-        return {path: list(dict.fromkeys(values)) for path, values in reasons.items()}
+        return {
+            path: sorted(dict.fromkeys(values), key=GENERATED_REASONS.__contains__)
+            for path, values in reasons.items()
+        }
 
-    def _adds_secret(self, file: FilePatch) -> bool:
+    def _classify_content(self, file: FilePatch, size_bytes: int) -> list[FileReason | None]:
+        content = b""
+        # An image or a generated file can pass without a question, so it is searched for secrets.
+        if (file.is_binary or file.is_omitted) and size_bytes and file.new_blob != file.old_blob:
+            if size_bytes > _MAX_CONTENT_BYTES:
+                return ["unread"]
+            content = read_blob(self._mirror.git, file.new_blob, _MAX_CONTENT_BYTES)
         added = [line[1:] for line in file.patch.split("\n") if line.startswith("+")]
-        return any(self._locate_secrets(remove_invisible("\n".join([file.path, *added]))))
+        text = remove_invisible("\n".join([file.path, *added]))
+        has_secret = any(self._locate_secrets(f"{text}\n{content.decode(errors='replace')}"))
+        return [classify_content(file, content), "secret" if has_secret else None]
 
     def _read_patches(self, span: Range) -> list[FilePatch]:
         if span not in self._patches:

@@ -16,6 +16,12 @@ from peer.extensions.engines.git.command import LINK_MODE, SUBMODULE_MODE
 from peer.extensions.tasks.policy.acceptance import FileReason
 
 MAX_LINE_CHARS = 10_000  # Views show a line up to this length in full.
+MAX_IMAGE_BYTES = 4 << 20  # The dashboard displays an image up to this size.
+IMAGE_SIGNATURE = re.compile(  # SVG is excluded because it can contain scripts.
+    rb"(?P<png>\x89PNG\r\n\x1a\n)|(?P<jpeg>\xff\xd8\xff)|(?P<gif>GIF8[79]a)|(?P<webp>RIFF.{4}WEBP)"
+    rb"|(?P<avif>\0\0\0.ftypavif)|(?P<ico>\0\0\x01\0)",
+    re.DOTALL,
+)
 
 _INVALID_BYTE = re.compile(r"[\ud800-\udfff]")
 # Emoji and many scripts need joiners, direction marks and variation selectors; ASCII does not.
@@ -38,8 +44,16 @@ _MEDIA_RULE = re.compile(r"\*\.(png|jpe?g|gif|ico|webp|pdf|woff2?|ttf|zip|gz)\s+
 _WINDOWS_ALIAS = re.compile(r"\\|(^|/)[^/.]{1,6}~\d(\.[^/.]{1,3})?(/|$)")
 
 
-def classify_content(file: FilePatch) -> FileReason | None:
-    """Return why a file's patch does not tell the reader what changes, or None if it does."""
+def has_image_name(path: str) -> bool:
+    """Return whether a path has the extension of a raster image."""
+    return bool(re.search(r"\.(png|jpe?g|gif|webp|avif|ico|tiff?)\Z", fold_path(path)))
+
+
+def classify_content(file: FilePatch, content: bytes = b"") -> FileReason | None:
+    """Return why a diff does not tell the reader what changes in a file, or None if it does.
+
+    A binary file passes as an image only if both its name and its new `content` say so.
+    """
     if SUBMODULE_MODE in (file.old_mode, file.new_mode):
         return "submodule"
     if not file.new_blob:
@@ -48,17 +62,33 @@ def classify_content(file: FilePatch) -> FileReason | None:
         return "symbolic_link"
     if file.status in "AR" and _is_misleading_name(file.path):
         return "misleading_name"
-    if file.is_binary:
-        extensions = {posixpath.splitext(fold_path(path))[1] for path in (file.old_path, file.path)}
-        is_same = file.old_blob == file.new_blob
-        is_image = extensions <= {".jpg", ".jpeg", ".png", ".gif", ".webp", ".tif", ".tiff"}
-        return None if is_same and (len(extensions) == 1 or is_image) else "binary"
-    return "too_large" if file.is_omitted else _classify_lines(file)
+    reason = _classify_binary(file, content) if file.is_binary else _classify_lines(file)
+    if posixpath.basename(fold_path(file.path)) == ".gitattributes":
+        lines = _list_added_lines(file)
+        rules = [line for line in lines if not (line[:1] == "#" or _MEDIA_RULE.fullmatch(line))]
+        # A rename, or unreadable content, puts rules into effect that the patch does not show.
+        if reason or file.status == "R" or any(map(_HIDING_ATTRIBUTE.search, rules)):
+            return "attributes"
+    return reason
+
+
+def _classify_binary(file: FilePatch, content: bytes) -> FileReason | None:
+    is_shown = len(content) <= MAX_IMAGE_BYTES and IMAGE_SIGNATURE.match(content)
+    if is_shown and has_image_name(file.path):
+        return None
+    extensions = {posixpath.splitext(fold_path(path))[1] for path in (file.old_path, file.path)}
+    is_same = file.old_blob == file.new_blob
+    is_image = has_image_name(file.old_path) and has_image_name(file.path)
+    return None if is_same and (len(extensions) == 1 or is_image) else "binary"
+
+
+def _list_added_lines(file: FilePatch) -> list[str]:
+    patch = _BYTE_ORDER_MARK.sub(r"\1", file.patch)
+    return [line[1:] for line in patch.split("\n") if line.startswith("+")]
 
 
 def _classify_lines(file: FilePatch) -> FileReason | None:
-    patch = _BYTE_ORDER_MARK.sub(r"\1", file.patch)
-    lines = [line[1:] for line in patch.split("\n") if line.startswith("+")]
+    lines = _list_added_lines(file)
     text = "\n".join(lines)
     if _INVALID_BYTE.search(text):
         return "invalid_encoding"
@@ -66,12 +96,7 @@ def _classify_lines(file: FilePatch) -> FileReason | None:
         return "hidden_characters"
     if any(len(line) > MAX_LINE_CHARS for line in lines):
         return "long_line"
-    if posixpath.basename(fold_path(file.path)) == ".gitattributes":
-        rules = [line for line in lines if not (line[:1] == "#" or _MEDIA_RULE.fullmatch(line))]
-        # A rename puts rules into effect that its patch does not show.
-        if file.status == "R" or any(map(_HIDING_ATTRIBUTE.search, rules)):
-            return "attributes"
-    return None
+    return "too_large" if file.is_omitted else None
 
 
 def _is_misleading_name(path: str) -> bool:

@@ -21,6 +21,7 @@ from contextlib import AbstractContextManager, suppress
 from functools import cache
 from typing import NamedTuple
 
+from peer.extensions.code.git.patches import escape_bytes
 from peer.extensions.code.merging.commit_message import (
     DEFAULT_MESSAGE_OPTIONS,
     MessageOptions,
@@ -35,10 +36,12 @@ from peer.extensions.code.merging.errors import (
     collect_failure,
 )
 from peer.extensions.code.merging.gate import require_acceptance
+from peer.extensions.code.merging.hidden_content import has_image_name
 from peer.extensions.code.merging.hooks import MergeHooks, Publisher
 from peer.extensions.code.merging.outcome import MergeOutcome, Publication
 from peer.extensions.code.merging.recheck import Replay, check_replay
 from peer.extensions.code.merging.refresh import record_merge, refresh_queues, stage_merged
+from peer.extensions.code.merging.search_paths import exclude_changed_programs
 from peer.extensions.code.merging.unmerged import (
     BranchGroup,
     Log,
@@ -264,6 +267,12 @@ def build_outcome(
     coordinators = {address for replay in replays for address in replay.checked_by}
     tasks = {step.task.id: step.task for replay in replays for step in replay.commits}
     tests = {path for task in tasks.values() for path in list_changed_tests(task)}
+    paths = {
+        path
+        for replay in replays
+        for _, parent, commit in replay.commits
+        for path in replay.branch.mirror.list_changed_files(parent, commit)
+    }
     publications = tuple(filter(None, (delivery.publication for delivery in deliveries)))
     published = {task_id for publication in publications for task_id in publication.tasks}
     return MergeOutcome(
@@ -277,6 +286,7 @@ def build_outcome(
         is_failing=any(replay.is_failing for replay in replays),
         failures=tuple(failures),
         changed_tests=tuple(sorted(tests)),
+        images=tuple(sorted(map(escape_bytes, filter(has_image_name, paths)))),
     )
 
 
@@ -303,6 +313,9 @@ def _deliver_replays(
     ]
     for replay in uncommitted:
         _check_working_tree(replay, committed)
+    for branch, commits, *_ in replays:
+        if top := branch.worktree:
+            exclude_changed_programs(top, branch.mirror.git, branch.base, commits[-1].commit)
     for replay, head in zip(committed, heads, strict=True):
         _fast_forward(replay.branch, head)
     for branch, commits, *_ in uncommitted:

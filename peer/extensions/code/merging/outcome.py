@@ -48,6 +48,7 @@ class MergeOutcome(JsonModel):
         is_failing: Whether a check fails in one of them, as it did without the tasks.
         failures: The tasks that could not be merged, by branch.
         changed_tests: The existing tests and other files of the check that the tasks changed.
+        images: The image files that the tasks added, changed or deleted.
     """
 
     merged: tuple[str, ...]
@@ -60,6 +61,7 @@ class MergeOutcome(JsonModel):
     is_failing: bool = False
     failures: tuple[QueueFailure, ...] = ()
     changed_tests: tuple[str, ...] = ()
+    images: tuple[str, ...] = ()
 
     @property
     def delivered(self) -> tuple[str, ...]:

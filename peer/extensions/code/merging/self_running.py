@@ -2,7 +2,8 @@
 
 A file does so because of its name, because a symbolic link gives it such a name, or because a hook
 or a setting names it as a script. The files that such a script loads in turn are not followed,
-but the imports of an agent's instructions are.
+but the imports of an agent's instructions are. Some kinds of change count under any name: a file on
+PATH, a new executable, a new module that can shadow a tool, and a change of ignore rules (GATE-6).
 """
 
 from __future__ import annotations
@@ -13,10 +14,12 @@ import posixpath
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
-from itertools import islice
+from functools import cached_property
+from itertools import chain, islice
 from pathlib import Path
 
 from peer.extensions.code.git.patches import EXECUTABLE_MODE, FilePatch
+from peer.extensions.code.merging import search_paths
 from peer.extensions.code.merging.hidden_content import fold_path, list_prefixes
 from peer.extensions.engines.git.command import LINK_MODE, SUBMODULE_MODE, Git, GitError
 from peer.extensions.engines.references import MAX_REFERENCE_DEPTH, list_candidates
@@ -59,7 +62,7 @@ _NAMES: dict[FileReason, str] = {
         .github/instructions .github/prompts .github/agents .github/hooks .github/skills""",
     "install": """
         .npmrc .yarnrc .yarnrc.yml .yarn/plugins .yarn/releases .pnpmfile.* .pnp.*js bunfig.toml
-        binding.gyp node_modules/.bin .cargo/config .cargo/config.toml .bundle/config pip.conf
+        binding.gyp .cargo/config .cargo/config.toml .bundle/config pip.conf
         uv.toml .mvn/extensions.xml .mvn/*.config sitecustomize.py usercustomize.py *.pth
         peer_extensions""",
     "configuration": ".peer.toml .gitmodules .gitconfig .lfsconfig",
@@ -104,6 +107,8 @@ def classify_attachment(name: str) -> FileReason | None:
         return "misleading_name"
     if is_manifest(name):
         return "install"
+    if search_paths.can_shadow_tool(name):
+        return "shadowing_module"
     return classify_name(name) or ("configuration" if name.startswith(".") else None)
 
 
@@ -120,6 +125,10 @@ class Triggers:
         self._imported: set[str] = set()  # Those of them that can import further instructions.
         self._package_scripts: set[str] = set()  # Names in a `package.json`, not paths.
         self._read_blobs: set[tuple[str, ListedFile]] = set()
+        self._checkouts: set[Path] = set()
+        self._path_directories: set[str] = set()
+        self._relative_entries: set[str] = set()  # These are on PATH below any directory.
+        self._module_roots = {""}  # The directories in which the user starts Python.
 
     def classify(self, file: FilePatch) -> FileReason | None:
         """Return why a changed file runs by itself under its old or new name, or None."""
@@ -132,7 +141,46 @@ class Triggers:
             is_script = is_executable or _SCRIPT_NAME.search(name) or not Path(name).suffix
             if name in self._included or (is_script and name in self._mentioned):
                 return "script"
+        return self._classify_kind(file)
+
+    def _classify_kind(self, file: FilePatch) -> FileReason | None:
+        names = self._list_aliases(file.path)
+        if ".gitignore" in map(posixpath.basename, [*names, *self._list_aliases(file.old_path)]):
+            return "ignore_rules"
+        if file.new_blob and any(self._is_on_path(name, file.new_mode) for name in names):
+            return "on_path"
+        is_new = file.status in "AR"
+        if file.new_mode == EXECUTABLE_MODE and (is_new or file.old_mode != EXECUTABLE_MODE):
+            return "executable"
+        for root in self._module_roots if is_new else ():
+            modules = {name[len(root) :] for name in (file.path, *names) if name.startswith(root)}
+            if any(search_paths.can_shadow_tool(module, self._checkouts) for module in modules):
+                return "shadowing_module"
         return None
+
+    def _is_on_path(self, name: str, mode: str) -> bool:
+        directory = posixpath.dirname(name)
+        is_searched = directory in self._path_directories or any(
+            f"/{directory}".endswith(f"/{entry}") for entry in self._relative_entries
+        )
+        if search_paths.is_program(name, mode):
+            return is_searched or "" in self._relative_entries or name in self._linked_programs
+        return is_searched and bool(directory)  # Otherwise `.` on PATH would hold every README.
+
+    @cached_property
+    def _linked_programs(self) -> set[str]:
+        entries = filter(os.path.isabs, search_paths.list_user_entries())
+        return self._locate(chain.from_iterable(map(search_paths.list_link_targets, entries)))
+
+    def _locate(self, paths: Iterable[str]) -> set[str]:
+        """Return the names in the repository of those absolute paths that lead into a checkout."""
+        targets = [Path(os.path.realpath(path).casefold()) for path in paths if os.path.isabs(path)]
+        return {
+            fold_path(target.relative_to(top).as_posix())
+            for top in (str(checkout).casefold() for checkout in self._checkouts)
+            for target in targets
+            if target.is_relative_to(top)
+        }
 
     def changes_install_steps(self, git: Git, file: FilePatch) -> bool:
         """Return whether a change of a `package.json` changes what an installation or hook runs."""
@@ -182,8 +230,8 @@ class Triggers:
         if name == ".envrc" and re.search(r"\buse[ _](flake|nix)\b", text):
             self._included.update(_resolve_words(path, ["flake.nix", "shell.nix", "default.nix"]))
 
-    def add_tree(self, git: Git, commit: str) -> list[str]:
-        """Record the links and settings of a commit, and return the paths of all of its files."""
+    def add_tree(self, git: Git, commit: str) -> dict[str, int]:
+        """Record the links and settings of a commit, and return its files' sizes by path."""
         links = {}
         files = {}
         for path, entry in list_tree(git, commit).items():
@@ -195,6 +243,8 @@ class Triggers:
             self.add_link(path, posixpath.join(posixpath.dirname(path), target))
         unread = self._select_unread(files)
         for directory, name in map(posixpath.split, [*links, *files]):
+            if name in ("pyproject.toml", "setup.py"):
+                self._module_roots.add(posixpath.join(fold_path(directory), ""))
             # Git, which a shell's prompt runs, can take such a directory for a bare repository.
             for sibling in _GIT_DIRECTORY_FILES if fold_path(name) == "head" else ():
                 self.add_link(".gitconfig", posixpath.join(directory, sibling))
@@ -202,15 +252,24 @@ class Triggers:
         for path, text in _read_texts(git, settings).items():
             self.add_settings(path, text)
         self._follow_imports(git, files)
-        return [*links, *files]
+        return {path: entry.size_bytes for path, entry in (links | files).items()}
 
     def add_checkout(self, repository: UserRepository) -> None:
-        """Record the user's installed hooks, and the settings at the top of the working tree."""
+        """Record the user's PATH and hooks, and the settings at the top of the working tree."""
+        self._checkouts = repository.checkouts
+        entries = search_paths.list_user_entries()
+        self._path_directories = self._locate(entries)
+        relative = [Path(os.path.normpath(entry)) for entry in entries if not os.path.isabs(entry)]
+        # Folding leaves nothing of `.` and `..`.
+        self._relative_entries = {fold_path(entry.as_posix()).lstrip("/") for entry in relative}
         top = Path(repository.working_tree or repository.path).resolve()
         directories = [Path(repository.git_directory, "hooks")]
         for scope, name, value in repository.git.settings:
             if name == "core.hookspath" and scope != "command":  # `Git` itself overrides it.
                 directories.append(top / os.path.expanduser(value))
+            elif name == "core.excludesfile":
+                for target in self._locate([str(top / os.path.expanduser(value))]):
+                    self.add_link(".gitignore", target)
             elif re.fullmatch(r"include(if\..*)?\.path", name):
                 self._included.update(_resolve_words(".git/config", [value]))
             elif re.search(r"\.(fsmonitor|command|clean|smudge|process|textconv|driver)$", name):
@@ -220,14 +279,12 @@ class Triggers:
         for path in (*top.glob("*"), *top.glob(".*/*")):
             if classify_name(name := path.relative_to(top).as_posix()):
                 files.append((name, path))
-        main_top = Path(repository.git_directory).resolve().parent
         for name, path in islice(files, _MAX_LOCAL_FILES):
-            target = Path(os.path.realpath(path))
-            for root in {top, main_top}.intersection((target, *target.parents)):
-                self.add_link(name, target.relative_to(root).as_posix())
-            if os.path.isfile(target) and path.suffix != ".sample":
+            for target in self._locate([str(path)]):
+                self.add_link(name, target)
+            if os.path.isfile(path) and path.suffix != ".sample":
                 # A file that the user cannot read does not run either.
-                with suppress(OSError), target.open(encoding="utf-8", errors="replace") as file:
+                with suppress(OSError), path.open(encoding="utf-8", errors="replace") as file:
                     self.add_settings(name, file.read(_MAX_SETTINGS_BYTES))
 
     def _add_imports(self, path: str, text: str) -> None:

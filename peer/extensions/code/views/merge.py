@@ -42,6 +42,7 @@ def format_merge(outcome: MergeOutcome, tasks: Sequence[Task]) -> Iterator[str]:
     if outcome.changed_tests:
         yield "this changes existing tests or their setup:"
         yield from (f"  {sanitize_line(path)}" for path in outcome.changed_tests)
+    yield from (f"changed image: {sanitize_line(path)}" for path in outcome.images)
     for name in outcome.checked_by:
         yield f"the evidence comes from {sanitize_line(name)}; the checks were not repeated here"
     for task_id in outcome.skipped:

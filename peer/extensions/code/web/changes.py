@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 from itertools import groupby
 
 from peer.extensions.code.merging.diff import FileDiff, TaskDiff, read_task_diff, read_unmerged_diff
+from peer.extensions.code.merging.hidden_content import IMAGE_SIGNATURE, MAX_IMAGE_BYTES
 from peer.extensions.code.merging.merge import select_tasks
 from peer.extensions.code.views.diff import describe_file_change
 from peer.extensions.code.web.patches import DiffLine, mark_changed_words, parse_patch
@@ -30,14 +31,9 @@ MAX_LINES_PER_FILE = 600  # Larger patches load on demand.
 MAX_LINES_PER_PAGE = 4_000
 MAX_LINES_PER_REQUEST = 2_000
 MAX_FILE_BYTES = 16 << 20
-MAX_IMAGE_BYTES = 4 << 20
 MAX_PREVIEWED_FILES = 30
 EXPANDED_LINES = 20
 _CHARS_PER_LINE = 100  # A longer line counts as several.
-_IMAGE_SIGNATURE = re.compile(  # SVG is excluded because it can contain scripts.
-    rb"(?P<png>\x89PNG\r\n\x1a\n)|(?P<jpeg>\xff\xd8\xff)|(?P<gif>GIF8[79]a)|(?P<webp>RIFF.{4}WEBP)",
-    re.DOTALL,
-)
 
 
 def _read_diff(peer: Peer, scope: Mapping[str, str]) -> TaskDiff:
@@ -199,7 +195,7 @@ def _get_blobs(file: FileDiff) -> dict[str, str]:
 
 def _read_image(peer: Peer, diff: TaskDiff, blob: str) -> tuple[bytes, str] | None:
     content = _read_blob(peer, diff, blob, MAX_IMAGE_BYTES) or b""
-    signature = _IMAGE_SIGNATURE.match(content)
+    signature = IMAGE_SIGNATURE.match(content)
     return (content, f"image/{signature.lastgroup}") if signature else None
 
 

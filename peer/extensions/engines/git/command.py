@@ -168,7 +168,9 @@ class Git:
         """Return the environment in which a command starts no program that the repository names."""
         if not self._needs_overrides or command in _INERT_COMMANDS:
             return self._environment
-        return self._environment | _encode_settings(_SETTINGS | _override_programs(self.settings))
+        overrides = _encode_settings(_SETTINGS | _override_programs(self.settings))
+        # A merge may have shortened PATH, on which git finds the user's global filters.
+        return self._environment | overrides | {"PATH": os.pathsep.join(absolute_path_entries())}
 
     def read_setting(self, name: str, value_type: str) -> str:
         """Return a setting as one of git's types, such as `bool` or `path`, or "" if unset."""

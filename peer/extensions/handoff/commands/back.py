@@ -19,7 +19,6 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
 from peer.kernel.base.text import format_count
 from peer.kernel.platform.terminal import is_terminal
-from soma_protocol.errors import HumanNeededError
 from soma_protocol.records import replace
 
 
@@ -71,10 +70,6 @@ def _confirm_plan(plan: take_back.ReturnPlan, *, yes: bool) -> list[str]:
         question = f"{escape_path(finding.path)} {finding.description}. Accept?"
         if yes or not is_terminal(sys.stdin) or not click.confirm(question, err=True):
             raise AcceptanceNeededError(gated)
-    hidden = plan.list_hidden_files() if is_terminal(sys.stdin) and not yes else []
-    for path in hidden:
-        if not click.confirm(f"{escape_path(path)} is new, and git ignores it. Accept?", err=True):
-            raise HumanNeededError("nothing was changed", "inspect the work with --worktree DIR")
     warnings = [f"{escape_path(path)} gets conflict markers" for path in plan.conflicts]
     if (check := task.result_metadata.check) and check.status:
         warnings.append("Its last check failed")
@@ -82,7 +77,7 @@ def _confirm_plan(plan: take_back.ReturnPlan, *, yes: bool) -> list[str]:
         warnings.append(f"The work is unfinished; see `peer task show {task.id[:8]}`")
     change = f"change {format_count(len(plan.diff.files), 'file')} in {plan.directory}"
     confirm_changes([change], warnings, yes=yes, default=False)
-    return [*hidden, *(finding.path for finding in gated)]
+    return [finding.path for finding in gated]
 
 
 def _format_return(result: take_back.ReturnOutcome, worktree: str) -> Iterator[str]:

@@ -26,7 +26,7 @@ from peer.extensions.tasks.views.results import list_gated_paths, needs_acceptan
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.kernel.base.text import one_line
 from peer.trust.approvals.kinds import ApprovalKind, build_request
-from peer.trust.approvals.store import Approval
+from peer.trust.approvals.store import Approval, ApprovalStore
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
 
@@ -79,6 +79,15 @@ class PlanApprovals(_TaskApprovals):
         request = build_request(self.peer, "plan", task.id, summary, title, content=content)
         obstacle = f"read the plan first, with `peer task show {task.id[:8]}`"
         return request if draft.shown_hash == draft.hash else replace(request, obstacle=obstacle)
+
+
+class PatternApprovals(ApprovalKind):
+    """The patterns of generated files that the user has accepted with a result (GATE-8)."""
+
+    def list_requests(self) -> Iterator[Approval]:
+        """Yield the accepted and the revoked patterns."""
+        for approval in self.peer.home[ApprovalStore].select(kind="generated"):
+            yield replace(approval, sender=self.peer.name)
 
 
 class ResultApprovals(_TaskApprovals):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 
-from peer.extensions.tasks.policy.acceptance import Finding, encode_path
+from peer.extensions.tasks.policy.acceptance import GENERATED_REASONS, Finding, encode_path
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.hints import complete_hints
 from peer.kernel.platform.shell import quote_argument
@@ -33,6 +33,16 @@ def format_accept_command(findings: Sequence[Finding]) -> Iterator[str]:
         yield "to accept this after your review:"
         paths = [finding.path for finding in remaining if finding.path]
         yield format_task_command("accept", [finding.task for finding in remaining], paths)
+    generated = [item for item in remaining if item.reason in GENERATED_REASONS]
+    directories = {item.path.rpartition("/")[0] for item in generated} - {""}
+    if options := [
+        f" --path {quote_argument(f'{name}/*')}"
+        for name in sorted(directories)
+        if encode_path(name) == name and name.rpartition("/")[0] not in directories
+    ]:
+        yield "if these are generated files, accept them for later results too:"
+        command = format_task_command("accept", [item.task for item in generated])
+        yield output.Verbatim(command + "".join(options))
 
 
 def format_task_command(verb: str, ids: Iterable[str], paths: Iterable[str] = ()) -> str:

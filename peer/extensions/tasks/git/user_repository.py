@@ -10,7 +10,7 @@ import os
 import re
 from collections.abc import Sequence
 from functools import cached_property
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 
 from peer.extensions.engines.git.command import NO_FILTER, Git, GitError, join_paths, split_paths
 from peer.extensions.engines.git.facts import get_shared_facts
@@ -124,6 +124,15 @@ class UserRepository:
             return "", None
         # Git reports the HEAD of a bare repository as checked out too.
         return commit, path if path and os.path.lexists(os.path.join(path, ".git")) else None
+
+    @cached_property
+    def checkouts(self) -> set[Path]:
+        """The resolved top directories of all working trees, any of which a merge can change."""
+        tops = [self.working_tree or ""]
+        if os.path.isdir(os.path.join(self.git_directory, "worktrees")):
+            fields = split_paths(self.git.run("worktree", "list", "--porcelain", "-z"))
+            tops += [field.partition(" ")[2] for field in fields if field.startswith("worktree ")]
+        return {Path(top).resolve() for top in tops if os.path.isdir(top)}
 
     def open_top(self) -> Git:
         """Return a runner at the top of the working tree, or at `path` if there is none."""

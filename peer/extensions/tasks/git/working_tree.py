@@ -251,13 +251,13 @@ def list_ignored_additions(
 ) -> list[str]:
     """Return the files that a change adds although the user's rules, or its own, ignore them.
 
-    If git cannot tell, all added files are returned. The arguments are as for
-    `update_working_tree`.
+    If git cannot tell, all added files are returned. The rules of every working tree count.
     """
     changes = list_changes(mirror.git, old, new)
     # The prefix keeps a name from being read as a pathspec's magic.
     added = [f"./{change.path}" for change in changes if change.old_mode == "000000"]
     rules = [change for change in changes if Path(change.path).name.lower() == ".gitignore"]
+    stdin = join_paths(added)
     ignored = set[str]()
     with open_temporary_directory("peer-tree-") as folder:
         try:
@@ -266,10 +266,12 @@ def list_ignored_additions(
                 file.relative_to(Path(folder).resolve())  # This raises ValueError if it is outside.
                 file.parent.mkdir(parents=True, exist_ok=True)
                 file.write_bytes(content)
-            for top in (repository.path, folder) if added else ():
-                git = Git.with_user_config(top, GIT_DIR=repository.git_directory, GIT_WORK_TREE=top)
-                check = ("check-ignore", "--no-index", "-z", "--stdin")
-                ignored.update(split_paths(git.run(*check, stdin=join_paths(added), max_status=1)))
+            tops = [*map(str, repository.checkouts), *([folder] if rules else [])]
+            for top in tops if added else ():
+                check = ("-C", top, "check-ignore", "--no-index", "-z", "--stdin")
+                layout = {"GIT_DIR": repository.git_directory, "GIT_WORK_TREE": top}
+                output = repository.user_git.run(*check, stdin=stdin, max_status=1, **layout)
+                ignored.update(split_paths(output))
         except (OSError, ValueError, SomaError):
             ignored.update(added)
     return sorted(path.removeprefix("./") for path in ignored)

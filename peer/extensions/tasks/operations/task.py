@@ -364,7 +364,7 @@ def accept_results(
     Args:
         peer: The submitter.
         ids: The IDs of the tasks.
-        paths: The `path` of each finding to accept.
+        paths: The `path` of each finding to accept, or a pattern of generated files.
         shown: The `digest` of each finding that the user has seen. By default, the latest diff
             applies.
 

@@ -4,6 +4,9 @@
 the kind `finding`, whose subject is the task. Reading these runs no git, so ticks and views can use
 them. Every finding needs an acceptance, whereas `user_review` only ensures that a merge takes the
 commits that the user has read, if any.
+
+An accepted pattern of generated files is an approval of the kind `generated`. It applies to all
+results in one repository, but only to files that are held for `GENERATED_REASONS` alone (GATE-8).
 """
 
 from __future__ import annotations
@@ -11,13 +14,15 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Collection, Iterable, Sequence
+from fnmatch import fnmatchcase
 from hashlib import sha256
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, get_args
 from urllib.parse import quote
 
 from peer.extensions.tasks.lifecycle.evidence import Evidence, derive_evidence
 from peer.extensions.tasks.policy.user_review import list_shown_commits
 from peer.extensions.tasks.state_keys import FINDINGS
+from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import CheckSummary
@@ -39,7 +44,13 @@ FileReason = Literal[
     "install",
     "configuration",
     "script",
+    "on_path",
+    "executable",
+    "shadowing_module",
+    "ignore_rules",
+    "ignored",
     "secret",
+    "unread",
     "binary",
     "too_large",
     "long_line",
@@ -51,6 +62,7 @@ FileReason = Literal[
     "name_collision",
     "attributes",
 ]
+GENERATED_REASONS = ("binary", "too_large", "long_line", "invalid_encoding", "hidden_characters")
 
 
 @record
@@ -65,7 +77,7 @@ class Finding(JsonModel):
         description: All reasons, for people.
         digest: Identifies the change, also after a rebase. If several commits change the file, a
             dot and a digest of those steps follow.
-        is_accepted: Whether the user has accepted exactly this.
+        is_accepted: Whether the user has accepted exactly this, or a pattern that covers it.
     """
 
     task: str
@@ -86,7 +98,7 @@ class _Record(NamedTuple):
 
     Attributes:
         version: Identifies the commits and the evidence that were last inspected.
-        findings: The path and the digest of each finding of that version.
+        findings: The path, the digest and the reason of each finding of that version.
         check: The `CheckSummary` of a run on this machine that gave weaker evidence than reported.
     """
 
@@ -130,13 +142,13 @@ def list_unaccepted_paths(peer: LocalPeer, task: Task) -> list[str] | None:
 def record_findings(peer: LocalPeer, task: Task, findings: Sequence[Finding]) -> list[Finding]:
     """Store all findings of a task's result, and return them with `is_accepted` set."""
     version = _identify_version(task)
-    pairs = [[finding.path, finding.digest] for finding in findings]
+    rows = [[finding.path, finding.digest, finding.reason] for finding in findings]
     entry = _load_record(peer, task.id)
-    if (entry.version, entry.findings) != (version, pairs):  # Each write refreshes open pages.
+    if (entry.version, entry.findings) != (version, rows):  # Each write refreshes open pages.
         with peer.home.transaction(durable=False):
-            entry = _load_record(peer, task.id)._replace(version=version, findings=pairs)
+            entry = _load_record(peer, task.id)._replace(version=version, findings=rows)
             _store_record(peer, task.id, entry)
-    accepted = _load_accepted(peer, task)
+    accepted = _load_accepted(peer, task) | _select_generated(peer, task, rows)
     return [replace(finding, is_accepted=finding.digest in accepted) for finding in findings]
 
 
@@ -158,6 +170,38 @@ def record_acceptance(peer: LocalPeer, task: Task, digests: Iterable[str]) -> No
     require_user(peer.caller, "accept a result")
     for digest in _add_combined_digests(digests):
         peer.home[ApprovalStore].save(Approval("", "finding", task.id, digest, state="approved"))
+
+
+def is_covered(path: str, reason: str, pattern: str) -> bool:
+    """Return whether a pattern covers a finding. Its only wildcard, `*`, also matches slashes."""
+    return reason in GENERATED_REASONS and fnmatchcase(path, re.sub(r"([?\[])", r"[\1]", pattern))
+
+
+def record_pattern(peer: LocalPeer, task: Task, pattern: str) -> None:
+    """Record that the user accepts the matching generated files in a task's repository."""
+    queue = peer.home[MergeQueueStore].get(task.code.queue)
+    details = {"repository": _identify_repository(peer, task), "pattern": pattern}
+    text = f"{pattern} in {queue.path or f'a repository of {queue.submitter}'}"
+    summary = "generated files are merged without a question"
+    subject = compute_digest(details)
+    request = kinds.build_request(peer, "generated", subject, summary, text, details=details)
+    kinds.store_decision(peer, replace(request, state="approved"))
+
+
+def _identify_repository(peer: LocalPeer, task: Task) -> str:
+    queue = peer.home[MergeQueueStore].find(task.code.queue)
+    return f"{queue.submitter} {queue.state.repository}" if queue else ""
+
+
+def _select_generated(peer: LocalPeer, task: Task, findings: Sequence[Sequence[str]]) -> set[str]:
+    """Return the digests of those findings of a `_Record` that an accepted pattern covers."""
+    return {
+        digest
+        for path, digest, reason in findings
+        for approval in peer.home[ApprovalStore].select(kind="generated", state="approved")
+        if is_covered(path, reason, approval.details["pattern"])
+        if approval.details["repository"] == _identify_repository(peer, task)
+    }
 
 
 def record_local_check(peer: LocalPeer, task: Task, check: CheckSummary) -> None:
@@ -195,12 +239,13 @@ def _list_pending_paths(peer: LocalPeer, task: Task) -> list[str] | None:
     entry = _load_record(peer, task.id)
     if entry.version != _identify_version(task):
         return None
-    accepted = _load_accepted(peer, task)
-    return [path for path, digest in entry.findings if digest not in accepted]
+    accepted = _load_accepted(peer, task) | _select_generated(peer, task, entry.findings)
+    return [path for path, digest, _ in entry.findings if digest not in accepted]
 
 
 def _identify_version(task: Task) -> str:
-    return compute_digest(list_shown_commits(task), derive_evidence(task))
+    # An inspection is outdated once the gate knows other reasons.
+    return compute_digest(list_shown_commits(task), derive_evidence(task), get_args(FileReason))
 
 
 def _load_record(peer: LocalPeer, task_id: str) -> _Record:

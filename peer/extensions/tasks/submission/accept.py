@@ -33,7 +33,8 @@ def accept_results(
     Args:
         peer: The local peer.
         tasks: The tasks.
-        paths: Paths of findings, as they are or as `encode_path` returns them.
+        paths: Paths of findings, as they are or as `encode_path` returns them. Any other
+            value is a pattern of generated files, which is remembered for the repository.
         shown: The digests of the findings that the caller has shown. By default, those of the
             user's latest diff or refused merge, if there was one.
 
@@ -50,21 +51,34 @@ def accept_results(
         item for hooks in list_hooks(ResultHooks) for item in hooks.list_findings(peer, tasks)
     ]
     names = {spell(item.path): item.path for spell in (str, encode_path) for item in findings}
-    if unknown := set(paths) - names.keys():
+    patterns = {pattern: _list_covered(findings, pattern) for pattern in set(paths) - names.keys()}
+    if unknown := [pattern for pattern, matches in patterns.items() if not matches]:
         raise UsageError(
-            f"no acceptance is needed for {format_paths(unknown)}",
+            f"{format_paths(unknown)} is neither a held file nor a pattern of held generated files",
             f"name each file as `peer task diff {tasks[0].id[:8]} --stat` does",
         )
-    selected = {"", *(names[path] for path in paths)}
+    named = {"", *(names[path] for path in paths if path in names)}
+    selected = {item for item in findings if item.path in named}.union(*patterns.values())
     with peer.home.transaction():
         for task in tasks:
-            chosen = [item for item in findings if item.task == task.id and item.path in selected]
+            chosen = [item for item in selected if item.task == task.id]
             _accept_result(peer, task, chosen, shown)
+            digests = [item.digest for item in chosen if item.path in named]
+            acceptance.record_acceptance(peer, task, digests)
+            for pattern, matches in patterns.items():
+                if matches.intersection(chosen):
+                    acceptance.record_pattern(peer, task, pattern)
     # The caller reports the remaining findings, but that does not replace an earlier view.
     unseen = {task.id for task in tasks if acceptance.load_shown_digests(peer, task) is None}
     acceptance.record_shown(peer, unseen & {item.task for item in findings if item.path}, findings)
     sync_tasks(peer, [task for task in tasks if not task.is_finished])
-    return [replace(item, is_accepted=True) if item.path in selected else item for item in findings]
+    return [replace(item, is_accepted=True) if item in selected else item for item in findings]
+
+
+def _list_covered(findings: Sequence[Finding], pattern: str) -> set[Finding]:
+    if not pattern.strip("*/."):
+        raise UsageError(f"the pattern {pattern!r} is too wide", "name a directory, as in 'dist/*'")
+    return {item for item in findings if acceptance.is_covered(item.path, item.reason, pattern)}
 
 
 def _accept_result(
@@ -85,5 +99,5 @@ def _accept_result(
     if is_undecided or not (has_result or any(finding.path for finding in findings)):
         stage_command(peer, task, "accept")  # This raises the error for any other state.
     if task.is_stopped_short and not task.result_metadata.changed:
-        digests.add(acceptance.digest_empty_result(task, "no_change"))
-    acceptance.record_acceptance(peer, task, digests)
+        digest = acceptance.digest_empty_result(task, "no_change")
+        acceptance.record_acceptance(peer, task, [digest])

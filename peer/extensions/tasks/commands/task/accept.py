@@ -26,7 +26,8 @@ def command(invocation: Invocation, ids: tuple[str, ...], paths: tuple[str, ...]
     """Accept results or a plan after your review.
 
     A result needs this if it waits for review, or if its evidence is not "checked". A file that
-    runs by itself, or that a diff cannot show, must also be named with --path.
+    runs by itself, or that a diff cannot show, must also be named with --path. A pattern such as
+    'dist/*' accepts generated files in later results too; see `peer approve --all`.
 
     Accepting a drafted plan submits its tasks. If you have not seen its current text, it is shown
     first.
