@@ -125,7 +125,7 @@ def test_offered_pattern_covers_later_results_until_it_is_revoked(shop: Reposito
     later = land(shop, {"dist/deep/b.wasm": "\0"})
     assert not list_held(shop, later)
     assert not needs_acceptance(shop.peer, later)
-    (approval,) = call(shop, "approve", "--all")["approvals"]
+    (approval,) = call(shop, "approve", "--all")
     call(shop, "approve", approval["id"], "--deny")
     assert needs_acceptance(shop.peer, later)
     shop.cli("task", "merge", "--as", "core", code=6)

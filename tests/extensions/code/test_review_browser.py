@@ -136,7 +136,7 @@ def test_image_is_shown_before_and_after_the_change(shop: RepositoryPeer) -> Non
         browser.visit(f"/tasks/{task.id}")
         script = "return [...document.images].map((image) => image.naturalWidth > 0)"
         assert browser.driver.execute_script(script) == [True, True]
-        assert "screen.png" in browser.read(".acceptance")
+        assert browser.driver.execute_script("return !document.querySelector('[name^=accept-]')")
         browser.check_layout("review-image")
         assert browser.console_messages == []
 

@@ -238,6 +238,7 @@ def test_merge_keeps_an_ignored_file_that_appears_during_the_checks(shop: Reposi
     shop.commit_files({".peer.toml": 'check = "true"\n'})
     finish_draft(shop)
     edit(shop, "echo agent.txt >> .gitignore")
+    accept_done_tasks(shop.peer)
     with pytest.raises(MergeError):
         merge_tasks(shop.peer, [], log=lambda line: edit(shop, "echo mine > agent.txt"))
     assert (shop.repo / "agent.txt").read_text() == "mine\n"
