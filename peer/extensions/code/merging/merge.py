@@ -21,6 +21,7 @@ from contextlib import AbstractContextManager, suppress
 from functools import cache
 from typing import NamedTuple
 
+from peer.extensions.code.git.patches import escape_bytes
 from peer.extensions.code.merging.commit_message import (
     DEFAULT_MESSAGE_OPTIONS,
     MessageOptions,
@@ -35,11 +36,13 @@ from peer.extensions.code.merging.errors import (
     collect_failure,
 )
 from peer.extensions.code.merging.gate import require_acceptance
+from peer.extensions.code.merging.hidden_content import has_image_name
 from peer.extensions.code.merging.hooks import MergeHooks, Publisher
 from peer.extensions.code.merging.message_hook import verify_change
 from peer.extensions.code.merging.outcome import MergeOutcome, Publication
 from peer.extensions.code.merging.recheck import Replay, check_replay
 from peer.extensions.code.merging.refresh import record_merge, refresh_queues, stage_merged
+from peer.extensions.code.merging.search_paths import exclude_changed_programs
 from peer.extensions.code.merging.unmerged import (
     BranchGroup,
     Log,
@@ -273,14 +276,20 @@ def build_outcome(
     coordinators = {address for replay in replays for address in replay.checked_by}
     tasks = {step.task.id: step.task for replay in replays for step in replay.commits}
     tests = {path for task in tasks.values() for path in list_changed_tests(task)}
+    paths = {
+        path
+        for replay in replays
+        for _, parent, commit in replay.commits
+        for path in replay.branch.mirror.list_changed_files(parent, commit)
+    }
     publications = tuple(filter(None, (delivery.publication for delivery in deliveries)))
     published = {task_id for publication in publications for task_id in publication.tasks}
     omissions = [omission for replay in replays for omission in replay.omissions]
     omissions += list_check_omissions(tasks.values())
     for task in tasks.values():
-        if paths := task.result_metadata.omitted:
+        if omitted := task.result_metadata.omitted:
             reason = f"written in task {task.id[:8]}, but ignored or excluded"
-            omissions.append(Omission("file", paths, reason))
+            omissions.append(Omission("file", omitted, reason))
     return MergeOutcome(
         merged=tuple(task_id for task_id in tasks if task_id not in published),
         commit=heads[-1] if heads else None,
@@ -293,6 +302,7 @@ def build_outcome(
         failures=tuple(failures),
         changed_tests=tuple(sorted(tests)),
         omissions=tuple(dict.fromkeys(omissions)),
+        images=tuple(sorted(map(escape_bytes, filter(has_image_name, paths)))),
     )
 
 
@@ -319,6 +329,9 @@ def _deliver_replays(
     ]
     for replay in uncommitted:
         _check_working_tree(replay, committed)
+    for branch, commits, *_ in replays:
+        if top := branch.worktree:
+            exclude_changed_programs(top, branch.mirror.git, branch.base, commits[-1].commit)
     for replay, head in zip(committed, heads, strict=True):
         _fast_forward(replay.branch, head)
     for branch, commits, *_ in uncommitted:

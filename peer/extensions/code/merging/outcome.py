@@ -49,7 +49,8 @@ class MergeOutcome(JsonModel):
         is_failing: Whether a check fails in one of them, as it did without the tasks.
         failures: The tasks that could not be merged, by branch.
         changed_tests: The existing tests and other files of the check that the tasks changed.
-        omissions: The hooks that did not run, and the files of the tasks that are in no commit.
+        omissions: The hooks, CI steps and parts that were not run, and the files in no commit.
+        images: The image files that the tasks added, changed or deleted.
     """
 
     merged: tuple[str, ...]
@@ -63,6 +64,7 @@ class MergeOutcome(JsonModel):
     failures: tuple[QueueFailure, ...] = ()
     changed_tests: tuple[str, ...] = ()
     omissions: tuple[Omission, ...] = ()
+    images: tuple[str, ...] = ()
 
     @property
     def delivered(self) -> tuple[str, ...]:
