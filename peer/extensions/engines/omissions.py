@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 
 from peer.interfaces.formatting.output import sanitize_line
+from peer.kernel.base.text import JsonModel
+from soma_protocol.records import record
+from soma_protocol.wire import Text
 
 
-@dataclass(frozen=True, slots=True)
-class Omission:
+@record
+class Omission(JsonModel):
     """One thing that was not run, imported, exported or merged.
 
     Attributes:
@@ -18,9 +20,9 @@ class Omission:
         reason: Why it was left out, and how to include it if that is possible.
     """
 
-    kind: str
-    subject: str
-    reason: str
+    kind: Text
+    subject: Text
+    reason: Text
 
 
 def format_omissions(omissions: Iterable[Omission]) -> Iterator[str]:
