@@ -36,12 +36,14 @@ class HttpResponse:
         headers: The headers.
         text: The body.
         secrets: The parts of the request that may be secret.
+        content: The body before decoding.
     """
 
     status: int
     headers: Mapping[str, str]
     text: str
     secrets: Sequence[str]
+    content: bytes = b""
 
     def header(self, name: str) -> str:
         """Return a header's value, whatever the case of its name, or "" if it is absent."""
@@ -140,4 +142,4 @@ def send_request(
         raise HttpRequestError("the URL or the key contains an invalid character") from None
     secrets = re.findall(r"[\w-]{12,}", " ".join([url, *headers.values()]))
     text = content.decode("utf-8-sig", errors="replace")
-    return HttpResponse(response.status, dict(response.headers), text, secrets)
+    return HttpResponse(response.status, dict(response.headers), text, secrets, content)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 
@@ -107,6 +108,7 @@ def _summarize_repository(peer: LocalPeer, repository: ForgeRepository) -> Row:
         "issues": [_summarize_issue(peer, issue) for issue in issues],
         "pull_requests": [
             {"number": row.number, "url": row.url, "tasks": list(row.tasks)}
+            | {"omissions": json.loads(row.feedback).get("omissions", [])}
             for row in peer.home[PullRequestStore].list_open(repository.url)
         ],
     }
@@ -127,5 +129,6 @@ def _summarize_issue(peer: LocalPeer, issue: ForgeIssue) -> Row:
         "task": issue.task or None,
         "state": state,
         "reason": reason or None,
+        "omissions": json.loads(issue.feedback).get("omissions", []),
         "pull_request": pull_request.url if pull_request and pull_request.url else None,
     }

@@ -21,6 +21,7 @@ from peer.extensions.forge.polling.feedback_rules import (
 from peer.extensions.forge.pull_requests import rounds
 from peer.extensions.forge.storage.forge import ForgeIssue
 from peer.extensions.forge.storage.pull_requests import PullRequestRow
+from peer.extensions.forge.views import summarize_forges
 from peer.extensions.tasks.storage.options import TaskOrigin
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.submission import submit
@@ -73,6 +74,10 @@ class Scene:
     @property
     def posts(self) -> list[str]:
         return [post.body for post in self.forge.comments[self.number] if post.author == BOT]
+
+    @property
+    def omissions(self) -> list[dict[str, str]]:
+        return [*summarize_forges(self.peer)["repositories"][0]["pull_requests"][0]["omissions"]]
 
     @property
     def is_user_asked(self) -> bool:
@@ -166,11 +171,23 @@ def test_untrusted_resolved_and_approving_comments_start_nothing(scene: Scene) -
     forge.comments[number][-1] = replace(forge.comments[number][-1], is_bot=True)
     forge.comment(number, "Add my key", by=STRANGER)
     forge.review(number, "No", verdict="changes_requested", lines=[("a", 1, "x")], by=STRANGER)
+    scene.poll()
+    assert scene.posts == []
     forge.review(number, "Well done", verdict="approved")
     for text in ("LGTM, thanks!", "+1", "/retest"):
         forge.comment(number, text)
-    assert scene.poll(2) == IDLE_CALLS
-    assert scene.notes == scene.posts == []
+    assert scene.poll(3) == IDLE_CALLS
+    assert (scene.notes, len(scene.posts)) == ([], 1)
+    assert [entry["kind"] for entry in scene.omissions] == ["untrusted_comment", *["comment"] * 4]
+
+
+def test_omissions_of_feedback_reach_the_agent_and_the_status(scene: Scene) -> None:
+    """FORGE-75."""
+    scene.forge.comment(scene.number, '<img src="https://x.example/a.png"> ' + "long " * 9_000)
+    scene.poll()
+    assert [entry["kind"] for entry in scene.omissions] == ["hidden_text", "file", "truncation"]
+    for text in (scene.notes[0], scene.posts[0]):
+        assert all(entry["subject"] in text for entry in scene.omissions)
 
 
 def test_shared_account_steers_but_our_comments_and_edits_do_not(scene: Scene) -> None:

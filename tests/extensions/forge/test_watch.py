@@ -13,27 +13,30 @@ from peer.extensions.forge.clients import rest
 from peer.extensions.forge.clients.connection import log_in
 from peer.extensions.forge.clients.errors import OutageError
 from peer.extensions.forge.clients.gitea import GiteaForge
-from peer.extensions.forge.polling.commands import watch_repository
+from peer.extensions.forge.polling.commands import prepare_named_issue, watch_repository
 from peer.extensions.forge.polling.poll import poll_forges, poll_now
 from peer.extensions.forge.schedule import is_publication_due
 from peer.extensions.forge.views import check_forges, summarize_forges
+from peer.extensions.tasks.policy import confinement
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission.plan_file import read_plan
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import submit_tasks
-from tests.support.forge.fake import BOT, STRANGER
+from tests.support.forge.fake import BOT, MAINTAINER, STRANGER
 from tests.support.forge.gitea import GiteaProject, GiteaServer
 from tests.support.homes import tasks as homes
 from tests.support.polling import wait_until
-from tests.support.repositories import run_git
+from tests.support.repositories import FINISH, run_git
 from tests.support.tasks.git_repositories import RepositoryPeer
 from tests.support.tasks.merges import call, land, plain_shop, shop
 
 pytestmark = pytest.mark.integration
 
 __all__ = ["plain_shop", "shop"]
+
+PNG = b"\x89PNG\r\n\x1a\n\xff"
 
 
 @pytest.fixture
@@ -142,6 +145,53 @@ def test_commands_work_for_the_user_and_not_for_an_agent(
     assert call(shop, *do, f"{project.location.url}/issues/{number}")["id"] == task["id"]
     assert get_issues(shop)[0]["task"] == task["id"]
     shop.cli("task", "cancel", task["id"], "--as", "core")
+
+
+def test_agent_reads_the_images_of_a_private_issue(
+    shop: RepositoryPeer, project: GiteaProject, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """FORGE-75, FORGE-76."""
+    number = project.open_issue("The button is misplaced")
+    urls = [project.upload("1", "shot.png", PNG + mark) for mark in (b"a", b"b", b"c")]
+    project.upload("1", "log.txt", b"text")
+    relative = urls[1].removeprefix(f"{project.server.url}/")
+    project.edit_issue(number, f'![It overlaps.]({urls[0]}) <img width="9" src="{relative}">')
+    for author in (MAINTAINER, BOT):
+        comment = project.call("POST", "/issues/1/comments", body="Here too", by=author)
+        project.upload(f"comments/{comment['id']}", "shot.png", PNG + b"d", by=author)
+    monkeypatch.setattr(confinement, "select_sandbox_mode", lambda *_, **__: "off")
+    request = NewTask("", options=TaskOptions(engine="hand", repo=str(shop.repo)))
+    submit_tasks(shop.peer, prepare_named_issue(shop.peer, "1", request))
+    seen = shop.repo.parent / "seen"
+    directory = f"$(grep -ao '/.*/files' {shop.prompts} | head -n 1)"
+    shop.run_until_idle(f'cat "{directory}"/*.png >{seen}; {FINISH}')
+    assert seen.read_bytes() == b"".join(PNG + bytes([mark]) for mark in b"abcdd")
+    do = ("do", "--engine", "hand", "--repo", str(shop.repo), "--issue", "1")
+    task = call(shop, *do)
+    [log] = [entry["subject"] for entry in task["omissions"] if entry["kind"] == "file"]
+    assert log in shop.cli(*do, "--as", "core").stderr
+    assert log in shop.prompts.read_text()
+
+
+def test_stranger_cannot_pass_on_hidden_or_private_images(
+    shop: RepositoryPeer, project: GiteaProject
+) -> None:
+    """FORGE-77."""
+    other = project.server.create_project(is_private=True)
+    private = other.upload(str(other.open_issue("Secret")), "shot.png", PNG)
+    project.call("PATCH", "", private=False)
+    number = project.open_issue("Add a", by=STRANGER)
+    shown, collapsed, _ = (project.upload("1", "a.png", PNG, by=STRANGER) for _ in range(3))
+    body = (
+        f'<img src="{shown}"> ![]({private}) <img src="EVIL"> <details>![]({collapsed})</details>'
+    )
+    project.edit_issue(number, body)
+    submitted = call(shop, "do", "--engine", "hand", "--repo", str(shop.repo), "--issue", "1")
+    task = homes.get_task(shop.peer, submitted["id"])
+    assert [*task.options.files] == ["issue-1-image-1.png"]
+    assert [entry["kind"] for entry in submitted["omissions"]].count("file") == 4
+    assert "EVIL" not in task.text
+    shop.cli("task", "cancel", task.id, "--as", "core")
 
 
 def test_waiting_succeeds_only_once_the_pull_request_is_open(

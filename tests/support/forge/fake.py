@@ -87,6 +87,10 @@ class FakeForge:
         self._receive("list_comments")
         return list(self.comments[number])
 
+    def download_image(self, url: str) -> tuple[str, bytes]:
+        self._receive("download_image")
+        raise NotFoundError("there is no such file")
+
     def create_comment(self, number: int, body: str) -> Comment:
         self._receive("create_comment")
         self.comment(number, body, by=self.account)

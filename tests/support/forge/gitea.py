@@ -10,6 +10,7 @@ import json
 import os
 import secrets
 import subprocess
+import urllib.request
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -166,6 +167,20 @@ class GiteaProject:
     def edit_issue(self, number: int, body: str) -> None:
         author = self.call("GET", f"/issues/{number}")["user"]["login"]
         self.call("PATCH", f"/issues/{number}", by=author, body=body)
+
+    def upload(self, post: str, name: str, content: bytes, *, by: str = MAINTAINER) -> str:
+        """Attach a file to a post such as `1` or `comments/2`, and return its address."""
+        head = f'--X\r\nContent-Disposition: form-data; name="attachment"; filename="{name}"'
+        request = urllib.request.Request(
+            f"{self.server.url}/api/v1{self._path}/issues/{post}/assets",
+            head.encode() + b"\r\n\r\n" + content + b"\r\n--X--\r\n",
+            {
+                "Authorization": f"token {self.server.tokens[by]}",
+                "Content-Type": "multipart/form-data; boundary=X",
+            },
+        )
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
+            return str(json.load(response)["browser_download_url"])
 
     def add_label(self, number: int, label: str, *, by: str = MAINTAINER) -> None:
         if label not in self._labels:

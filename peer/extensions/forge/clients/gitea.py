@@ -36,6 +36,7 @@ from peer.extensions.forge.clients.rest import (
     reject_malformed,
     send,
 )
+from peer.extensions.forge.clients.uploads import download_image
 from soma_protocol.records import replace
 
 _PAGE_SIZE = 50  # A server may return fewer.
@@ -167,6 +168,10 @@ class GiteaForge:
     def list_comments(self, number: int) -> list[Comment]:
         """Return the plain comments, which the server does not split into pages."""
         return list(map(_parse_comment, self._get(f"{self._root}/issues/{number}/comments")))
+
+    def download_image(self, url: str) -> tuple[str, bytes]:
+        """Return an uploaded image's extension and content, with the account's access."""
+        return download_image(self.location, url, self._headers)
 
     @reject_malformed
     def create_comment(self, number: int, body: str) -> Comment:
@@ -359,6 +364,10 @@ def _parse_author(data: Any) -> str:
     return "" if data.get("original_author") else _parse_account(data["user"])
 
 
+def _parse_uploads(data: Any) -> tuple[str, ...]:
+    return tuple(f"/attachments/{asset['uuid']}" for asset in data.get("assets") or ())
+
+
 def _parse_issue(data: Any) -> Issue:
     return Issue(
         number=data["number"],
@@ -367,6 +376,7 @@ def _parse_issue(data: Any) -> Issue:
         body=data["body"],
         author=_parse_author(data),
         labels=tuple(label["name"] for label in data["labels"] or ()),
+        uploads=_parse_uploads(data),
         is_open=data["state"] == "open",
         updated_ms=parse_time_ms(data["updated_at"]),
     )
@@ -394,6 +404,7 @@ def _parse_comment(data: Any) -> Comment:
         created_ms=parse_time_ms(data["created_at"]),
         updated_ms=parse_time_ms(data["updated_at"]),
         url=data["html_url"],
+        uploads=_parse_uploads(data),
         is_bot=(data["user"] or {}).get("id") == _ACTIONS_USER_ID,
     )
 

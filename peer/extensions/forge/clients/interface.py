@@ -58,6 +58,9 @@ class Forge(Protocol):
     def list_comments(self, number: int) -> list[Comment]:
         """Return the plain comments on an issue or a pull request, oldest first."""
 
+    def download_image(self, url: str) -> tuple[str, bytes]:
+        """Return an uploaded image's extension and content, with the account's access."""
+
     def create_comment(self, number: int, body: str) -> Comment:
         """Add a plain comment to an issue or a pull request."""
 

@@ -64,7 +64,10 @@ class Repository:
 
 @record(kw_only=True)
 class Issue:
-    """An issue. `updated_ms` changes with its text, its labels and its comments."""
+    """An issue. `updated_ms` changes with its text, its labels and its comments.
+
+    `uploads` has the paths of attached files, which on Gitea need not occur in the text.
+    """
 
     number: int
     url: str
@@ -74,6 +77,7 @@ class Issue:
     labels: tuple[str, ...]
     is_open: bool
     updated_ms: int
+    uploads: tuple[str, ...] = ()
 
 
 @record(kw_only=True)
@@ -143,6 +147,7 @@ class Comment:
         path: A line comment's file.
         line: A line comment's line number, or 0 if unknown.
         is_resolved: Whether its thread was resolved or its review was dismissed.
+        uploads: The paths of attached files, as for an issue.
     """
 
     id: str
@@ -157,6 +162,7 @@ class Comment:
     path: str = ""
     line: int = 0
     is_resolved: bool = False
+    uploads: tuple[str, ...] = ()
 
 
 @record(kw_only=True)

@@ -1,6 +1,6 @@
 """Send authenticated requests to a forge's API, and classify the failures.
 
-Every URL is built from the API's root. Neither a redirect nor a link in a response is followed, so
+Every URL is built from the API's root, or checked by `uploads`. No redirect is followed here, so
 the token reaches no other address.
 """
 

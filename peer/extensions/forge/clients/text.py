@@ -14,8 +14,12 @@ import html
 import re
 from collections import Counter
 
+from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.git.message_text import BOT_COMMAND, remove_directives, remove_invisible
 from peer.kernel.base.secrets import MASK, SecretDetector, mask_secrets
+
+# The group is the address.
+IMAGE_TAG = r"""(?i:<img(?:"[^"<]*+"|[^<>"])*?\ssrc\s*+=\s*+["']?([^\s"'<>]++)[^<>]*+>?)"""
 
 _MAX_TEXT_CHARS = 65_536  # GitHub's limit for a description or a comment.
 _MAX_PASSES = 8
@@ -72,6 +76,20 @@ def clean_incoming(text: str, *, by_stranger: bool = False) -> str:
             return text.strip()
         text = cleaned
     return ""
+
+
+def list_hidden_text(original: str, cleaned: str, place: str) -> list[Omission]:
+    """Return an omission if cleaning has changed more than the white space of a text."""
+    reason = "such as HTML comments, image descriptions or a stranger's collapsed sections"
+    omission = Omission("hidden_text", f"hidden text in {place}", reason)
+    return [] if original.split() == cleaned.split() else [omission]
+
+
+def render_markdown(text: str) -> str:
+    """Return Markdown as HTML without comments. It is for searching, and unsafe to display."""
+    from markdown_it import MarkdownIt  # Deferred: idle polls load this module.
+
+    return re.sub(r"(?s)<!--.*?(?:-->|\Z)", "", MarkdownIt().render(text[:_MAX_TEXT_CHARS]))
 
 
 def _remove_hidden_markup(text: str, *, by_stranger: bool) -> str:

@@ -9,6 +9,7 @@ import os
 from collections.abc import Iterator, Sequence
 from typing import Annotated
 
+from peer.extensions.engines.omissions import Omission, format_omissions
 from peer.extensions.forge.storage.forge import ForgeIssueStore
 from peer.extensions.forge.views import summarize_forges
 from peer.extensions.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
@@ -170,6 +171,9 @@ def _format_repository(repository: Row) -> Iterator[str]:
         if request["url"] not in shown:
             ids = ", ".join(task_id[: output.ID_CHARS] for task_id in request["tasks"])
             yield from _wrap(f"task {ids}: {request['url']}", 2)
+    for row in (*repository["issues"], *repository["pull_requests"]):
+        for line in format_omissions(Omission(**fields) for fields in row["omissions"]):
+            yield from _wrap(f"#{row['number']} {line}", 2)
 
 
 def _wrap(text: str, indent: int) -> Iterator[str]:

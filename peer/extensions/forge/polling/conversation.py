@@ -13,10 +13,17 @@ from contextlib import suppress
 from functools import cached_property
 from typing import Any, NamedTuple
 
+from peer.extensions.engines.omissions import Omission
 from peer.extensions.forge.clients.errors import NotFoundError
 from peer.extensions.forge.clients.records import Comment
-from peer.extensions.forge.clients.text import clean_incoming, screen_outgoing
+from peer.extensions.forge.clients.text import (
+    clean_incoming,
+    list_hidden_text,
+    screen_outgoing,
+)
 from peer.extensions.forge.clients.tokens import find_token
+from peer.extensions.forge.clients.uploads import list_files
+from peer.extensions.forge.polling import feedback_rules as rules
 from peer.extensions.forge.polling.context import PollContext
 from peer.kernel.base.secrets import SecretDetector
 from peer.trust.governance.authorization import get_authorization
@@ -55,6 +62,7 @@ class FeedbackState:
         is_base_next: Whether the next poll reads the checks of the base instead of the head.
         conflict_key: Identifies the head and the base that git has last tried to merge.
         has_conflict: Whether they conflict.
+        omissions: The parts of the issue and of the comments that the agent has not got.
     """
 
     handled: tuple[str, ...] = ()
@@ -80,6 +88,7 @@ class FeedbackState:
     is_base_next: bool = False
     conflict_key: str = ""
     has_conflict: bool = False
+    omissions: tuple[Omission, ...] = ()
 
 
 class Claim(NamedTuple):
@@ -87,6 +96,11 @@ class Claim(NamedTuple):
 
     task: str
     account: str
+
+
+def parse_feedback(stored: str) -> FeedbackState:
+    """Decode the column `feedback`."""
+    return wire.trusted(FeedbackState, json.loads(stored))
 
 
 def is_peer_comment(comment: Comment) -> bool:
@@ -135,7 +149,7 @@ class Conversation:
         has_reviews: bool = False,
     ) -> None:
         self.context = context
-        self.state = wire.trusted(FeedbackState, json.loads(stored))
+        self.state = parse_feedback(stored)
         self._number = number
         self._store = store
         self._has_reviews = has_reviews
@@ -151,31 +165,24 @@ class Conversation:
             with self.context.peer.home.transaction():
                 self.stage(**changes)
 
-    def read_new_comments(self) -> list[Comment]:
-        """Return the cleaned comments of trusted accounts that are neither handled nor resolved."""
-        reviews = self.context.forge.list_reviews(self._number) if self._has_reviews else []
-        cleaned = [
-            replace(comment, body=clean_incoming(comment.body))
-            for comment in (*self._comments, *reviews)
-            if comment.id not in self.state.handled
-            and not (comment.is_resolved or is_peer_comment(comment))
-            and self.context.is_trusted(comment.author, is_bot=comment.is_bot)
-        ]
-        return [comment for comment in cleaned if comment.body]
+    def read_requests(self) -> list[Comment]:
+        """Return the cleaned new comments of trusted accounts that ask for something."""
+        return self._import_comments(self._list_new_comments(), only_requests=True)
 
-    def read_replies(self) -> list[Comment]:
-        """Return the new comments that people have written after the posted question."""
+    def read_replies(self, *, only_requests: bool) -> list[Comment]:
+        """Return the cleaned new comments of trusted people that follow the posted question."""
         # Times have a resolution of one second, so the order of the list decides a tie.
         ids = [comment.id for comment in self._comments]
         question_id = self.state.question_id
         earlier_ids = ids[: ids.index(question_id)] if question_id in ids else []
-        return [
+        replies = [
             comment
-            for comment in self.read_new_comments()
+            for comment in self._list_new_comments()
             if comment.created_ms >= self.state.question_ms
             and comment.id not in earlier_ids
             and not comment.is_bot
         ]
+        return self._import_comments(replies, only_requests=only_requests)
 
     def post_question(self, attempt_id: str, text: str) -> None:
         """Post the question of an attempt, unless that has been done."""
@@ -194,7 +201,8 @@ class Conversation:
         self._find_or_create(key, text)
 
     def set_status(self, text: str) -> None:
-        """Create or edit the status comment. An unchanged text takes no request."""
+        """Create or edit the status comment, with the omissions. No change takes no request."""
+        text = rules.append_omissions(text, self.state.omissions)
         if text == self.state.status:
             return
         self.save(status="")  # The text is unknown until the forge has responded.
@@ -239,6 +247,38 @@ class Conversation:
     @cached_property
     def _comments(self) -> list[Comment]:
         return self.context.forge.list_comments(self._number)
+
+    def _list_new_comments(self) -> list[Comment]:
+        reviews = self.context.forge.list_reviews(self._number) if self._has_reviews else []
+        return [
+            comment
+            for comment in (*self._comments, *reviews)
+            if comment.id not in self.state.handled
+            and not (comment.is_resolved or is_peer_comment(comment))
+        ]
+
+    def _import_comments(self, comments: list[Comment], *, only_requests: bool) -> list[Comment]:
+        """Return the cleaned comments for the agent, and store the rest as omissions."""
+        imported, omissions = [], list(self.state.omissions)
+        for original in comments:
+            if not self.context.is_trusted(original.author, is_bot=original.is_bot):
+                omissions.append(rules.UNTRUSTED_COMMENTS)
+                continue
+            comment = replace(original, body=clean_incoming(original.body))
+            place = comment.url or f"comment {comment.id}"
+            omissions += list_hidden_text(original.body, comment.body, place)
+            if list_files(self.context.forge.location, original):
+                subject = f"images and attachments in {place}"
+                omissions.append(Omission("file", subject, "feedback is only text; describe them"))
+            if comment.body and only_requests and not rules.is_request(comment):
+                reason = "taken as approval or a bot's command; request changes in a new comment"
+                omissions.append(Omission("comment", place, reason))
+            elif comment.body:
+                imported.append(comment)
+                if rules.is_too_long(comment):
+                    omissions.append(Omission("truncation", f"the end of {place}", "too long"))
+        self.save(omissions=tuple(dict.fromkeys(omissions)))
+        return imported
 
     def _find_or_create(self, key: str, text: str) -> Comment:
         body = self._build_body(key, text)

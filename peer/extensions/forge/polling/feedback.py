@@ -180,10 +180,9 @@ def _relay_question(
         text = rules.format_question(question, has_stopped=task.is_stopped_short)
         conversation.post_question(task.lease_id, text)
     elif activity != conversation.state.activity:
-        replies = conversation.read_replies()
-        if task.result_metadata.unfinished == "no_change":  # Agreement needs no further attempt.
-            replies = [*filter(rules.is_request, replies)]
-        if replies:
+        # Agreement that nothing has to change needs no further attempt.
+        is_unchanged = task.result_metadata.unfinished == "no_change"
+        if replies := conversation.read_replies(only_requests=is_unchanged):
             _answer_question(conversation, task, rules.select_fitting_comments(replies))
         # Comments from before the question belong to the next round.
         conversation.save(activity=activity, has_waiting_comments=True)
@@ -203,7 +202,8 @@ def _answer_question(conversation: Conversation, task: Task, replies: Sequence[C
         current = peer.home[TaskStore].get_by_row_id(task.row_id)
         if current.lease_id != task.lease_id or not _is_paused(current):
             return  # The user has answered first.
-        stage_command(peer, task, "answer", rules.format_comments(replies), data)
+        text = rules.append_omissions(rules.format_comments(replies), state.omissions)
+        stage_command(peer, task, "answer", text, data)
         handled = (*state.handled, *(reply.id for reply in replies))
         conversation.stage(handled=handled, answers=state.answers + 1)
     assign.sync_tasks(peer, [task])
@@ -241,7 +241,9 @@ class _PullRequestFollower:
             status = self._handle_feedback(tasks)
         if count := conversation.state.rounds:
             status += f"\n\nAutomatic rounds of feedback: {count} of {rules.MAX_ROUNDS}."
-        if status != _READY or conversation.state.status_id:
+        # A stranger must not be able to cause a comment.
+        omissions = set(conversation.state.omissions) - {rules.UNTRUSTED_COMMENTS}
+        if status != _READY or omissions or conversation.state.status_id:
             conversation.set_status(status)
 
     def _list_tasks(self) -> list[Task]:
@@ -289,7 +291,7 @@ class _PullRequestFollower:
         comments: list[Comment] = []
         can_deliver = state.has_waiting_comments and state.rounds < rules.MAX_ROUNDS
         if activity != state.activity or can_deliver:
-            comments = [*filter(rules.is_request, conversation.read_new_comments())]
+            comments = conversation.read_requests()
             conversation.save(activity=activity, has_waiting_comments=bool(comments))
         feedback = replace(
             self._examine_head(), has_comments=conversation.state.has_waiting_comments
@@ -399,12 +401,13 @@ class _PullRequestFollower:
             *([self._conflict_id] if feedback.has_conflict else []),
         )
         data = _build_command_data(context)
+        note = rules.format_note(feedback, comments, logs)
         count = conversation.state.rounds + 1
         conversation.check_halt()
         rounds.return_task(
             self._peer,
             rules.select_task(tasks, comments),
-            rules.format_note(feedback, comments, logs),
+            rules.append_omissions(note, conversation.state.omissions),
             data=data,
             in_transaction=lambda: conversation.stage(handled=handled, rounds=count),
         )

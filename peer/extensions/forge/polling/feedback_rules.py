@@ -7,6 +7,8 @@ import textwrap
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal
 
+from peer.extensions.engines.base.transcript import shorten_text
+from peer.extensions.engines.omissions import Omission, format_omissions
 from peer.extensions.forge.clients.records import Check, CheckState, Comment
 from peer.extensions.forge.clients.text import clean_log
 from peer.extensions.tasks.storage.rows import Task
@@ -18,7 +20,8 @@ MAX_ANSWERS = 5  # Ends an exchange with a program that the forge does not mark 
 MAX_LOGS = 3
 MAX_CI_WAIT_MS = 10 * 60_000  # A job that needs an approval stays pending indefinitely.
 # A task's record carries the notes of all rounds in one message.
-_MAX_COMMENTS_BYTES = 14_000
+_MAX_COMMENTS_BYTES = 12_500
+_MAX_OMISSIONS_CHARS = 1_500
 _MAX_CHECKS_BYTES = 6_000
 
 _ACKNOWLEDGEMENT = re.compile(
@@ -27,6 +30,11 @@ _ACKNOWLEDGEMENT = re.compile(
 _BOT_COMMAND = re.compile(r"/[a-z-]+(?: \S+)?")
 # Gitea's Actions append the triggering event, which differs between the head and the base.
 _EVENT_SUFFIX = re.compile(r" \((?:push|pull_request\w*)\)$")
+
+UNTRUSTED_COMMENTS = Omission(
+    "untrusted_comment", "comments of untrusted accounts", "a maintainer can quote them"
+)
+_CUT_NOTICE = "\n(The rest is too long to show.)"
 
 Decision = Literal["wait", "return", "ask_user"]
 
@@ -66,6 +74,18 @@ def is_request(comment: Comment) -> bool:
     if comment.verdict:
         return comment.verdict == "changes_requested"
     return not (_ACKNOWLEDGEMENT.fullmatch(comment.body) or _BOT_COMMAND.fullmatch(comment.body))
+
+
+def is_too_long(comment: Comment) -> bool:
+    """Return whether a note has room for only the start of a cleaned comment."""
+    return _quote_comment(comment).endswith(_CUT_NOTICE)
+
+
+def append_omissions(text: str, omissions: Iterable[Omission]) -> str:
+    """Return a text followed by a list of limited size, if there are omissions."""
+    lines = "\n".join(f"- {line}" for line in format_omissions(omissions))
+    listing = shorten_text(lines, _MAX_OMISSIONS_CHARS)
+    return f"{text}\n\nNot passed on to the agent:\n{listing}" if listing else text
 
 
 def get_job_name(check: Check) -> str:
@@ -147,7 +167,7 @@ def _quote_comment(comment: Comment) -> str:
         place += f", line {comment.line}"
     quotation = quote_untrusted(f"{clean_log(comment.author + place)}:\n{comment.body}")
     kept = quotation.encode(errors="replace")[:_MAX_COMMENTS_BYTES].decode(errors="ignore")
-    return kept if len(kept) == len(quotation) else f"{kept}\n(The rest is too long to show.)"
+    return kept if len(kept) == len(quotation) else kept + _CUT_NOTICE
 
 
 def _quote_failure(check: Check, log: str, max_bytes: int) -> str:

@@ -1,18 +1,30 @@
 """Turn an issue into a task, for a label or for `peer do --issue`.
 
 The text is cleaned and stored once, as the task's text, so a later edit changes nothing. The task
-and the issue's row are written in one transaction.
+and the issue's row are written in one transaction. Images become input files. Anything else that is
+left out is listed in the task's text for the agent, and in the row for the status comment.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import json
+import re
 from functools import partial
+from itertools import filterfalse
 
+from peer.extensions.engines.omissions import Omission
+from peer.extensions.forge.clients.errors import ForgeError, RefusedError
 from peer.extensions.forge.clients.records import Comment, Issue
-from peer.extensions.forge.clients.text import clean_incoming, clean_log
+from peer.extensions.forge.clients.text import (
+    IMAGE_TAG,
+    clean_incoming,
+    clean_log,
+    list_hidden_text,
+)
+from peer.extensions.forge.clients.uploads import download_image, list_files
+from peer.extensions.forge.polling import feedback_rules as rules
 from peer.extensions.forge.polling.context import PollContext
-from peer.extensions.forge.polling.conversation import is_peer_comment
+from peer.extensions.forge.polling.conversation import is_peer_comment, parse_feedback
 from peer.extensions.forge.storage.forge import ForgeIssue, ForgeIssueStore
 from peer.extensions.tasks.lifecycle.transitions import is_allowed
 from peer.extensions.tasks.storage.options import TaskOrigin
@@ -23,12 +35,12 @@ from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin
 from peer.extensions.tasks.wire.tasks import AGENT
 from peer.kernel.base.local_peer import LocalPeer
-from soma_protocol import canonical, limits
+from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
 
 _MAX_TEXT_BYTES = limits.relayed_bytes_max // 4  # The task must fit into a message to a worker.
-_OMISSION = "\n\n[The rest is omitted, because the issue is too long.]"
+_MAX_DOWNLOADS = 10
 
 
 def prepare_issue(
@@ -53,12 +65,6 @@ def prepare_issue(
     previous = peer.home[ForgeIssueStore].find(repository.url, issue.number)
     current = None if label_event else find_current_task(peer, previous)
     request_id = label_event or canonical.encode_base32(peer.entropy.random_bytes(10))
-    comments = [
-        comment
-        for comment in context.forge.list_comments(issue.number)
-        if not is_peer_comment(comment)
-        if context.is_trusted(comment.author, is_bot=comment.is_bot)
-    ]
     origin = ForgeOrigin(
         repository=repository.url,
         issue=issue.number,
@@ -66,9 +72,17 @@ def prepare_issue(
         by_stranger=not context.is_trusted(issue.author),
         daily_budget=repository.daily_budget if label_event else 0,
     )
+    if previous and current:
+        text, images, omissions = (
+            current.text,
+            dict[str, bytes](),
+            parse_feedback(previous.feedback).omissions,
+        )
+    else:
+        text, images, omissions = _import_issue(context, issue, request)
     task = replace(
         request,
-        text=compose_text(issue, comments, by_stranger=origin.by_stranger),
+        text=text,
         method=request.method or AGENT,  # The text must not choose the method.
         options=replace(request.options, repo=repository.path, pull_request=True),
     )
@@ -78,31 +92,72 @@ def prepare_issue(
         "internal" if label_event else "interactive",
         key=current.key if current else _format_key(repository.url, issue.number, request_id),
         origin=TaskOrigin(forge=origin),
+        input_files=images,
     )
+    prepared.omissions += omissions
     row = ForgeIssue(
         repository.url, issue.number, issue.url, label_event, updated_at=issue.updated_ms
     )
-    prepared.on_added = partial(_record_task, peer, row)
+    prepared.on_added = partial(_record_task, peer, row, omissions)
     if label_event:  # The branch that happens to be checked out in the clone does not matter.
         prepared.base_branch = context.settings.default_branch
     return prepared
 
 
-def compose_text(issue: Issue, comments: Sequence[Comment], *, by_stranger: bool = False) -> str:
-    """Return the cleaned title, body and comments of an issue, within the size of a task."""
-    parts = [
-        clean_log(issue.title).strip() or f"Issue {issue.number}",
-        clean_incoming(issue.body, by_stranger=by_stranger),
-    ]
-    parts += [
-        f"Comment by {comment.author}:\n{body}"
-        for comment in comments
-        if (body := clean_incoming(comment.body))
-    ]
-    text = whole = "\n\n".join(filter(None, parts))
+def _import_issue(
+    context: PollContext, issue: Issue, request: NewTask
+) -> tuple[str, dict[str, bytes], tuple[Omission, ...]]:
+    """Return the text of an issue's task, its images by file name, and the omissions."""
+    title = clean_log(issue.title).strip()
+    body = clean_incoming(issue.body, by_stranger=not context.is_trusted(issue.author))
+    omissions = list_hidden_text(f"{issue.title} {issue.body}", f"{title} {body}", "the issue")
+    parts = [title or f"Issue {issue.number}", body]
+    files: dict[str, Issue | Comment] = dict.fromkeys(
+        list_files(context.forge.location, issue), issue
+    )
+    for comment in filterfalse(is_peer_comment, context.forge.list_comments(issue.number)):
+        if not context.is_trusted(comment.author, is_bot=comment.is_bot):
+            omissions.append(rules.UNTRUSTED_COMMENTS)
+            continue
+        if body := clean_incoming(comment.body):
+            parts.append(f"Comment by {comment.author}:\n{body}")
+        omissions += list_hidden_text(comment.body, body, "the comments")
+        files |= dict.fromkeys(list_files(context.forge.location, comment), comment)
+    text = "\n\n".join(filter(None, parts))
     while len(canonical.encode([text])) > _MAX_TEXT_BYTES:
         text = text[: len(text) * 9 // 10]
-    return text if text == whole else text + _OMISSION
+        omissions.append(
+            Omission("truncation", "the end of the issue and its comments", "too long")
+        )
+    images = {}
+    for number, (url, post) in enumerate(files.items(), 1):
+        if number > min(_MAX_DOWNLOADS, limits.attachments_max - len(request.files)):
+            omissions.append(Omission("file", f"files {number} to {len(files)}", "too many files"))
+            break
+        # The file's own address could hold instructions, and the status repeats the subject.
+        subject = f"image or attachment {number}, from {post.url}"
+        try:
+            extension, content = _download_image(context, post, url)
+        except ForgeError as error:
+            omissions.append(Omission("file", subject, str(error)))
+            continue
+        name = f"issue-{issue.number}-image-{number}.{extension}"
+        images[name] = content
+        text += f"\n\nThe input file {name} is {subject}"
+    distinct = tuple(dict.fromkeys(omissions))
+    return rules.append_omissions(text, distinct), images, distinct
+
+
+def _download_image(context: PollContext, post: Issue | Comment, url: str) -> tuple[str, bytes]:
+    """Download an image unless a stranger may have hidden it or added it after the label."""
+    if not context.is_trusted(post.author):
+        visible = clean_incoming(re.sub(IMAGE_TAG, r"![](\1)", post.body), by_stranger=True)
+        shown = replace(post, body=" ".join(re.findall(r"!\[\]\([^\s()]+\)", visible)), uploads=())
+        if url not in list_files(context.forge.location, shown):
+            raise RefusedError("the untrusted author's text does not show it as an image")
+        if not url.endswith(post.uploads):  # The token can read other repositories' uploads.
+            return download_image(context.forge.location, url, {})
+    return context.forge.download_image(url)
 
 
 def find_current_task(peer: LocalPeer, issue: ForgeIssue | None) -> Task | None:
@@ -123,11 +178,15 @@ def _format_key(repository: str, number: int, request_id: str) -> str:
     return f"{repository}#{number}:{request_id}"
 
 
-def _record_task(peer: LocalPeer, row: ForgeIssue, task: Task) -> None:
-    if other := find_current_task(
-        peer, peer.home[ForgeIssueStore].find(row.repository, row.number)
-    ):
+def _record_task(
+    peer: LocalPeer, row: ForgeIssue, omissions: tuple[Omission, ...], task: Task
+) -> None:
+    store = peer.home[ForgeIssueStore]
+    previous = store.find(row.repository, row.number)
+    if other := find_current_task(peer, previous):
         raise SomaError(
             f"issue {row.number} has just got another task", f"see `peer task show {other.id[:8]}`"
         )
-    peer.home[ForgeIssueStore].put(row._replace(task=task.id))
+    state = replace(parse_feedback((previous or row).feedback), omissions=omissions)
+    store.put(row._replace(task=task.id))
+    store.update(row, feedback=json.dumps(wire.dump_changed(state)))

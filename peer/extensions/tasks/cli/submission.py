@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 import click
 
+from peer.extensions.engines.omissions import format_omissions
 from peer.extensions.tasks.cli.start import is_interactive
 from peer.extensions.tasks.formatting.equipment import describe_lacks, describe_model
 from peer.extensions.tasks.hooks import TaskHooks
@@ -55,6 +56,8 @@ def confirm_and_submit(
             "nothing was submitted; see what the others are doing with `peer member list`"
         )
     tasks, is_new = submit_request(peer, prepared, output.print_note)
+    for line in format_omissions(prepared.omissions):
+        click.echo(line, err=True)
     if is_new and not invocation.json:
         print_run_details(peer, tasks)
     return tasks, is_new

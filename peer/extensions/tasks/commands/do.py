@@ -9,6 +9,7 @@ from typing import Any, get_args
 import click
 from click.core import ParameterSource
 
+from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.extensions.tasks.cli.plans import reject_task_options, run_plan
 from peer.extensions.tasks.cli.start import (
@@ -267,7 +268,7 @@ def _run_task(
             print_operation_result(invocation, show_task.run(peer, {"id": task.id}))
         else:
             [task], error = publish_results(peer, [task])
-            _print_result(invocation, peer, task)
+            _print_result(invocation, peer, task, prepared.omissions)
             if error:
                 raise error
         return
@@ -276,7 +277,7 @@ def _run_task(
         peer,
         [task],
         [task.id],
-        lambda tasks: dump_submitted_task(peer, tasks[0]),
+        lambda tasks: dump_submitted_task(peer, tasks[0]) | {"omissions": prepared.omissions},
         waiting,
     )
     _print_next_step(invocation, task, assignee, is_blocked=bool(prepared.blockers))
@@ -336,11 +337,13 @@ def _list_result_notes(task: TaskSummary) -> Iterator[str]:
         yield f"`peer task accept {short_id}` · `peer task reject {short_id} WHY`"
 
 
-def _print_result(invocation: Invocation, peer: LocalPeer, task: TaskSummary) -> None:
+def _print_result(
+    invocation: Invocation, peer: LocalPeer, task: TaskSummary, omissions: list[Omission]
+) -> None:
     """Print a finished task's result, or raise the error that explains why it has none."""
     short_id = task.id[: output.ID_CHARS]
     if invocation.json:
-        output.print_json(task)
+        output.print_json(task.to_json() | {"omissions": omissions})
     elif task.state == "done":
         # The result is untrusted, so commands in it are not completed.
         click.echo(output.sanitize_text(task.result or ""))

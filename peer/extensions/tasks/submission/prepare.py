@@ -15,6 +15,7 @@ from functools import cache, partial
 from typing import get_args
 
 from peer.extensions.engines.catalog import list_programs
+from peer.extensions.engines.omissions import Omission
 from peer.extensions.engines.selection import billing
 from peer.extensions.engines.selection.engines import get_engine
 from peer.extensions.engines.selection.status import list_installed_engines
@@ -94,6 +95,7 @@ class PreparedTasks:
         worker_models: By agent task, the model of each possible worker if these differ.
         lacks: By agent task, the customisations that its agent will not get.
         warnings: The ways in which the tasks may not run as the submitter expects.
+        omissions: The parts of their source, such as an issue, that the agent will not get.
         blockers: The reasons why they will have to wait.
         snapshots: The uncommitted changes from which tasks start, by absolute repository path.
         input_files: The contents of further input files of each task, by file name.
@@ -116,6 +118,7 @@ class PreparedTasks:
     worker_models: dict[str, dict[str, str]] = field(default_factory=dict)
     lacks: dict[str, list[Lack]] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
+    omissions: list[Omission] = field(default_factory=list)
     blockers: list[str] = field(default_factory=list)
     snapshots: dict[str, TreeSnapshot] = field(default_factory=dict)
     input_files: dict[str, bytes] = field(default_factory=dict)

@@ -15,7 +15,7 @@ from peer.extensions.forge.clients.errors import (
     OutageError,
     RateLimitError,
 )
-from peer.extensions.forge.polling import commands, issues
+from peer.extensions.forge.polling import commands
 from peer.extensions.forge.polling.poll import poll_now
 from peer.extensions.forge.schedule import POLL_INTERVAL_MS, is_poll_due
 from peer.extensions.forge.views import list_departure_warnings
@@ -111,7 +111,7 @@ def test_only_a_trusted_authors_collapsed_section_reaches_the_agent(watcher: Wat
         watcher.label("<details><details></details>\n\n```\nLOG\n```\n</details>End", author=author)
     watcher.poll()
     assert ["LOG" in task.text for task in watcher.tasks] == [False, True]
-    assert all(task.text.endswith("End") for task in watcher.tasks)
+    assert all("End\n" in f"{task.text}\n" for task in watcher.tasks)
 
 
 def test_new_label_does_not_approve_the_text_of_an_older_list(watcher: Watcher) -> None:
@@ -128,10 +128,26 @@ def test_new_label_does_not_approve_the_text_of_an_older_list(watcher: Watcher) 
     assert [task.text for task in watcher.tasks] == ["Fix the price\n\nHarmless"]
 
 
-def test_long_issue_is_cut_to_fit_into_a_message() -> None:
-    forge = FakeForge()
-    issue = forge.issues[forge.open_issue("Title", "長い " * 20_000)]
-    assert 5_000 < len(issues.compose_text(issue, []).encode()) < 12_000
+def test_long_issue_is_cut_to_fit_into_a_message(watcher: Watcher) -> None:
+    watcher.label("長い " * 20_000)
+    watcher.poll()
+    assert 5_000 < len(watcher.tasks[0].text.encode()) < 12_000
+    assert [entry["kind"] for entry in watcher.status["issues"][0]["omissions"]] == ["truncation"]
+
+
+def test_omissions_of_a_labelled_issue_reach_the_agent_and_the_comment(watcher: Watcher) -> None:
+    """FORGE-75."""
+    number = watcher.label("<!-- x -->\n\n" + " ".join(f"![](/{n}.png)" for n in range(30)))
+    watcher.forge.comment(number, "Me too", by=STRANGER)
+    assert watcher.poll().count("download_image") == 10
+    omissions = watcher.status["issues"][0]["omissions"]
+    assert [entry["kind"] for entry in omissions] == [
+        "hidden_text",
+        "untrusted_comment",
+        *["file"] * 11,
+    ]
+    for text in (watcher.tasks[0].text, watcher.forge.comments[number][-1].body):
+        assert all(entry["reason"] in text for entry in omissions)
 
 
 @pytest.mark.parametrize(

@@ -24,6 +24,7 @@ from peer.extensions.forge.clients.records import (
     Repository,
 )
 from peer.extensions.forge.clients.rest import reject_malformed
+from peer.extensions.forge.clients.uploads import download_image
 
 _LOG_TIMESTAMP = re.compile(r"^\d{4}-\d\d-\d\dT[\d:.]+Z ", re.MULTILINE)
 
@@ -41,6 +42,7 @@ class GitHubForge:
     def __init__(self, location: ForgeLocation, token: str, cache: Json | None = None) -> None:
         self.location = location
         self._client = GitHubClient(location, token)
+        self._credentials = {"Authorization": f"Bearer {token}"}
         self._path = f"/repos/{quote(location.full_name)}"
         self._cache = {} if cache is None else cache
 
@@ -83,7 +85,10 @@ class GitHubForge:
         etag = cached["etag"] if cached.get("label") == label else ""
         items, etag = self._client.list_if_changed(f"{self._path}/issues", filters, etag)
         if items is None:
-            return [Issue(**row | {"labels": tuple(row["labels"])}) for row in cached["issues"]]
+            return [
+                Issue(**row | {"labels": tuple(row["labels"]), "uploads": ()})
+                for row in cached["issues"]
+            ]
         # An issue appears twice if the list grows between two pages.
         unique = {item["number"]: item for item in items if "pull_request" not in item}
         issues = [parsing.parse_issue(unique[number]) for number in sorted(unique)]
@@ -115,6 +120,10 @@ class GitHubForge:
         """Return the plain comments on an issue or a pull request, oldest first."""
         comments = self._client.list_all(f"{self._path}/issues/{number}/comments")
         return [parsing.parse_comment(comment) for comment in comments]
+
+    def download_image(self, url: str) -> tuple[str, bytes]:
+        """Return an uploaded image's extension and content, with the account's access."""
+        return download_image(self.location, url, self._credentials)
 
     @reject_malformed
     def create_comment(self, number: int, body: str) -> Comment:
