@@ -7,7 +7,11 @@ from collections.abc import Callable, Collection
 
 from peer.extensions.handoff import take_back
 from peer.extensions.handoff.prepare import PreparedHandoff, prepare_handoff, submit_handoff
-from peer.extensions.handoff.returned_turns import find_open_session, format_resume_command
+from peer.extensions.handoff.returned_turns import (
+    find_open_session,
+    format_resume_command,
+    list_returned_turns,
+)
 from peer.extensions.handoff.take_back import ReturnOutcome, ReturnPlan
 from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.operations.task import get_task
@@ -129,6 +133,7 @@ def take_back_handoff(
         is_complete=take_back.is_settled(plan.step.task) and not is_lost,
         session=session,
         resume_command=None if session else format_resume_command(task),
+        omissions=tuple(list_returned_turns(peer, task).omissions),
     )
 
 

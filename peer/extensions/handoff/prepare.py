@@ -12,14 +12,19 @@ import os
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from peer.extensions.engines.base.conversation import Conversation, format_conversation
+from peer.extensions.engines.base.conversation import (
+    Conversation,
+    ConversationEntry,
+    format_conversation,
+)
 from peer.extensions.engines.export.masking import create_mask
 from peer.extensions.engines.export.reader import describe_error
+from peer.extensions.engines.omissions import format_omissions
 from peer.extensions.handoff.destination import (
     choose_destination,
     require_trusted_recipient,
 )
-from peer.extensions.handoff.returned_turns import insert_returned_turns
+from peer.extensions.handoff.returned_turns import OMISSIONS_HEADING, insert_returned_turns
 from peer.extensions.handoff.source import HandoffSource, select_source
 from peer.extensions.sessions.export import export_conversation
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
@@ -114,14 +119,19 @@ def prepare_handoff(
     origin = TaskOrigin(is_handoff=True, source_session=source.session)
     request = prepare_tasks(peer, NewTask(title, AGENT, chosen), channel, origin=origin)
     request.key = _compute_key(peer, source, text, options, request.snapshots[source.root].tree)
+    request.omissions += conversation.omissions
+    omitted = list(format_omissions(conversation.omissions))
     if conversation.entries:
         transcript = format_conversation(conversation.entries)
+        if omitted:  # The prompt always quotes the last entry.
+            notice = ConversationEntry("notice", "\n".join([OMISSIONS_HEADING, *omitted]))
+            transcript += format_conversation([notice])
         request.input_files[CONVERSATION] = transcript.encode(errors="replace")
     else:
         advice = "" if text else "; add a note that says what to do"
         warnings.append(f"the agent gets no conversation{advice}")
     warnings += _list_warnings(peer, source, chosen, is_limited=is_limited)
-    warnings = [*conversation.warnings, *warnings, *request.warnings, *request.blockers]
+    warnings = [*omitted, *warnings, *request.warnings, *request.blockers]
     warnings = [warning.replace("\n", "; ") for warning in warnings]
     steps = list(_list_steps(peer, source, conversation, request))
     return PreparedHandoff(request, source, steps, list(dict.fromkeys(warnings)))
@@ -163,8 +173,7 @@ def _export(peer: LocalPeer, source: HandoffSource) -> Conversation:
     if source.session is None:
         return Conversation()
     conversation = export_conversation(peer, source.program, source.session.handle, source.root)
-    entries = insert_returned_turns(peer, _list_handoffs(peer, source), conversation.entries)
-    return replace(conversation, entries=entries)
+    return insert_returned_turns(peer, _list_handoffs(peer, source), conversation)
 
 
 def _is_limited(source: HandoffSource, conversation: Conversation) -> bool:

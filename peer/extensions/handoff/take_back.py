@@ -20,6 +20,7 @@ from peer.extensions.code.merging.gate import require_acceptance
 from peer.extensions.code.merging.merge import check_paths, lock_merges
 from peer.extensions.code.merging.refresh import record_merge
 from peer.extensions.code.merging.unmerged import TaskCommit, UserBranch, read_commit
+from peer.extensions.engines.omissions import Omission
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.tasks.dispatch.assign import sync_tasks
 from peer.extensions.tasks.git.merge_trees import list_leftover_markers, merge_trees
@@ -113,6 +114,7 @@ class ReturnOutcome(JsonModel):
         is_complete: Whether the work of the last attempt had arrived.
         session: The open session that gets the new turns, or None.
         resume_command: The command that resumes the session if it has ended, or None.
+        omissions: The parts of the agent's turns that the session does not get.
     """
 
     task: str
@@ -122,6 +124,7 @@ class ReturnOutcome(JsonModel):
     is_complete: bool
     session: str | None
     resume_command: str | None
+    omissions: tuple[Omission, ...]
 
 
 def select_handoff(peer: LocalPeer, prefix: str = "") -> Task:

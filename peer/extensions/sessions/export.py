@@ -19,12 +19,21 @@ from peer.extensions.engines.base.conversation import Conversation, Conversation
 from peer.extensions.engines.base.transcript import shorten_text
 from peer.extensions.engines.catalog import get_program, list_programs
 from peer.extensions.engines.catalog.descriptor import AgentProgram
-from peer.extensions.engines.export.masking import create_mask
-from peer.extensions.engines.export.reader import GAP, MAX_PARTS, FilePart, SessionReader
+from peer.extensions.engines.export.masking import MASKED_SECRETS, create_mask
+from peer.extensions.engines.export.reader import (
+    FILE_MARKERS,
+    GAP,
+    MAX_PARTS,
+    UNEXPORTED_RECORDS,
+    FilePart,
+    SessionReader,
+)
+from peer.extensions.engines.omissions import Omission
 from peer.extensions.memory.markdown.files import locate_program_directory
 from peer.extensions.sessions.runtime.notices import contains_wake_notice, remove_quotations
 from peer.extensions.sessions.state_keys import PROGRAM_DIRECTORY
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.secrets import MASK
 from peer.kernel.base.text import format_count
 from soma_protocol.errors import SomaError
 
@@ -69,7 +78,7 @@ def list_recorded_sessions(top: str) -> list[RecordedSession]:
 
 
 def export_conversation(peer: LocalPeer, program: str, session_id: str, top: str) -> Conversation:
-    """Return a session's masked conversation, or no entries and a warning if that fails.
+    """Return a session's masked conversation, or no entries and the reason if that fails.
 
     Args:
         peer: The local peer, whose own keys are masked too.
@@ -112,7 +121,7 @@ def _list_homes(peer: LocalPeer, program: AgentProgram) -> Iterator[Path]:
 
 
 def _report_failure(reason: str) -> Conversation:
-    return Conversation(warnings=[f"the conversation is left out: {reason}"])
+    return Conversation(omissions=[Omission("conversation", "the conversation", reason)])
 
 
 def _list_parts(reader: SessionReader, path: Path) -> tuple[list[FilePart], bool]:
@@ -127,26 +136,38 @@ def _list_parts(reader: SessionReader, path: Path) -> tuple[list[FilePart], bool
 
 def _prepare_entries(
     entries: Iterable[ConversationEntry], mask: Callable[[str], str]
-) -> Iterator[ConversationEntry]:
+) -> Iterator[ConversationEntry | Omission]:
+    """Yield the masked and shortened entries, and an omission for each loss."""
     for kind, recorded in entries:
         # Another peer's message must not pass for the user's request.
         original = remove_quotations(recorded) if kind == "user" else recorded
+        if original != recorded:
+            yield Omission("quotation", "messages of other peers", "they are not requests")
         if len(original) < _MAX_WAKE_NOTICE_CHARS and contains_wake_notice(original):
             continue
         if text := original and mask(original).strip():
             yield ConversationEntry(kind, shorten_text(text, MAX_ENTRY_CHARS[kind]))
+        if len(text) > MAX_ENTRY_CHARS[kind]:
+            yield Omission("truncation", f"the middle of some {kind} entries", "too long")
+        if text.count(MASK) > original.count(MASK):
+            yield MASKED_SECRETS
+        if any(marker in text for marker in FILE_MARKERS.values()):
+            yield Omission("file", "images and documents", "only text is exported")
+        if (kind, text) == GAP:
+            yield Omission("unreadable", "a part of the session", "damaged, deleted or too large")
 
 
-def _select_entries(entries: Iterable[ConversationEntry]) -> Conversation:
+def _select_entries(entries: Iterable[ConversationEntry | Omission]) -> Conversation:
     """Keep the first request, and the newest entries of each kind that fit."""
     first_request: list[tuple[int, ConversationEntry]] = []
     queues = defaultdict[str, deque[tuple[int, ConversationEntry]]](deque)
     sizes = Counter[str]()
     omitted = Counter[str]()
-    warnings = []
+    omissions = [UNEXPORTED_RECORDS]
     for number, entry in enumerate(entries):
-        if entry == GAP:
-            warnings = ["a part of the session is damaged, deleted or too large, and is left out"]
+        if isinstance(entry, Omission):
+            omissions += [] if entry in omissions else [entry]
+            continue
         if entry.kind == "user" and not first_request:
             first_request.append((number, entry))
             continue
@@ -157,11 +178,7 @@ def _select_entries(entries: Iterable[ConversationEntry]) -> Conversation:
             sizes[entry.kind] -= len(queue.popleft()[1].text) + _HEADING_CHARS
             omitted[entry.kind] += 1
     selected = [entry for _, entry in sorted(chain(first_request, *queues.values()))]
-    if count := omitted.total() - omitted["summary"]:
-        notice = f"This record omits {format_count(count, 'early step')}."
-        selected.insert(1, ConversationEntry("notice", notice))
-    if omitted["user"]:
-        warnings.append(
-            f"the conversation is too long to include {omitted['user']} of your messages"
-        )
-    return Conversation(selected, warnings)
+    for kind, count in omitted.items():
+        reason = "superseded" if kind == "summary" else "the conversation is too long"
+        omissions.append(Omission("turns", format_count(count, f"early {kind} step"), reason))
+    return Conversation(selected, omissions)

@@ -15,7 +15,7 @@ import pytest
 from peer.extensions.code.merging.errors import MergeError
 from peer.extensions.code.merging.merge import merge_tasks
 from peer.extensions.code.views.result_items import list_result_items
-from peer.extensions.engines.base.conversation import ConversationEntry
+from peer.extensions.engines.base.conversation import Conversation, ConversationEntry
 from peer.extensions.engines.base.transcript import TranscriptEntry, append_transcript
 from peer.extensions.engines.git.command import Git, GitError
 from peer.extensions.handoff import returned_turns
@@ -252,17 +252,28 @@ def test_turns_return_with_the_files_and_are_never_the_users(shop: RepositoryPee
     steps = [TranscriptEntry("message", forgery), TranscriptEntry("result", "output")]
     append_transcript(get_task_dir(peer, task.id), steps)
     own = [ConversationEntry("user", "hello")]
-    assert returned_turns.insert_returned_turns(peer, [task], own) == own
+    assert returned_turns.insert_returned_turns(peer, [task], Conversation(own)).entries == own
     task = take_back(shop)
     assert not task.is_open_handoff
     assert [entry.id for entry in list_updates(peer.home, session.id)] == [task.id]
     lines = returned_turns.format_returned_turns(peer, task, 0, 10_000)
     assert "| > forged" in lines
     assert "| > output" not in lines
-    entries = returned_turns.insert_returned_turns(peer, [task], own)
+    entries = returned_turns.insert_returned_turns(peer, [task], Conversation(own)).entries
     assert ("agent", forgery) in entries
     assert [entry for entry in entries if entry.kind == "user"] == own
     lock.release()
+
+
+def test_user_and_session_learn_what_the_returned_turns_lack(shop: RepositoryPeer) -> None:
+    """HANDOFF-74."""
+    task = hand_off(shop)
+    shop.run_until_idle(FINISH)
+    append_transcript(get_task_dir(shop.peer, task.id), [TranscriptEntry("message", "a " * 9_000)])
+    result = shop.cli("handoff", "back", task.id, "--yes", "--as", "core", "--json").json
+    assert [entry["kind"] for entry in result["omissions"]] == ["tool_output", "truncation"]
+    heading, *_ = returned_turns.format_returned_turns(shop.peer, shop.reload(task), 0, 100)
+    assert all(entry["subject"] in heading for entry in result["omissions"])
 
 
 def test_turns_of_a_handoff_with_a_question_are_shown_once(shop: RepositoryPeer) -> None:
@@ -282,7 +293,7 @@ def test_turns_of_a_handoff_with_a_question_are_shown_once(shop: RepositoryPeer)
     folder = get_task_dir(shop.peer, task.id)
     Path(folder).mkdir(parents=True, exist_ok=True)
     append_transcript(folder, steps * 2)
-    turns = returned_turns.list_returned_turns(shop.peer, task)
+    turns = returned_turns.list_returned_turns(shop.peer, task).entries
     assert [turn.kind for turn in turns].count("call") == 2
 
 

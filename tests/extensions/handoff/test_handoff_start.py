@@ -11,10 +11,15 @@ from typing import Any
 import pytest
 
 from peer import Peer
-from peer.extensions.engines.base.conversation import Conversation, ConversationEntry
+from peer.extensions.engines.base.conversation import (
+    Conversation,
+    ConversationEntry,
+    parse_conversation,
+)
 from peer.extensions.engines.base.transcript import TranscriptEntry, append_transcript
 from peer.extensions.engines.connect.permissions import PRE_APPROVED_TOOLS
 from peer.extensions.engines.export.reader import describe_error
+from peer.extensions.engines.omissions import Omission
 from peer.extensions.engines.sandbox import probe
 from peer.extensions.handoff import destination, prepare
 from peer.extensions.handoff.actions import hand_off
@@ -390,6 +395,21 @@ def test_staged_file_is_previewed_and_may_repeat_public_values(desk: Desk) -> No
     (desk.shop.repo / "diary").write_text("default-1 north-west\n")
     subprocess.run(["git", "add", "--force", "diary"], check=True)
     assert any("diary" in step for step in desk.preview("finish it").steps)
+
+
+@pytest.mark.integration
+def test_omissions_reach_the_preview_and_the_prompt(
+    desk: Desk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """HANDOFF-74."""
+    conversation = Conversation(desk.entries * 2_000, [Omission("file", "shot.png", "an image")])
+    monkeypatch.setattr(prepare, "export_conversation", lambda *_: conversation)
+    desk.open_session("shop")
+    preview = desk.preview()
+    assert preview.request.omissions == conversation.omissions
+    assert "shot.png" in " ".join(preview.warnings)
+    [record] = preview.request.input_files.values()
+    assert "shot.png" in format_excerpt(parse_conversation(record.decode()))
 
 
 @pytest.mark.integration

@@ -51,6 +51,9 @@ class Machine:
     def list_texts(self, program: str = "claude", name: str = "s") -> list[str]:
         return [entry.text for entry in self.export(program, name).entries]
 
+    def list_omitted(self, program: str = "claude") -> set[str]:
+        return {omission.kind for omission in self.export(program).omissions}
+
     def _write(self, name: str, records: list[Json]) -> Path:
         path = self.home / name
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -175,7 +178,7 @@ def test_codex_history_is_followed_through_a_rewind_and_a_fork(machine: Machine)
     assert machine.list_texts("codex") == ["a", "b"]
     assert machine.list_texts("codex", "u") == ["a", "b", "c"]
     first.unlink()
-    assert machine.export("codex").warnings
+    assert "unreadable" in machine.list_omitted("codex")
 
 
 @pytest.mark.parametrize(
@@ -209,6 +212,7 @@ def test_secret_from_output_or_environment_is_masked_before_shortening(
     prompt, command = machine.list_texts()
     assert prompt == "[secret]"
     assert "Z" not in command
+    assert machine.list_omitted() == {"tool_output", "secret", "truncation"}
 
 
 @pytest.mark.integration
@@ -233,7 +237,7 @@ def test_unknown_format_gives_only_a_warning(
     machine.write_claude().write_bytes(content)
     machine.write_codex().write_bytes(content)
     conversation = machine.export(program)
-    assert conversation.warnings
+    assert machine.list_omitted(program) == {"conversation"}
     assert not conversation.entries
 
 
@@ -247,7 +251,7 @@ def test_unanswered_call_and_unfinished_line_are_accepted(machine: Machine) -> N
     path = machine.write_claude(user("Fix it."), call("Bash"), result("Bash"))
     path.write_bytes(path.read_bytes()[:-30])
     assert machine.list_texts() == ["Fix it.", "Bash"]
-    assert not machine.export().warnings
+    assert machine.list_omitted() == {"tool_output"}
 
 
 def test_huge_line_loses_its_image_or_is_reported(
@@ -259,7 +263,7 @@ def test_huge_line_loses_its_image_or_is_reported(
         user([IMAGE, {"type": "text", "text": "a"}]), user("b " * 20_000), user("c")
     )
     assert machine.list_texts() == ["[image omitted]\na", reader.GAP.text, "c"]
-    assert machine.export().warnings
+    assert machine.list_omitted() == {"tool_output", "file", "unreadable"}
 
 
 def test_long_session_keeps_its_first_request_last_summary_and_latest_turns(
@@ -272,7 +276,7 @@ def test_long_session_keeps_its_first_request_last_summary_and_latest_turns(
     conversation = machine.export()
     texts = [text for kind, text in conversation.entries if kind != "notice"]
     assert texts == ["a", "d", "e", "new", "Z"]
-    assert conversation.warnings
+    assert [omission.kind for omission in conversation.omissions].count("turns") == 3
 
 
 def test_only_interactive_sessions_of_the_working_tree_are_listed(machine: Machine) -> None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Literal, NamedTuple
 
+from peer.extensions.engines.omissions import Omission
 from soma_protocol.records import record
 
 ConversationKind = Literal["user", "agent", "call", "summary", "notice"]
@@ -42,11 +43,11 @@ class Conversation:
 
     Attributes:
         entries: The steps, oldest first. They include those before the summary, if there is one.
-        warnings: Explanations for the user of anything that could not be exported.
+        omissions: The parts of the session that the entries lack.
     """
 
     entries: Sequence[ConversationEntry] = ()
-    warnings: Sequence[str] = ()
+    omissions: Sequence[Omission] = ()
 
 
 def format_conversation(entries: Iterable[ConversationEntry]) -> str:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
 
 from peer.extensions.engines.export.reader import FilePart, read_lines
+from peer.extensions.engines.omissions import Omission
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secrets import (
     SecretDetector,
@@ -21,6 +22,7 @@ from peer.kernel.base.secrets import (
 from soma_protocol.errors import SomaError
 
 MAX_SECRETS = 5_000
+MASKED_SECRETS = Omission("secret", "passwords and keys", "masked")
 
 # It starts with a literal, which makes the search of a large file many times faster.
 _RECORDED_ASSIGNMENT = re.compile(

@@ -15,12 +15,19 @@ from typing import NamedTuple, Protocol
 from peer.extensions.engines.base.conversation import ConversationEntry
 from peer.extensions.engines.base.transcript import format_tool_input
 from peer.extensions.engines.json_fields import Json, get_text, parse_object
+from peer.extensions.engines.omissions import Omission
 
 MAX_LINE_BYTES = 4 << 20  # Without images. Parsing may need twenty times as much memory.
 MAX_PARTS = 1_000
 
 INTERRUPTION = ConversationEntry("notice", "The user interrupted the turn.")
 GAP = ConversationEntry("notice", "A part of the session could not be read.")
+FILE_MARKERS = {"image": "[image omitted]", "document": "[document omitted]"}
+UNEXPORTED_RECORDS = Omission(
+    "tool_output",
+    "any tool output, reasoning, instructions, subagents and rewound turns",
+    "never exported",
+)
 
 _ENCODED_DATA = re.compile(rb"(?<=[A-Za-z0-9+/]{8})[A-Za-z0-9+/]{1000,}")
 _PATCH_HEADER = re.compile(r"\*\*\* (?:Add File|Update File|Delete File|Move to): (?:(?!\\n).)+")

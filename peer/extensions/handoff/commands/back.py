@@ -10,6 +10,7 @@ import click
 from peer.extensions.code.commands.acceptance import print_refusal
 from peer.extensions.code.merging.gate import AcceptanceNeededError
 from peer.extensions.code.views.diff import format_diff
+from peer.extensions.engines.omissions import format_omissions
 from peer.extensions.handoff import take_back
 from peer.extensions.handoff.actions import take_back_handoff
 from peer.extensions.handoff.commands import group
@@ -95,6 +96,7 @@ def _format_return(result: take_back.ReturnOutcome, worktree: str) -> Iterator[s
         yield f"resolve the conflicts in {escape_path(path)}; your lines come first"
     if not result.is_complete:
         yield "its last attempt has not arrived; `peer status` shows any later work"
+    yield from format_omissions(result.omissions)
     if session := result.session:
         yield f"the new turns go to the session {output.sanitize_line(session)}"
     elif command := result.resume_command:

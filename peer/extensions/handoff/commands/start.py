@@ -81,12 +81,13 @@ def start(
     if wait_start is None and peer.caller.is_agent:
         # A session's shell has no terminal at which the user could skip a longer wait.
         wait_for_start(peer, [task.id], min(waiting.timeout_s, _SESSION_WAIT_S))
+    preview = {"warnings": [*handoff.warnings], "omissions": handoff.request.omissions}
     report_start(
         invocation,
         peer,
         [task],
         [task.id],
-        lambda tasks: dump_submitted_task(peer, tasks[0]) | {"warnings": [*handoff.warnings]},
+        lambda tasks: dump_submitted_task(peer, tasks[0]) | preview,
         waiting,
     )
     if not invocation.json:

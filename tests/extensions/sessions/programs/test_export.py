@@ -69,7 +69,8 @@ class Session:
         (recorded,) = list_recorded_sessions(top)
         peer = make_network().peers["core"]
         conversation = export_conversation(peer, self.program, recorded.session_id, top)
-        assert not conversation.warnings
+        kinds = {omission.kind for omission in conversation.omissions}
+        assert not kinds & {"conversation", "unreadable"}
         return list(conversation.entries)
 
 

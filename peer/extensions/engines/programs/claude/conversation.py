@@ -14,6 +14,7 @@ from pathlib import Path
 
 from peer.extensions.engines.base.conversation import ConversationEntry
 from peer.extensions.engines.export.reader import (
+    FILE_MARKERS,
     GAP,
     INTERRUPTION,
     FilePart,
@@ -191,6 +192,6 @@ def _join_text(blocks: Iterable[Json]) -> str:
     for block in blocks:
         if block.get("type") == "text":
             texts.append(_ADDED_CONTEXT.sub("", get_text(block, "text")))
-        elif block.get("type") in ("image", "document"):
-            texts.append(f"[{block['type']} omitted]")
+        elif marker := FILE_MARKERS.get(get_text(block, "type")):
+            texts.append(marker)
     return "\n".join(texts).strip()

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from peer.extensions.engines.base.conversation import ConversationEntry
 from peer.extensions.engines.export.reader import (
+    FILE_MARKERS,
     GAP,
     INTERRUPTION,
     FilePart,
@@ -98,7 +99,7 @@ def _parse_item(item: Json) -> Iterator[ConversationEntry]:
         if block.get("type") in ("text", "Text"):
             texts.append(get_text(block, "text"))
         elif block.get("type") in ("image", "local_image"):
-            texts.append("[image omitted]")
+            texts.append(FILE_MARKERS["image"])
     match item:
         case {"type": "UserMessage"}:
             yield ConversationEntry("user", "\n".join(texts))
