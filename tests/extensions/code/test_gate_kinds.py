@@ -143,3 +143,13 @@ def test_pattern_covers_no_other_reason_directory_or_repository(
     run_git(tmp_path, "clone", "-q", str(shop.repo), "other")
     other = run_task(shop, r"mkdir dist; printf '\0' > dist/a", repo=str(tmp_path / "other"))
     assert list_held(shop, other) == {"dist/a": "binary"}
+
+
+def test_added_ignore_rule_is_held_if_it_can_reveal_or_hide_the_users_work(
+    shop: RepositoryPeer,
+) -> None:
+    """GATE-6."""
+    rules = {"a": "# Output\n\ncoverage/", "b": "!a.log", "c": "*.txt", "d": "*", "e": ".envrc"}
+    shop.commit_files({f"{name}/.gitignore": "old\n" for name in rules})
+    task = land(shop, {f"{name}/.gitignore": f"old\n{rule}\n" for name, rule in rules.items()})
+    assert {path[0] for path in list_held(shop, task)} == set("bcde")

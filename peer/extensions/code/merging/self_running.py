@@ -8,6 +8,7 @@ PATH, a new executable, a new module that can shadow a tool, and a change of ign
 
 from __future__ import annotations
 
+import fnmatch
 import json
 import os
 import posixpath
@@ -125,6 +126,7 @@ class Triggers:
         self._imported: set[str] = set()  # Those of them that can import further instructions.
         self._package_scripts: set[str] = set()  # Names in a `package.json`, not paths.
         self._read_blobs: set[tuple[str, ListedFile]] = set()
+        self._names: set[str] = set()  # Of the tracked files and their directories.
         self._checkouts: set[Path] = set()
         self._path_directories: set[str] = set()
         self._relative_entries: set[str] = set()  # These are on PATH below any directory.
@@ -145,7 +147,8 @@ class Triggers:
 
     def _classify_kind(self, file: FilePatch) -> FileReason | None:
         names = self._list_aliases(file.path)
-        if ".gitignore" in map(posixpath.basename, [*names, *self._list_aliases(file.old_path)]):
+        basenames = map(posixpath.basename, [*names, *self._list_aliases(file.old_path)])
+        if ".gitignore" in basenames and not self._ignores_only_new_names(file):
             return "ignore_rules"
         if file.new_blob and any(self._is_on_path(name, file.new_mode) for name in names):
             return "on_path"
@@ -157,6 +160,16 @@ class Triggers:
             if any(search_paths.can_shadow_tool(module, self._checkouts) for module in modules):
                 return "shadowing_module"
         return None
+
+    def _ignores_only_new_names(self, file: FilePatch) -> bool:
+        """Return whether ignore rules only gain patterns that hide no tracked or running file."""
+        rules = re.findall(r"(?m)^\+([^#\n].*)", file.patch)
+        names = [posixpath.basename(rule.strip().rstrip("/")).casefold() for rule in rules]
+        return (
+            (file.status, file.removed, file.is_binary, file.is_omitted) == ("M", 0, False, False)
+            and all(re.fullmatch(r"[\w.*/~ \r-]+", rule) for rule in rules)
+            and not any(fnmatch.filter(self._names, name) or classify_name(name) for name in names)
+        )
 
     def _is_on_path(self, name: str, mode: str) -> bool:
         directory = posixpath.dirname(name)
@@ -235,6 +248,7 @@ class Triggers:
         links = {}
         files = {}
         for path, entry in list_tree(git, commit).items():
+            self._names.update(fold_path(path).split("/"))
             if entry.mode == LINK_MODE:
                 links[path] = entry
             elif entry.mode != SUBMODULE_MODE:
