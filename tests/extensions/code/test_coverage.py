@@ -120,3 +120,26 @@ def test_detected_check_names_the_part_and_the_step_that_it_skips(
     assert [omission.kind for omission in task.not_checked] == ["unchecked", "ci_step"]
     assert "make pages" in shop.list_prompts()[0]
     assert run_task(shop, "echo >>api/price.py").evidence == "checked"
+
+
+def test_code_that_only_setup_runs_is_not_checked(shop: RepositoryPeer) -> None:
+    shop.commit_files(FILES | {".peer.toml": f"setup = '{TEST_WEB}'\ncheck = 'true'\n"})
+    assert run_task(shop, "echo >>web/price.py").evidence == "builds_only"
+
+
+def test_manifest_counts_for_its_language_and_other_files_are_named(shop: RepositoryPeer) -> None:
+    configure(shop, TEST_API)
+    shop.commit_files({"page.js": ""})
+    task = run_task(shop, "echo {} >package.json; echo >schema.sql")
+    assert [omission.kind for omission in task.not_checked] == ["unchecked", "unmeasured"]
+
+
+def test_part_without_tests_is_measured_again_when_other_code_changes(shop: RepositoryPeer) -> None:
+    """COVER-3."""
+    configure(shop, TEST_API)
+    source = FILES["api/price.py"]
+    call = 'import runpy; runpy.run_path("../lib/price.py")["price"]()\n'
+    shop.commit_files({"lib/Pipfile": "", "lib/price.py": source, "api/price.py": source + call})
+    assert run_task(shop, "echo >>lib/price.py").evidence == "checked"
+    script = "cp web/price.py api; echo '(' >lib/price.py"
+    assert run_task(shop, script).evidence == "unchecked"

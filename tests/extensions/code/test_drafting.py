@@ -5,12 +5,13 @@ from __future__ import annotations
 import json
 import tomllib
 from typing import Any
+from unittest.mock import Mock
 
 import click
 import pytest
 
 from peer.extensions.code.commands.init import draft_for_task
-from peer.extensions.code.submission import initialize
+from peer.extensions.code.submission import drafting, initialize
 from peer.extensions.code.submission.drafting import apply_reply
 from soma_protocol.errors import UsageError
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
@@ -103,3 +104,15 @@ def test_user_sees_a_draft_and_can_decline_it(
 def test_draft_needs_a_readable_check_and_gets_no_secrets(reply: str) -> None:
     with pytest.raises(UsageError):
         apply_reply("", reply)
+
+
+def test_interrupted_draft_leaves_no_task_running(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    task = shop.add_task()
+    monkeypatch.setattr(drafting, "do", Mock(return_value=task))
+    monkeypatch.setattr(drafting, "wait_for_task", Mock(side_effect=KeyboardInterrupt))
+    initializer = initialize.Initializer(shop.peer, str(shop.repo), print)
+    with pytest.raises(KeyboardInterrupt):
+        initializer.draft_commands(initializer.try_commands())
+    assert shop.reload(task).state == "cancelled"

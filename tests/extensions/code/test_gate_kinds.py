@@ -149,7 +149,14 @@ def test_added_ignore_rule_is_held_if_it_can_reveal_or_hide_the_users_work(
     shop: RepositoryPeer,
 ) -> None:
     """GATE-6."""
-    rules = {"a": "# Output\n\ncoverage/", "b": "!a.log", "c": "*.txt", "d": "*", "e": ".envrc"}
+    rules = {
+        "a": "# Output\n\ncoverage/",
+        "b": "!a.log",
+        "c": "*.txt",
+        "d": "*",
+        "e": ".envrc",
+        "f": ".envr*",
+    }
     shop.commit_files({f"{name}/.gitignore": "old\n" for name in rules})
     task = land(shop, {f"{name}/.gitignore": f"old\n{rule}\n" for name, rule in rules.items()})
-    assert {path[0] for path in list_held(shop, task)} == set("bcde")
+    assert {path[0] for path in list_held(shop, task)} == set("bcdef")

@@ -21,7 +21,7 @@ PROGRAMS = {
     "a.sh": ("sh a.sh", "#!/bin/sh\nexit 0"),
     "a.c": (
         "cc -Werror a.c && ./a.out",
-        "int main(void)\n{\n  switch (1) {\n  default: return 0;\n  }\n}\n",
+        "int\nmain (void)\r\n{\r\n  switch (1) {\n  default: return 0;\n  }\n}\n",
     ),
     "a.rs": ("rustc -Dwarnings a.rs && ./a", "const fn f() {}\nfn main() {\n    f()\n}\n"),
     "a.go": ("go run a.go", "package main\n\nfunc main() {\n}\n"),

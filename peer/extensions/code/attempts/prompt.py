@@ -128,7 +128,7 @@ def describe_commands(attempt: Attempt) -> Iterator[str]:
     if queue and (
         omissions := list_omissions(open_mirror(attempt.peer, queue).git, queue.state.root, config)
     ):
-        heading = "No check runs the following. Try those that test or build your change yourself:"
+        heading = "No check runs these. Try the tests and builds among them, but never publish:"
         listing = "\n".join(format_omissions(omissions[:_MAX_LISTED_OMISSIONS]))
         yield f"{heading}\n{quote_untrusted(listing)}"
     for command in checks:

@@ -70,11 +70,10 @@ def ask_about_findings(
 
 def _confirm_finding(peer: LocalPeer, finding: Finding) -> bool:
     if not finding.path:
-        detail = " (no check covers this change)" if finding.reason == "unchecked" else ""
         if paths := list_changed_tests(peer.home[TaskStore].get(finding.task)):
             names = output.sanitize_line(format_paths(paths))
             output.print_line(f"Changed tests or their setup: {names}", err=True)
-        return click.confirm(f"Evidence: {finding.description}{detail}. Accept?", err=True)
+        return click.confirm(f"Evidence: {finding.description}. Accept?", err=True)
     lines = list(
         format_patches(read_file_diff(peer, peer.home[TaskStore].get(finding.task), finding.path))
     )

@@ -8,6 +8,7 @@ messages for one branch share its sandbox. Every other hook is reported as an om
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -71,7 +72,7 @@ def verify_change(
     """Run the `pre-commit` hook if `verify` is set, and add the skipped hooks to the omissions.
 
     Raises:
-        HookRejectedError: The hook fails with the change, and passes without it.
+        HookRejectedError: The hook fails with the change, but not in the same way without it.
     """
     branch = replay.branch
     if branch.is_uncommitted:
@@ -115,8 +116,11 @@ def _run_pre_commit(peer: LocalPeer, replay: Replay) -> str:
         return "it passed, but its edits are not merged" if end.index else "setup fails before it"
     if end.status in _FAILURES:
         return f"it did not run: {_FAILURES[end.status]}"
-    if run_on(branch.head).index <= 1:
-        return "it cannot run here: it fails without the change too"
+    # Some working hooks fail if nothing is staged, so only the same failure counts.
+    control = run_on(branch.head)
+    endings = {re.sub(r"\d+", "", run.output.rpartition("\n")[2]) for run in (end, control)}
+    if (control.index, control.status) == (end.index, end.status) and len(endings) == 1:
+        return "no verdict: it fails without the change too"
     error = HookRejectedError(
         "the pre-commit hook refuses the change, so the branch is unchanged",
         f"run `peer task reject {tasks[0].id[:8] if len(set(tasks)) == 1 else 'ID'} REASON` to "

@@ -167,8 +167,11 @@ class Triggers:
         names = [posixpath.basename(rule.strip().rstrip("/")).casefold() for rule in rules]
         return (
             (file.status, file.removed, file.is_binary, file.is_omitted) == ("M", 0, False, False)
-            and all(re.fullmatch(r"[\w.*/~ \r-]+", rule) for rule in rules)
-            and not any(fnmatch.filter(self._names, name) or classify_name(name) for name in names)
+            and all(re.fullmatch(r"([\w.*/-]*/)?(\*\.)?[\w.-]+/?\r?", rule) for rule in rules)
+            and not any(
+                fnmatch.filter(self._names, name) or classify_name(name.lstrip("*"))
+                for name in names
+            )
         )
 
     def _is_on_path(self, name: str, mode: str) -> bool:

@@ -25,6 +25,7 @@ from peer.extensions.code.workspace import checks
 from peer.extensions.code.workspace.checks import CheckResult
 from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.git import saved_work
+from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.user_repository import name_integration_branch
 from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.lifecycle.baselines import TIMEOUT_STATUS
@@ -194,7 +195,10 @@ class BatchCheck:
                 )
         probes = [self._probes[run.task_check] for run in reversed(runs)]
         changed = self._mirror.list_changed_files(self._find_base(member), member.tree)
-        return list_gaps(probes, probes[0].parts.select(changed))
+        gaps = list_gaps(probes, probes[0].parts.select(changed))
+        if paths := format_paths(probes[0].parts.list_unassigned(changed)):
+            gaps.append(Omission("unmeasured", paths, "unknown whether the check reads this"))
+        return gaps
 
     def _check_top(self, run: _Run, failures: KnownFailures) -> CheckResult:
         top = run.members[-1]

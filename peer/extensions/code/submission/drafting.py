@@ -7,6 +7,7 @@ project's workflows, manifests and guides, which suffices for an agent that cann
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 
 import tomlkit
 
@@ -21,20 +22,25 @@ from peer.extensions.tasks.operations.do import TaskOptions, do
 from peer.extensions.tasks.repository.detection import open_project
 from peer.extensions.tasks.repository.repo_config import MAX_CONFIG_BYTES
 from peer.extensions.tasks.repository.toml_source import parse_toml
+from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.submission.commands import submit_command
+from peer.extensions.tasks.waiting import wait_for_task
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.wire.tasks import AGENT
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secrets import mask_secrets
+from peer.kernel.base.text import one_line
 from peer.kernel.base.untrusted import quote_untrusted
 from soma_protocol.errors import SomaError, UsageError
 
+REMEDY = "choose an agent with --engine, or edit the file that `peer task init` writes"
 _TIMEOUT_S = 3_600
 _MAX_REQUEST_BYTES = 40_000
 _MAX_SECTION_CHARS = 6_000
 # `copy` and `tools` would give the commands secrets before the user has read them.
 _KEYS = {"setup", "check", "timeout", "hosts", "ports"}
 _GUIDES = "{AGENTS,CLAUDE,CONTRIBUTING}.* /{Makefile,justfile,tox.ini,noxfile.py}"
-_INSTRUCTIONS = """Draft .peer.toml for this repository
+_INSTRUCTIONS = """Draft .peer.toml for this repository.
 
 Write the commands that set up and check a fresh checkout, following the project's CI and guides.
 Your result must be one TOML code block with these keys:
@@ -95,9 +101,16 @@ def ask_agent(peer: LocalPeer, repository: UserRepository, request: str, engine:
     options = TaskOptions(
         repo=repository.path, kind="report", uncommitted=True, private=True, engine=engine
     )
-    task = do(peer, request, method=AGENT, options=options, priority=0, wait=_TIMEOUT_S)
+    task = do(peer, request, method=AGENT, options=options, priority=0)
+    try:
+        task = wait_for_task(peer, task.id, _TIMEOUT_S)
+    finally:
+        if task.state != "done":  # Nobody would read a later reply.
+            with suppress(SomaError):
+                submit_command(peer, peer.home[TaskStore].get(task.id), "cancel")
     if task.state != "done":
-        raise SomaError("the agent has written no draft", f"see `peer task show {task.id[:8]}`")
+        reason = one_line(task.question or task.reason or task.state, 300)
+        raise SomaError(f"no draft was written: {reason}", REMEDY)
     return task.result or ""
 
 

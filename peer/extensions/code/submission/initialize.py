@@ -14,7 +14,7 @@ from typing import Literal
 
 import tomlkit
 
-from peer.extensions.code.submission.drafting import apply_reply, ask_agent, build_request
+from peer.extensions.code.submission.drafting import REMEDY, apply_reply, ask_agent, build_request
 from peer.extensions.code.submission.trial import Trial, try_config
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.repository.config_rules import CONFIG_FILE
@@ -33,9 +33,9 @@ from soma_protocol.records import record, replace
 
 MAX_DRAFTS = 3
 _HEADER = """\
-# How tasks set up and check this repository. They use the committed version;
-# `peer task init` tries this one. Once the file is committed, a task for
-# another user's peer sends the repository's history without --repo.
+# How tasks set up and check this repository. Commit it to apply it.
+# With this file committed, `peer do --on` or `--squad` needs no --repo
+# to send the repository's history, also to another user's machine.
 """
 _COMMANDS = """
 # Installs the dependencies in a fresh checkout.
@@ -108,7 +108,7 @@ class Initializer:
         Raises:
             SomaError: The agent has not delivered a valid draft.
         """
-        best, problem = None, ""
+        best, problem, initial = None, "", current.trial.outcome
         for number in range(1, MAX_DRAFTS + 1):
             self._log(f"--- an agent is writing draft {number} of at most {MAX_DRAFTS}")
             request = build_request(self._repository, current.config, current.trial, problem)
@@ -126,7 +126,9 @@ class Initializer:
             if current.trial.outcome == "passed" or not current.trial.sandbox:
                 break  # If nothing ran, only the user can help.
         if best is None:
-            raise SomaError(f"the agent's draft is invalid: {problem}", "try another --engine")
+            raise SomaError(f"no reply was a valid draft ({problem})", REMEDY)
+        if (initial, best.trial.outcome) == ("passed", "builds_only"):
+            raise SomaError("the draft tests less than the present commands", "keep those")
         return best
 
     def save(self, result: Initialization) -> Initialization:

@@ -106,7 +106,7 @@ class CoverageProbe:
     def _recall_or_measure(self, part: Part) -> Coverage:
         memo = Path(self._directory, f"{compute_digest(self._commands, str(part))}.covered")
         with suppress(OSError):
-            if self._inherits_coverage(memo.read_text(encoding="ascii")):
+            if self._inherits_coverage(part, memo.read_text(encoding="ascii")):
                 return "checked"
         self._log(f"--- breaking the {part} to see whether the check notices")
         paths = sorted(self.parts.code.get(part, ()), key=lambda path: path.count("/"))
@@ -118,14 +118,19 @@ class CoverageProbe:
                 write_private(str(memo), self._git.resolve_tree(self._tree.name).encode())
         return coverage
 
-    def _inherits_coverage(self, tree: str) -> bool:
+    def _inherits_coverage(self, part: Part, tree: str) -> bool:
         """Return whether a tree is an ancestor's, and its settings and test files still exist."""
         history = self._git.run(
             "log", f"-{_MAX_REMEMBERED_COMMITS}", "--format=%T", self._tree.name
         )
-        return tree in history.split() and not any(
+        if tree not in history.split():
+            return False
+        changed = Tree(self._git, tree).list_differences(self._tree)
+        if part not in self.parts.tested and {*self.parts.select(changed)} - {part}:
+            return False  # Only other code reaches it, which may no longer do so.
+        return not any(
             self.parts.is_setting(path) or (classify_name(path) and path not in self._tree.entries)
-            for path in Tree(self._git, tree).list_differences(self._tree)
+            for path in changed
         )
 
     def _run_mutants(self, part: Part, texts: Mapping[str, str]) -> Coverage:
@@ -138,15 +143,15 @@ class CoverageProbe:
             control = insert_failures(part.language, texts, is_enabled=False)
             if self._run(control) == "passed":
                 outcome = self._run(broken)
-                if outcome != "passed":
+                if outcome == "failed":
                     return "checked"
         if self._run(dict.fromkeys(texts, SYNTAX_ERROR)) == "passed":
             return "unchecked"
         # Without a break that gets as far as the tests, the only evidence is that they have run.
-        is_inconclusive = not broken or (outcome == "failed" and self._tests_passed)
+        is_inconclusive = self._tests_passed and (outcome != "passed" or not broken)
         return "checked" if is_inconclusive and self.parts.has_all_tests(part) else "builds_only"
 
-    def _run(self, texts: Mapping[str, str]) -> Literal["passed", "failed", "executed"]:
+    def _run(self, texts: Mapping[str, str]) -> Literal["passed", "failed", "executed", "setup"]:
         """Run the check with other files; `executed` means that it failed by running a break."""
         if not texts:
             return "passed"
@@ -163,7 +168,9 @@ class CoverageProbe:
         result = self._run_checks(commit, log=watch_output, repeat=False)
         if not result.status:
             return "passed"
-        return "executed" if has_marker and not result.is_setup else "failed"
+        if result.is_setup:
+            return "setup"
+        return "executed" if has_marker else "failed"
 
 
 def list_gaps(probes: Sequence[CoverageProbe], parts: Sequence[Part]) -> list[Omission]:

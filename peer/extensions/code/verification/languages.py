@@ -26,7 +26,7 @@ class Language(NamedTuple):
         suffixes: The suffixes of its source files.
         manifests: The patterns of the files that make a directory one of its packages.
         position: A regular expression for the text after which `statement` is inserted.
-        statement: Fails if `$on` is 1, and does nothing if that is 0.
+        statement: Fails if `$on` is 1, and does nothing if that is 0. It can name groups.
     """
 
     name: str
@@ -36,8 +36,11 @@ class Language(NamedTuple):
     statement: str = ""
 
 
-_C_FUNCTION = r"^[ \t]*(?!else|new|switch|.*\b(record|class|constexpr)\b)\w[^=;(\n]* \*?[\w:]+\("
-_C_BODY = r"[^;{}]{0,400}\)[\w ,]*\s?\s*\{$(?!\s*(super|this)\()"
+_C_FUNCTION = (
+    r"^(?=.{0,200}$)[ \t]*+(?!else|new|switch|.*\b(record|class|constexpr)\b)"
+    r"\w[^=;(\n]*\s\*?(?!switch)[\w:]++ ?\([^;{}]{0,400}\)[\w ,]{0,80}+\s{0,40}+\{$"
+    r"(?!\s*+(super|this)\()"
+)
 LANGUAGES = (
     Language(
         "Python",
@@ -66,35 +69,35 @@ LANGUAGES = (
         "Rust",
         "rs",
         "Cargo.toml",
-        r"^ *(pub\S* )?(async )?fn [^;{]{0,400}\{",
-        'assert!($on == 0, "{}", 7919 * 7907);',
+        r"^( *+)(pub\S* )?(async )?fn [^;{]{0,400}\{(?!\})",
+        r'\n\1    assert!(line!() > $on << 30, "{}", 7919 * 7907);',
     ),
     Language(
         "Java",
         "java",
         "pom.xml build.gradle{,.kts}",
-        _C_FUNCTION + _C_BODY,
+        _C_FUNCTION,
         'if ($on > 0) { throw new AssertionError("" + 7919 * 7907); }',
     ),
     Language(
         "Kotlin",
         "kt",
         "pom.xml build.gradle{,.kts}",
-        r"\bfun [^=\n]*\)[^=\n]*\{$",
+        r"\bfun (?!interface)[^=\n]{0,300}\{$",
         "kotlin.check($on == 0) { 7919 * 7907 }",
     ),
     Language(
         "C#",
         "cs",
         "*.csproj",
-        _C_FUNCTION + _C_BODY,
+        _C_FUNCTION,
         "int.Parse(7919 * 7907 + new string('x', $on));",
     ),
     Language(
         "C",
         "c h cc cpp cxx hpp",
         "/CMakeLists.txt /meson.build configure.ac",
-        _C_FUNCTION + _C_BODY,
+        _C_FUNCTION,
         "if ($on) { __builtin_trap(); }",
     ),
     Language(
@@ -105,14 +108,14 @@ LANGUAGES = (
         "php",
         "composer.json",
         r"\bfunction \w+\([^;{]{0,400}\{$",
-        r"if (time() * $on) { throw new \Error((string) (7919 * 7907)); }",
+        r"if (time() * $on) { throw new \\Error((string) (7919 * 7907)); }",
     ),
     Language("Shell", "sh bash", "", r"\A(#.*\n)*", '[ "$(($on * $$))" = 0 ] || exit 1\n'),
     Language("Swift", "swift", "Package.swift"),
     Language("Dart", "dart", "pubspec.yaml"),
     Language("Elixir", "ex exs", "mix.exs"),
     Language("Scala", "scala", "build.sbt"),
-    Language("other", "zig hs ml clj erl lua pl pm jl R tf", "build.zig *.cabal"),
+    Language("other", "zig fs m mm groovy hs ml clj erl lua pl pm jl R tf", "build.zig *.cabal"),
 )
 _BY_SUFFIX = {suffix: language for language in LANGUAGES for suffix in language.suffixes.split()}
 
@@ -137,10 +140,10 @@ def insert_failures(
     if language.name == "Python":  # Installing a package often imports it, which is not a test.
         broken = {path: _break_functions(text, statement.strip()) for path, text in texts.items()}
     if broken == texts:
-        position = re.compile(language.position, re.MULTILINE)
+        position = re.compile(language.position.replace("{$", r"{(?=\r?$)"), re.MULTILINE)
         count = int(language.position.endswith(r"\Z"))  # A module needs to fail only once.
         for path, text in texts.items():
-            broken[path] = position.sub(lambda match: match[0] + statement, text, count)
+            broken[path] = position.sub(rf"\g<0>{statement}", text, count)
     return {path: text for path, text in broken.items() if text != texts[path]}
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import posixpath
 from collections.abc import Iterable
+from pathlib import PurePosixPath
 from typing import NamedTuple
 
 from peer.extensions.code.git.patches import escape_bytes
@@ -34,11 +35,16 @@ class Part(NamedTuple):
         return f"{self.language.name} code in {escape_bytes(self.directory) or '.'}/"
 
 
+def _is_auxiliary(directory: str) -> bool:
+    return any(map(AUXILIARY.fullmatch, directory.split("/")))
+
+
 class PartIndex:
     """The parts of a tree.
 
     Attributes:
         code: The source files of each part.
+        tested: The parts that have test files.
     """
 
     def __init__(self, tree: Tree, commands: str) -> None:
@@ -46,13 +52,13 @@ class PartIndex:
         self._scripts = scripts.roles.keys() - scripts.uncertain_scripts
         self._manifests = [path for path in tree.entries if match_path(path, MANIFESTS)]
         self._packages = set(map(posixpath.dirname, self._manifests))
-        self._tested: set[Part] = set()
+        self.tested: set[Part] = set()
         self.code: dict[Part, list[str]] = {}
         for path, entry in tree.entries.items():
             if (language := find_language(path)) and entry.mode.startswith("100"):
                 part = Part(self._find_directory(path), language)
                 if classify_name(path) == "test":
-                    self._tested.add(part)
+                    self.tested.add(part)
                 elif not self.is_setting(path):
                     self.code.setdefault(part, []).append(path)
 
@@ -62,21 +68,37 @@ class PartIndex:
         return role != "test" and bool(role or path in self._scripts or match_path(path, _NOT_CODE))
 
     def select(self, paths: Iterable[str]) -> list[Part]:
-        """Return the parts of some paths. Data files count for a package's largest part."""
-        parts = []
-        for path in paths:
-            directory, language = self._find_directory(path), find_language(path)
-            if language and Part(directory, language) in self.code:
-                parts.append(Part(directory, language))
-            elif directory and directory in self._packages and not match_path(path, _PROSE):
-                parts += self._find_largest(p for p in self.code if p.directory == directory)
-        return list(dict.fromkeys(parts))
+        """Return the parts of some paths, once each."""
+        return list(dict.fromkeys(part for path in paths for part in self._find_part(path)))
+
+    def list_unassigned(self, paths: Iterable[str]) -> list[str]:
+        """Return the paths that are in no part, except for prose and the top package's tests."""
+        return [
+            path
+            for path in paths
+            if self.code and not (self._find_part(path) or match_path(path, _PROSE))
+            if classify_name(path) != "test" or self._find_directory(path)
+        ]
+
+    def _find_part(self, path: str) -> list[Part]:
+        """Return a path's part, if any. Manifests and data count for the largest one they serve."""
+        directory, language = self._find_directory(path), find_language(path)
+        if language and Part(directory, language) in self.code:
+            return [Part(directory, language)]
+        if match_path(path, MANIFESTS):
+            return self._find_largest(
+                part
+                for part in self.code
+                if part.language.manifests and match_path(path, part.language.manifests)
+                if PurePosixPath(part.directory).is_relative_to(directory)
+            )
+        if not directory or _is_auxiliary(directory) or match_path(path, _PROSE):
+            return []
+        return self._find_largest(part for part in self.code if part.directory == directory)
 
     def list_main_parts(self) -> list[Part]:
         """Return the parts that have a manifest, and the largest one, unless they are auxiliary."""
-        parts = [
-            part for part in self.code if not any(map(AUXILIARY.fullmatch, part[0].split("/")))
-        ]
+        parts = [part for part in self.code if not _is_auxiliary(part.directory)]
         declared = {
             Part(posixpath.dirname(path), language)
             for path in self._manifests
@@ -87,7 +109,7 @@ class PartIndex:
 
     def has_all_tests(self, part: Part) -> bool:
         """Return whether no other part has tests, so that any tests that ran are this part's."""
-        return self._tested & {part, *self.list_main_parts()} == {part}
+        return self.tested & {part, *self.list_main_parts()} == {part}
 
     def _find_largest(self, parts: Iterable[Part]) -> list[Part]:
         return sorted(parts, key=lambda part: len(self.code[part]))[-1:]

@@ -21,11 +21,14 @@ _WORKFLOW = (
 _TRIGGERS = {"push", "pull_request", "pull_request_target", "merge_group", "workflow_call"}
 # These steps only prepare the machine or move files, so they say nothing about the code.
 _PREPARATION = re.compile(
-    r"(echo|export|set|source|mkdir|cp|mv|rm|ls|cat|fi|done|else|exit|corepack)\b|[#.}](?!/)"
-    r"|(\S+ ){1,3}(install|sync|venv|--version)( |$)|(p?npm (ci|i)\b|yarn( --|$))"
+    r"(echo|export|set|source|mkdir|cp|mv|rm|ls|cat|fi|done|else|exit|corepack|[.}])( |$)|#"
+    r"|(?!\S*(mvn|make|gradle))(\S+ ){1,3}(install|sync|venv|--version)( |$)"
+    r"|(p?npm (ci|i)\b|yarn( --|$))"
     r"|[\w-]+/\S*(checkout|setup|cache|artifact|toolchain|install)\S*@"
 )
-_LAUNCHER = re.compile(r"run|exec|npx|uv|poetry|python[\d.]*|-I?m|-[qv]+|--(quiet|verbose)?")
+_RELEASE_CONDITION = re.compile(r"^[^!|]*(refs/tags|releases?_created)[^!|]*$")
+_COMMAND = re.compile(r"""(?:"[^"\n]*"|'[^'\n]*'|(?<!&)&(?!&)|[^;&\n])+""")
+_LAUNCHER = re.compile(r"run|exec|--yes|npx|uv|poetry|python[\d.]*|-I?m|-[qv]+|--(quiet|verbose)?")
 
 
 def list_workflows(project: Project) -> list[str]:
@@ -48,8 +51,7 @@ def list_skipped_steps(project: Project, commands: str) -> list[Omission]:
         if not steps:
             omissions[path] = Omission("ci_step", path, "its CI steps cannot be read")
         for directory, command in steps if _runs_on_changes(workflow) else ():
-            words = _split_words(command)
-            is_run = any(directory == place and words <= others for place, others in own)
+            is_run = (directory, _split_words(command)) in own
             if not (is_run or _PREPARATION.match(command)):
                 subject = one_line(f"cd {directory} && {command}" if directory else command, 200)
                 omissions[subject] = Omission("ci_step", subject, "in CI, but not in the check")
@@ -70,6 +72,8 @@ def _find_steps(node: object, directory: str, seen: set[int]) -> Iterator[tuple[
         return
     seen.add(id(node))
     fields = read_object(node)
+    if any(_RELEASE_CONDITION.search(text) for text in list_strings(fields.get("if"))):
+        return
     for settings in (read_object(fields, "defaults", "run"), fields):
         directory = "".join(list_strings(settings.get("working-directory"))) or directory
     for key in ("run", "script", "command", "commands"):
@@ -83,7 +87,7 @@ def _find_steps(node: object, directory: str, seen: set[int]) -> Iterator[tuple[
 def _split_commands(script: str, start: str) -> Iterator[tuple[str, str]]:
     """Yield the directory and the text of each command in a shell script."""
     directory = start
-    for piece in map(str.strip, re.split(r"&&|\n", script.replace("\\\n", " "))):
+    for piece in map(str.strip, _COMMAND.findall(script.replace("\\\n", " "))):
         command = piece.lstrip("( ")
         ends_subshell = command.count(")") > command.count("(")
         if command.startswith("cd "):

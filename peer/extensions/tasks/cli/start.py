@@ -290,7 +290,7 @@ def _offer_repair(peer: LocalPeer, status: StartStatus) -> TaskSummary | None:
     task = peer.home[TaskStore].get(status.task)
     if status.stage != "baseline_failed":
         return None
-    question = f"The detected commands fail. {DRAFT_QUESTION}"
+    question = f"The detected commands fail.\n{DRAFT_QUESTION}"
     if can_draft(peer, task) and click.confirm(question, default=True, err=True):
         for hooks in list_hooks(ResultHooks):
             if hooks.draft_commands(peer, task):

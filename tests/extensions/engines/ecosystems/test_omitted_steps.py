@@ -30,6 +30,12 @@ def make_project(files: dict[str, str]) -> Project:
         (GITHUB, "steps: [uses: actions/checkout@v4, uses: a/lint@v1]", ["a/lint@v1"]),
         (GITHUB, "{on: {push: {tags: [v1]}}, steps: [run: npm publish]}", []),
         (GITHUB, "a: &a [*a, run: make]", [GITHUB]),
+        (
+            GITHUB,
+            "steps: [run: echo 'a; b'; .venv/bin/mypy, run: mvn install]",
+            [".venv/bin/mypy", "mvn install"],
+        ),
+        (GITHUB, "steps: [run: npm]", ["npm"]),
         (GITHUB, "{", [GITHUB]),
         (".gitlab-ci.yml", "lint: {script: [./lint.sh]}", ["./lint.sh"]),
         ("Jenkinsfile", "pipeline {}", ["Jenkinsfile"]),
