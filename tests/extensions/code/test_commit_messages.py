@@ -213,6 +213,13 @@ def test_pre_commit_hook_stops_a_merge_until_it_is_skipped_or_satisfied(
     assert merge_and_list_omissions(shop, *options) == ["pre-commit hook"]
 
 
+def test_refusal_counts_although_the_hook_fails_with_nothing_staged(shop: RepositoryPeer) -> None:
+    """MORN-40."""
+    run_task(shop, propose("Subject", "echo MARKER > price.txt"))
+    write_hook(shop, f"git diff --cached | grep -q . && {SCANNER}", ".git/hooks/pre-commit")
+    shop.cli("task", "merge", "--as", "core", code=1)
+
+
 def test_result_cannot_replace_the_pre_commit_hook_that_judges_it(shop: RepositoryPeer) -> None:
     """MORN-40."""
     write_hook(shop, SCANNER, "tools/pre-commit")
