@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import os
 import shutil
-import sys
 from pathlib import Path
 
 import pytest
@@ -39,8 +37,8 @@ def _commit_all(path: Path) -> None:
     run_git(path, "commit", "-qm", "start", "--allow-empty")
 
 
-def _list_warnings(path: Path, check: str = "", *, is_remote: bool = False) -> list[str]:
-    return list_checkout_warnings(UserRepository(str(path)), check, is_remote=is_remote)
+def _list_warnings(path: Path, *, is_remote: bool = False) -> list[str]:
+    return list_checkout_warnings(UserRepository(str(path)), is_remote=is_remote)
 
 
 def _commit_config(repository: Path, text: str) -> None:
@@ -53,7 +51,7 @@ def test_ordinary_repository_has_no_warnings(repository: Path) -> None:
     (repository / ".gitattributes").write_text("*.py text -filter\n")
     (repository / "drafts").mkdir()
     (repository / "drafts/note").touch()
-    assert _list_warnings(repository, "make test") == []
+    assert _list_warnings(repository) == []
 
 
 def test_nested_repository_is_named_until_it_becomes_a_submodule(repository: Path) -> None:
@@ -127,67 +125,10 @@ def test_filtered_files_are_named_without_running_the_filter(repository: Path) -
     marker = repository.parent / "ran"
     for setting in ("filter.other.clean", "filter.git-crypt.clean", "core.fsmonitor"):
         run_git(repository, "config", setting, f"touch {marker}")
-    unfiltered, encrypted = _list_warnings(repository, "make test")
+    unfiltered, encrypted = _list_warnings(repository)
     assert "prices.csv" in unfiltered
     assert "secret.key" in encrypted
     assert not marker.exists()
-
-
-def test_ignored_dependencies_are_named_if_a_check_may_need_them(repository: Path) -> None:
-    (repository / ".gitignore").write_text("node_modules/\nbuild/\n")
-    for name in ("src/node_modules", "build", ".venv"):
-        (repository / name).mkdir()
-        (repository / name / "tool").touch()
-    (repository / ".venv/.gitignore").write_text("*\n")
-    [warning] = _list_warnings(repository, "npm test")
-    assert "src/node_modules" in warning
-    assert warning.count(".venv") == 1
-    assert "build" not in warning
-    assert _list_warnings(repository) == []
-    assert _list_warnings(repository, "npm ci && npm test") == []
-    _commit_config(repository, 'check = "npm test"\n')
-    assert _list_warnings(repository) == [warning]
-    _commit_config(repository, 'setup = "make dependencies"\ncheck = "npm test"\n')
-    assert _list_warnings(repository) == []
-
-
-@pytest.mark.parametrize(
-    ("script", "state"), [("sh node_modules/tester", "needs_input"), ("sh test.sh", "done")]
-)
-def test_no_agent_starts_if_the_failing_check_uses_an_ignored_directory(
-    shop: RepositoryPeer, script: str, state: str
-) -> None:
-    """REPO-8: a check that fails for another reason is what the agent has to fix."""
-    shop.commit_files({".gitignore": "node_modules/\n", "check.sh": script})
-    (shop.repo / "node_modules").mkdir()
-    (shop.repo / "node_modules/tester").write_text("true\n")
-    task = shop.add_task(check="sh check.sh || exit 1")
-    shop.run_until_idle("echo right > price.txt; echo ok")
-    assert shop.reload(task).state == state
-    assert shop.prompts.exists() == (state == "done")
-
-
-@pytest.mark.parametrize(
-    ("name", "template"),
-    [("shop.pth", "{}/src\n"), ("__editable___shop_finder.py", "MAPPING = {{'shop': '{}/src'}}\n")],
-)
-def test_editable_install_of_the_checkout_is_named(
-    repository: Path, monkeypatch: pytest.MonkeyPatch, name: str, template: str
-) -> None:
-    environment = repository.parent / "environment"
-    packages = environment / "lib/python3.11/site-packages"
-    packages.mkdir(parents=True)
-    (environment / "bin").mkdir()
-    (environment / "bin/python3").symlink_to(sys.executable)
-    monkeypatch.setenv("PATH", str(environment / "bin"), prepend=os.pathsep)
-    (packages / name).write_text(template.format(f"{repository}-other"))
-    assert _list_warnings(repository, "make test") == []
-    (packages / name).write_text(template.format(repository))
-    [warning] = _list_warnings(repository, "make test")
-    assert name in warning
-    assert _list_warnings(repository, "make test", is_remote=True) == []
-    _commit_config(repository, 'setup = "uv sync"\n')
-    assert _list_warnings(repository, "make test") == []
 
 
 def test_do_warns_and_show_keeps_the_lines_of_check_output(shop: RepositoryPeer) -> None:

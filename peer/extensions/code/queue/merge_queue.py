@@ -51,7 +51,6 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueSto
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.worker_files import name_merge_lock
-from peer.extensions.tasks.submission.checkout_warnings import list_missing_dependencies
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.tasks.transfer import artifacts
 from peer.extensions.tasks.transfer.commit_transfer import CommitsMissingError
@@ -368,14 +367,8 @@ class _Step:
             # The tip has the task's predecessors, which may have added the program.
             result = self._run_checks(queue, queue.state.tip, self.task)
         failure = ""
-        if result.is_task_check and result.status:
-            if missing := list_missing_dependencies(queue.path, command, queue.state.config):
-                failure = (
-                    f"the check failed without the ignored directory {format_paths(missing)},"
-                    " which `setup` in .peer.toml must install"
-                )
-            elif result.status in baselines.CANNOT_RUN_STATUSES:
-                failure = result.describe()
+        if result.is_task_check and result.status in baselines.CANNOT_RUN_STATUSES:
+            failure = result.describe()
         with peer.home.transaction():
             merge_state.record_task_baseline(
                 peer, queue, self.task, failure, project(CheckSummary, result)

@@ -1,7 +1,7 @@
 """Predict what works in the user's checkout but not in a task's, which is a clone of one commit.
 
-Nothing that the repository names is run: git only lists paths, and Python environments are read as
-text. Submodules and LFS files are looked up as they will be for the task, by `locate_content`.
+Nothing that the repository names is run: git only lists paths. Submodules and LFS files are looked
+up as they will be for the task, by `locate_content`.
 The submitter is also told which parts of `.peer.toml` will not take effect, or need an approval.
 """
 
@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 import posixpath
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -45,17 +45,13 @@ from peer.extensions.tasks.tool_servers.offers import (
     list_needed_keys,
     select_equipped_members,
 )
-from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count
-from peer.kernel.platform.encoding import decode_losslessly
-from peer.kernel.platform.programs import find_program
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol.errors import SomaError, UsageError
 
 _MAX_NAMED_PATHS = 3
 _MAX_PATH_CHARS = 100
-_MAX_LINK_FILE_BYTES = 64 * 1024
 _MISSING_SUBMODULES = (
     "these submodules are empty in the task's checkout, because this machine lacks their commits"
     " (`git submodule update --init --recursive` fetches them)"
@@ -76,40 +72,23 @@ _UNCOMMITTED_ATTRIBUTES = (
 )
 _ENCRYPTED_FILES = "git-crypt files are encrypted and read-only in the task's checkout"
 _UNFILTERED_FILES = "files with a git filter are unfiltered and read-only in the task's checkout"
-_IGNORED_DIRECTORIES = (
-    "these ignored directories are missing from the task's checkout; if the check needs them,"
-    " install them with `setup` in .peer.toml"
-)
-_EDITABLE_INSTALL = (
-    "the check may import your checkout instead of the task's code; create a virtual environment"
-    " with `setup` in .peer.toml to bypass this editable install"
-)
 # A problem does not arise if the repository's setup contains this command.
 _FETCH_COMMANDS = {
     _MISSING_SUBMODULES: "submodule update",
     _MISSING_LFS_FILES: "lfs pull",
 }
-_DEPENDENCY_DIRECTORY = re.compile(
-    r"(?:.*?/)??(?:node_modules|\.?venv|vendor|bower_components|Pods|__pypackages__)(?=/|$)"
-)
-_INSTALL_COMMAND = re.compile(r"\b(?:install|npm ci|uv (?:run|sync)|go mod vendor)\b")
-_COMMAND_WORD = re.compile(r"[^\s;&|()'\"]+")
 _PATH_WORD = re.compile(r"[\w~./-]+")
-_SITE_DIRECTORIES = ("lib/python*/site-packages", "lib/python*/dist-packages", "Lib/site-packages")
-# The files in which an editable install records the location of its source code.
-_LINK_FILES = ("*.pth", "*.egg-link", "__editable__*.py", "_editable_impl_*.py")
 
 _Problem = tuple[str, str]  # A description, and a path to which it applies.
 
 
 def list_checkout_warnings(
-    repository: UserRepository, check: str, *, is_remote: bool, start: str = ""
+    repository: UserRepository, *, is_remote: bool, start: str = ""
 ) -> list[str]:
     """Return one warning for each part of the user's checkout that a task cannot use.
 
     Args:
         repository: The user's repository.
-        check: The task's own check command, or an empty string.
         is_remote: Whether the task is for another peer.
         start: The commit at which the task starts, if that is not HEAD.
 
@@ -126,15 +105,6 @@ def list_checkout_warnings(
             problems += _find_remote_gaps(content)
         problems += [(_NESTED_REPOSITORIES, path) for path in _list_nested(repository)]
         problems += _find_filtered_files(git)
-        commands = f"{config.check}\n{check}".strip()
-        # A setup command is expected to install the dependencies and the project itself.
-        if commands and not config.setup:
-            if not _INSTALL_COMMAND.search(commands):
-                directories = _list_ignored_dependencies(repository, config)
-                problems += [(_IGNORED_DIRECTORIES, path) for path in directories]
-            if not is_remote:
-                link_files = _find_editable_installs(top, commands)
-                problems += [(_EDITABLE_INSTALL, name) for name in link_files]
     except SomaError:
         return []  # Submitting the task reports an unusable repository.
     paths_by_problem: dict[str, list[str]] = {}
@@ -163,37 +133,6 @@ def list_local_only_paths(repository: str, *, send_copies: bool) -> list[str]:
     return [path for _, path in gaps] + [
         path for path in copies if os.path.lexists(os.path.join(top, path))
     ]
-
-
-def list_missing_dependencies(repository: str, check: str, config: RepositoryConfig) -> list[str]:
-    """Return the user's ignored dependency directories that a check uses but does not install.
-
-    A check uses a directory if its command, or a committed script in that command, names it.
-
-    Args:
-        repository: A directory in the user's repository, or "" if it is on another machine.
-        check: A task's check command.
-        config: The repository's `.peer.toml`.
-    """
-    if config.setup or not os.path.isdir(repository):
-        return []
-    try:
-        user = UserRepository(repository)
-        directories = _list_ignored_dependencies(user, config)
-    except SomaError:
-        return []
-    words = _COMMAND_WORD.findall(check) if directories else []
-    files = [user.git.query("cat-file", "blob", f"HEAD:{word}") for word in words]
-    # Tests and other source code mention such directories without needing them.
-    scripts = [
-        text
-        for word, text in zip(words, files, strict=True)
-        if word.endswith(".sh") or text.startswith("#!")
-    ]
-    text = "\n".join([check, *scripts])
-    if _INSTALL_COMMAND.search(text):
-        return []
-    return [directory for directory in dict.fromkeys(directories) if f"{directory}/" in text]
 
 
 def _open_top(repository: UserRepository) -> tuple[str, Git]:
@@ -259,38 +198,6 @@ def _find_filtered_files(git: Git) -> list[_Problem]:
         for path, name in zip(paths, split_paths(attributes)[2::3], strict=True)
         if name != "lfs"
     ]
-
-
-def _list_ignored_dependencies(repository: UserRepository, config: RepositoryConfig) -> list[str]:
-    paths = [path for path, state in repository.status.items() if state == "!!"]
-    directories = [match[0] for path in paths if (match := _DEPENDENCY_DIRECTORY.match(path))]
-    copied = {path.rstrip("/") for path in config.copy}
-    return [directory for directory in directories if directory not in copied]
-
-
-def _find_editable_installs(top: str, check: str) -> list[str]:
-    """Return the names of the files that make the check's Python import from `top`."""
-    source = Path(top).resolve()
-    names = []
-    for link_file in _list_link_files(check):
-        with suppress(OSError, ValueError), link_file.open("rb") as file:
-            text = decode_losslessly(file.read(_MAX_LINK_FILE_BYTES))
-            # A path is either a whole line or a string literal.
-            paths = [path for path in re.split(r"""['"\r\n]""", text) if os.path.isabs(path)]
-            if any(Path(os.path.realpath(path)).is_relative_to(source) for path in paths):
-                names.append(link_file.name)
-    return names
-
-
-def _list_link_files(check: str) -> Iterator[Path]:
-    """Yield the possible link files of the Python environments that a check command may use."""
-    words = ["python", "python3", *_COMMAND_WORD.findall(check)]
-    programs = [program for word in words if (program := find_program(os.path.expanduser(word)))]
-    prefixes = [Path(program).parent.parent for program in programs]
-    for prefix in dict.fromkeys([*prefixes, Path(os.path.expanduser("~/.local"))]):
-        for pattern in (f"{site}/{name}" for site in _SITE_DIRECTORIES for name in _LINK_FILES):
-            with suppress(OSError):
-                yield from filter(os.path.isfile, prefix.glob(pattern))
 
 
 def _format_paths(paths: Iterable[str]) -> str:

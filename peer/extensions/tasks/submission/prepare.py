@@ -535,9 +535,7 @@ def _list_repository_warnings(task: NewTask, prepared: PreparedTasks) -> list[st
     warnings = []
     # A tool's server runs outside its agent's sandbox, so it does not examine that agent's files.
     if prepared.channel in SHELL_CHANNELS:
-        warnings += list_checkout_warnings(
-            repository, options.check, is_remote=options.is_remote, start=start
-        )
+        warnings += list_checkout_warnings(repository, is_remote=options.is_remote, start=start)
         warnings += list_config_warnings(repository, options, start)
         given = [path for other in prepared.tasks.values() for path in other.files]
         given += [prepared.plan.path] if prepared.plan else []
