@@ -127,7 +127,6 @@ def test_red_baseline_never_permits_sleep(network: Network, stage: str) -> None:
     [
         (FAILED, "tests"),
         (CheckSummary(status=1, refusals=(REFUSAL,)), "refusal"),
-        (CheckSummary(status=5, output="no tests ran in 0.01s"), "detection"),
         (CheckSummary(status=124), "timeout"),
     ],
 )
@@ -139,7 +138,9 @@ def test_repair_is_suggested_only_for_failed_tests(
     task = submit(network, check="pytest", detected=("pip",))
     run_baseline(network, check)
     assert classify_failure(core, homes.get_task(core, task.id)) == cause
-    assert ("--repair" in assess_start(core).remedy.splitlines()[0]) == (cause == "tests")
+    draft, remedy, *_ = assess_start(core).remedy.splitlines()
+    assert "--draft" in draft
+    assert ("--repair" in remedy) == (cause == "tests")
 
 
 @pytest.mark.extensions("code")

@@ -1,12 +1,12 @@
 """Explain a failed baseline, and find the task that repairs it.
 
 An agent can change only files. A repair is therefore suggested only if the repository's check has
-run and failed, and not if the commands, the machine or the sandbox are at fault.
+run and failed, and not if the machine or the sandbox is at fault. Detected commands may be wrong,
+so a draft is suggested before it.
 """
 
 from __future__ import annotations
 
-import re
 from typing import Literal
 
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
@@ -15,16 +15,10 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import CheckSummary
 from peer.kernel.base.local_peer import LocalPeer
 
-Cause = Literal["tests", "setup", "refusal", "program", "timeout", "detection", "task_check"]
+Cause = Literal["tests", "setup", "refusal", "program", "timeout", "task_check"]
 
 CANNOT_RUN_STATUSES = (126, 127)  # From a shell: the program is not executable, or not found.
 TIMEOUT_STATUS = 124  # As reported by timeout(1).
-# Test runners print these if the project does not use them.
-_WRONG_RUNNER = re.compile(
-    r"no tests ran|Ran 0 tests|No tests (were )?found|no test specified|Missing script"
-    r"|No module named '?pytest|Failed to spawn|command not found|Don't know how to build task",
-    re.IGNORECASE,
-)
 DRAFT_HINT = "have an agent draft .peer.toml with `peer task init --draft`"
 DRAFT_QUESTION = "Have an agent draft .peer.toml from your workflows and guides?"
 MISSING_FILE_HINT = "if the check needs an uncommitted file, commit it or use `copy` in .peer.toml"
@@ -36,7 +30,6 @@ _REMEDIES: dict[Cause, str] = {
     "refusal": f"once the command has the access that it needs, {_REBASE}",
     "program": f"install the program on {{machine}} or commit another check, then {_REBASE}",
     "timeout": f"commit a higher `timeout` or a faster command in .peer.toml, then {_REBASE}",
-    "detection": f"commit a check that runs this project's tests, then {_REBASE}",
     "task_check": f"commit the files that its own check needs, then {_REBASE}",
 }
 
@@ -57,7 +50,6 @@ def classify_failure(peer: LocalPeer, task: Task) -> Cause:
         "timeout": check.status == TIMEOUT_STATUS,
         "setup": check.is_setup,
         "program": check.status in CANNOT_RUN_STATUSES,
-        "detection": state.config.detected and _WRONG_RUNNER.search(check.output),
     }
     return next((cause for cause, applies in causes.items() if applies), "tests")
 
