@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from peer.extensions.engines.git.command import SUBMODULE_MODE, Git, GitError, split_paths
-from peer.extensions.tasks.git.objects import list_tree
+from peer.extensions.tasks.git.objects import list_tree, read_blobs
 from peer.extensions.tasks.git.read_only import REGULAR_FILE_MODES, read_filters
 from soma_protocol.records import record, replace
 
@@ -182,18 +182,11 @@ def _limit_content(content: LocalContent, free_bytes: int) -> tuple[LocalContent
 
 def _read_pointers(git: Git, commit: str, candidates: list[TreeEntry]) -> list[LfsFile]:
     """Return the candidates that hold an LFS pointer and have the attribute `filter=lfs`."""
-    if not candidates:
-        return []
-    hashes = "".join(f"{entry.hash}\n" for entry in candidates)
-    output = git.run_binary("cat-file", "--batch=%(objectsize)", stdin=hashes)
+    contents = read_blobs(git, [entry.hash for entry in candidates])
     pointers = []
-    start = 0
-    for entry in candidates:
-        header_end = output.index(b"\n", start)
-        end = header_end + 1 + int(output[start:header_end])
-        if match := _POINTER_PATTERN.fullmatch(output[header_end + 1 : end].decode("latin-1")):
+    for entry, content in zip(candidates, contents, strict=True):
+        if match := _POINTER_PATTERN.fullmatch(content.decode("latin-1")):
             pointers.append(LfsFile(entry, match[1], int(match[2])))
-        start = end + 1
     if not pointers:
         return []
     filters = read_filters(git, commit, [file.entry.path for file in pointers])

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from peer.extensions.engines.git.command import LINK_MODE, SUBMODULE_MODE, Git
-from peer.extensions.tasks.git.objects import ListedFile, list_tree
+from peer.extensions.tasks.git.objects import ListedFile, list_tree, read_blobs
 from peer.kernel.platform.encoding import decode_losslessly
 
 LFS_POINTER = b"version https://git-lfs."
@@ -78,15 +78,7 @@ class CommitSource(Source):
 
     def read_files(self, files: Sequence[SourceFile]) -> list[bytes]:
         """Return the contents of files, with one run of git."""
-        request = "".join(f"{self.entries[file.path].object_id}\n" for file in files)
-        output = self._git.run_binary("cat-file", "--batch", stdin=request) if files else b""
-        contents = []
-        end = -1
-        for file in files:
-            start = output.find(b"\n", end + 1) + 1
-            end = start + file.size_bytes
-            contents.append(output[start:end])
-        return contents
+        return read_blobs(self._git, [self.entries[file.path].object_id for file in files])
 
     def is_unreachable(self, path: str, folder: str = "") -> bool:
         """Return whether a path is in a submodule, or is a link to nothing in the commit."""

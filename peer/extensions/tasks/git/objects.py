@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import io
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from peer.extensions.engines.git.command import SUBMODULE_MODE, Git, GitError, split_paths
@@ -85,3 +87,17 @@ def read_blob(git: Git, name: str, max_bytes: int) -> bytes:
         content = output.stdout
         git.facts.add("blob", name, output=content)
     return content
+
+
+def read_blobs(git: Git, hashes: Sequence[str]) -> list[bytes]:
+    """Return the contents of blobs with one run of git. The caller limits their sizes.
+
+    Raises:
+        GitError: The repository lacks one of them.
+    """
+    command = ("cat-file", "--batch=%(objectsize)")
+    output = io.BytesIO(git.run_binary(*command, stdin="\n".join(hashes)) if hashes else b"")
+    try:
+        return [output.read(int(output.readline()) + 1)[:-1] for _ in hashes]
+    except ValueError as error:
+        raise GitError("the repository lacks a file of the commit; fetch it again") from error

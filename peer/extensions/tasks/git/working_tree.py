@@ -8,7 +8,6 @@ index, branches and stash stay as they are. A snapshot is stored only in a mirro
 from __future__ import annotations
 
 import filecmp
-import io
 import os
 import shutil
 from collections.abc import Iterable, Iterator, Sequence
@@ -23,7 +22,7 @@ from peer.extensions.engines.git.command import (
     split_paths,
 )
 from peer.extensions.tasks.git.mirror import TaskMirror
-from peer.extensions.tasks.git.objects import Change, list_changes
+from peer.extensions.tasks.git.objects import Change, list_changes, read_blobs
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.read_only import read_filters
 from peer.extensions.tasks.git.user_repository import UserRepository, read_status
@@ -350,6 +349,5 @@ def _check_size(top: str, paths: Sequence[str]) -> None:
 
 def _read_contents(git: Git, changes: Sequence[Change]) -> dict[str, bytes]:
     files = [change for change in changes if change.new_mode not in ("000000", SUBMODULE_MODE)]
-    hashes = "".join(f"{file.new_hash}\n" for file in files)
-    output = io.BytesIO(git.run_binary("cat-file", "--batch=%(objectsize)", stdin=hashes))
-    return {file.path: output.read(int(output.readline()) + 1)[:-1] for file in files}
+    contents = read_blobs(git, [file.new_hash for file in files])
+    return {file.path: content for file, content in zip(files, contents, strict=True)}
