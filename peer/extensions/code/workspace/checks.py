@@ -49,6 +49,7 @@ from peer.extensions.tasks.workspace.runner import (
     CheckBlockedError,
     CommandRunner,
     Step,
+    StepResult,
 )
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
@@ -56,7 +57,7 @@ from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.storage.paths import make_private_folder, write_private
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HomeError, UsageError
-from soma_protocol.records import record, replace
+from soma_protocol.records import project, record, replace
 
 MAX_REMEMBERED_PASSES = 500  # Per repository.
 # A baseline also vouches for the machine, whose tools and services can change.
@@ -213,16 +214,7 @@ def run_directory_check(
     def run_once() -> CheckResult:
         with open_runner(peer, task, [task], RepositoryConfig(), log, should_stop) as (runner, _):
             end = runner.run_steps([Step(command)], directory, inputs=inputs)
-        return CheckResult(
-            end.status,
-            end.output,
-            command,
-            False,
-            runner.sandbox_mode,
-            True,
-            refusals=end.refusals,
-            limit=end.limit,
-        )
+        return _build_result(("", "", command), 2, end, runner.sandbox_mode)
 
     return _repeat_failure(run_once(), run_once, log)
 
@@ -340,16 +332,16 @@ def _run_in_checkout(
 
     target = SetupTarget(queue, checkout, commit, copies)
     end = run_with_setup(replace(runner, log=count_tests), target, steps, "share")
-    result = _build_result(
-        commands, positions[end.index], end.status, end.output, runner.sandbox_mode
-    )
-    return replace(result, refusals=end.refusals, limit=end.limit, tests_passed=max(counts))
+    result = _build_result(commands, positions[end.index], end, runner.sandbox_mode)
+    return replace(result, tests_passed=max(counts))
 
 
 def _build_result(
-    commands: Sequence[str], position: int, status: int, output: str, sandbox: str
+    commands: Sequence[str], position: int, end: StepResult, sandbox: str
 ) -> CheckResult:
-    return CheckResult(status, output, commands[position], position == 0, sandbox, position == 2)
+    """Return the result of setup (position 0), the repository's check (1) or the task's (2)."""
+    result = project(CheckResult, end, command=commands[position], sandbox=sandbox)
+    return replace(result, is_setup=position == 0, is_task_check=position == 2)
 
 
 def _locate_pass(
@@ -380,7 +372,7 @@ def _load_pass(path: Path, commands: Sequence[str], oldest_ms: int) -> CheckResu
         return None
     last = max(position for position, command in enumerate(commands) if command)
     sandbox, *fields = header.split(" ")
-    result = _build_result(commands, last, 0, output, sandbox)
+    result = _build_result(commands, last, StepResult(last, 0, output), sandbox)
     count = next((int(field) for field in fields if field.isdecimal()), 0)
     return replace(result, is_flaky="flaky" in fields, tests_passed=count)
 

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import TYPE_CHECKING, NamedTuple
 
+from peer.extensions.tasks.wire.tasks import FINISHED_STATES
 from peer.interfaces.formatting.output import ID_CHARS, dim, sanitize_line
 from peer.interfaces.formatting.terminal import display_width, pad_to_width
 from peer.kernel.base.text import format_usd
@@ -19,7 +20,6 @@ _OPTIONAL_COLUMNS = (2, 3, 5, 4)  # A narrow terminal loses them in this order.
 _MAX_CELL_COLUMNS = 12
 _MIN_TEXT_COLUMNS = 14
 _MAX_TEXT_CHARS = 500
-_ENDED_STATES = ("done", "failed", "cancelled")
 _GAP = "  "
 
 
@@ -87,13 +87,13 @@ def format_live_table(
 
 
 def _rank_task(live: LiveTask) -> tuple[bool, bool]:
-    return live.task.state != "running", live.task.state in _ENDED_STATES
+    return live.task.state != "running", live.task.state in FINISHED_STATES
 
 
 def _list_cells(live: LiveTask, now_ms: int) -> list[str]:
     task = live.task
     elapsed_s = max(now_ms // 1000 - int(datetime.fromisoformat(task.since).timestamp()), 0)
-    elapsed = "-" if task.state in _ENDED_STATES else _format_elapsed(elapsed_s)
+    elapsed = "-" if task.state in FINISHED_STATES else _format_elapsed(elapsed_s)
     cells = (task.id[:ID_CHARS], live.state, task.engine or "-", live.peer, elapsed, live.cost)
     return [_clip_text(sanitize_line(cell), _MAX_CELL_COLUMNS) for cell in cells]
 

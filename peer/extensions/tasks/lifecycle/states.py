@@ -15,15 +15,7 @@ ACTIVE_STATES: tuple[State, ...] = (
     "merging",
     "reviewing",
 )
-OPEN_STATES: tuple[State, ...] = (
-    *PENDING_STATES,
-    "submitted",
-    "running",
-    "needs_input",
-    "merging",
-    "reviewing",
-    "review",
-)
+OPEN_STATES: tuple[State, ...] = (*ACTIVE_STATES, "scheduled", "needs_input", "review")
 
 
 def is_unaccepted(task: Task) -> bool:

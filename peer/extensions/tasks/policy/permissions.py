@@ -72,7 +72,6 @@ from soma_protocol.records import replace
 def authorize_task(
     peer: LocalPeer,
     method: str,
-    text: str,
     parent: Task | None,
     options: TaskOptions = DEFAULT_TASK_OPTIONS,
     origin: TaskOrigin = USER_ORIGIN,
@@ -82,7 +81,6 @@ def authorize_task(
     Args:
         peer: The local peer.
         method: The method that will run the task.
-        text: The task description.
         parent: The task whose agent submits this one, or None for the user or another peer.
         options: The task options.
         origin: The task's origin.

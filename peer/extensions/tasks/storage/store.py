@@ -94,7 +94,6 @@ class TaskStore(TaskHistory):
         awaiting_approval: bool = False,
         cause: str | None = None,
         depth: int = 0,
-        assignee: str | None = LOCAL_WORKERS,
         name: str | None = None,
         plan: str | None = None,
     ) -> Task:
@@ -114,8 +113,6 @@ class TaskStore(TaskHistory):
             awaiting_approval: Whether it must wait for a steward's approval.
             cause: The id of the task or item that created it.
             depth: The length of that chain of causes.
-            assignee: The value of `Task.assignee`. It is ignored for a remote task, which starts
-                unassigned.
             name: Its name in its plan.
             plan: The id of the batch that it belongs to.
         """
@@ -138,7 +135,7 @@ class TaskStore(TaskHistory):
             cause,
             depth,
             now_ms,
-            UNASSIGNED if options.is_remote else assignee,
+            UNASSIGNED if options.is_remote else LOCAL_WORKERS,
             name,
             plan,
             encode_column(origin),

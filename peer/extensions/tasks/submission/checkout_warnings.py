@@ -10,11 +10,12 @@ from __future__ import annotations
 import os
 import posixpath
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
 from peer.extensions.engines.git.command import Git, GitError, join_paths, split_paths
+from peer.extensions.engines.omissions import format_omissions
 from peer.extensions.tasks.git.external_content import (
     MAX_LFS_BYTES,
     MAX_SENT_BYTES,
@@ -46,12 +47,11 @@ from peer.extensions.tasks.tool_servers.offers import (
     select_equipped_members,
 )
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_count
+from peer.kernel.base.text import format_count, truncate
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol.errors import SomaError, UsageError
 
-_MAX_NAMED_PATHS = 3
-_MAX_PATH_CHARS = 100
+_MAX_OMISSION_CHARS = 400
 _MISSING_SUBMODULES = (
     "these submodules are empty in the task's checkout, because this machine lacks their commits"
     " (`git submodule update --init --recursive` fetches them)"
@@ -107,12 +107,12 @@ def list_checkout_warnings(
         problems += _find_filtered_files(git)
     except SomaError:
         return []  # Submitting the task reports an unusable repository.
-    paths_by_problem: dict[str, list[str]] = {}
+    paths_by_problem: dict[str, set[str]] = {}
     for problem, path in problems:
         fetch_command = _FETCH_COMMANDS.get(problem)
         if fetch_command is None or fetch_command not in config.setup:
-            paths_by_problem.setdefault(problem, []).append(path)
-    return [f"{problem}: {_format_paths(paths)}" for problem, paths in paths_by_problem.items()]
+            paths_by_problem.setdefault(problem, set()).add(path)
+    return [f"{problem}: {format_paths(paths)}" for problem, paths in paths_by_problem.items()]
 
 
 def list_local_only_paths(repository: str, *, send_copies: bool) -> list[str]:
@@ -200,14 +200,6 @@ def _find_filtered_files(git: Git) -> list[_Problem]:
     ]
 
 
-def _format_paths(paths: Iterable[str]) -> str:
-    """List the first few distinct paths, escaping control characters."""
-    distinct = list(dict.fromkeys(paths))
-    names = [repr(path[:_MAX_PATH_CHARS]) for path in distinct[:_MAX_NAMED_PATHS]]
-    omitted = len(distinct) - len(names)
-    return ", ".join(names) + (f" and {omitted} more" if omitted else "")
-
-
 def list_config_warnings(
     repository: UserRepository, options: TaskOptions, start: str = ""
 ) -> list[str]:
@@ -263,8 +255,8 @@ def list_missing_check_warnings(
         if (options.check or config.check) and not config.detected:
             return []
         if omissions := list_omissions(git, start, config):
-            subjects = _format_paths(omission.subject for omission in omissions)
-            warnings.append(f"detection leaves out {subjects}; {DRAFT_HINT}")
+            listing = truncate("; ".join(format_omissions(omissions)), _MAX_OMISSION_CHARS)
+            warnings.append(f"{listing}; {DRAFT_HINT}")
         if not config.detected:
             warnings.append(
                 f"without a check, a result stays unchecked and needs your acceptance; {DRAFT_HINT}"
@@ -299,7 +291,7 @@ def list_missing_file_warnings(
     if changed and not options.uncommitted:
         warning = f"uncommitted changes in {format_count(len(changed), 'file')} are left out"
         if named := [path for path in changed if os.path.basename(path) in basenames]:
-            warning += f", including {_format_paths(named)}, which the text mentions"
+            warning += f", including {format_paths(named)}, which the text mentions"
         warnings.append(
             f"{warning}; if they are needed, cancel and resubmit with `attach` for files to "
             "read, or `uncommitted` for work to review or continue"
@@ -315,7 +307,7 @@ def list_missing_file_warnings(
     if unavailable:
         warnings.append(
             "these files are ignored or outside the repository, so a task may not see them; put"
-            f" their content into its text: {_format_paths(unavailable)}"
+            f" their content into its text: {format_paths(unavailable)}"
         )
     return warnings
 

@@ -328,7 +328,7 @@ def _authorize_task(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> 
         options = replace(options, reviewer=peer.full_address(options.reviewer))
     if task.files or options.files:
         options = replace(options, files=task.files)
-    decision = permissions.authorize_task(peer, method, text, parent, options, origin)
+    decision = permissions.authorize_task(peer, method, parent, options, origin)
     if parent is not None:  # A subtask is more urgent than its parent, which may be waiting for it.
         priority = min(priority, max(parent.priority - 1, 0))
     task_id = canonical.encode_base32(peer.entropy.random_bytes(16))

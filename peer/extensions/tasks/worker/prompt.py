@@ -215,11 +215,7 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
             f"{submitter} submitted this task. Do it in your working directory. {LIMITS_REMINDER}"
         )
         yield f"{heading}\n{quote_request(task.text)}"
-    yield from _describe_charter(attempt)
-    if attempt.skill is not None:
-        yield _describe_skill(attempt, attempt.skill)
-    yield from _describe_input_files(attempt)
-    yield from _describe_context_files(attempt)
+    yield from _describe_inputs(attempt)
     for hooks in list_hooks(AttemptHooks):
         yield from hooks.describe_workspace(attempt, has_tools=has_tools)
     yield from describe_equipment(attempt, has_tools=has_tools)
@@ -237,6 +233,14 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
         yield _LESSON.format(_LESSON_WITH_TOOL if has_tools else _LESSON_WITH_OUTPUT)
     closing = _CLOSING if has_tools else _CLOSING_WITHOUT_TOOLS
     yield f"{questions if task.can_ask else _NO_QUESTIONS} {closing} {failure}"
+
+
+def _describe_inputs(attempt: Attempt) -> Iterator[str]:
+    yield from _describe_charter(attempt)
+    if attempt.skill is not None:
+        yield _describe_skill(attempt, attempt.skill)
+    yield from _describe_input_files(attempt)
+    yield from _describe_context_files(attempt)
 
 
 def _describe_charter(attempt: Attempt) -> Iterator[str]:
@@ -270,11 +274,7 @@ def _describe_review(attempt: Attempt, has_tools: bool) -> Iterator[str]:
 def _describe_plan_request(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     task = attempt.task
     yield f"{_PLAN} {LIMITS_REMINDER}\n{quote_request(task.text)}"
-    yield from _describe_charter(attempt)
-    if attempt.skill is not None:
-        yield _describe_skill(attempt, attempt.skill)
-    yield from _describe_input_files(attempt)
-    yield from _describe_context_files(attempt)
+    yield from _describe_inputs(attempt)
     if queue := attempt.peer.home[MergeQueueStore].find(task.code.queue):
         yield "Your working directory is a copy of the repository. Its setup has not been run."
         if check := queue.state.config.check:
