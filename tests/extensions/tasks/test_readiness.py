@@ -138,8 +138,7 @@ def test_repair_is_suggested_only_for_failed_tests(
     task = submit(network, check="pytest", detected=("pip",))
     run_baseline(network, check)
     assert classify_failure(core, homes.get_task(core, task.id)) == cause
-    draft, remedy, *_ = assess_start(core).remedy.splitlines()
-    assert "--draft" in draft
+    remedy = assess_start(core).remedy.partition("--draft")[2].splitlines()[1]
     assert ("--repair" in remedy) == (cause == "tests")
 
 
