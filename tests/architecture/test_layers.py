@@ -289,6 +289,7 @@ ALLOWED_GLOBAL_STATE = {
         "_read_extension_scripts",
     },
     "peer/extensions/tasks/storage/rows.py": {"_decode_column"},
+    "peer/extensions/code/verification/file_names.py": {"_compile_patterns"},
     "peer/extensions/engines/git/facts.py": {"_create_facts"},  # Keyed by object hashes.
     "peer/extensions/tasks/repository/detection.py": {
         "_detections"

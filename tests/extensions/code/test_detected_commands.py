@@ -11,7 +11,6 @@ import pytest
 from peer.extensions.code.merging import gate
 from peer.extensions.code.submission.initialize import Initializer
 from peer.extensions.engines.git.command import Git
-from peer.extensions.tasks.repository import detection
 from peer.extensions.tasks.repository.repo_config import read_repository_config
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from tests.support.repositories import run_git
@@ -100,10 +99,8 @@ def test_init_keeps_existing_text_and_tries_an_uncommitted_correction(shop: Repo
     assert path.read_text() == corrected
 
 
-def test_init_does_not_try_a_missing_program(
-    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(detection, "is_installed", lambda name: False)
+def test_init_tells_a_missing_program_from_a_failure(shop: RepositoryPeer) -> None:
+    shop.commit_files({".peer.toml": "check = 'absent-compiler test'"})
     assert Initializer(shop.peer, str(shop.repo), print).try_commands().trial.outcome == "not_tried"
 
 

@@ -46,7 +46,7 @@ def initialize(invocation: Invocation, directory: str, draft: bool, engine: str)
     """Try a repository's setup and check, and write .peer.toml.
 
     The commands in the file, or else detected ones, run in the sandbox on your last commit, and
-    again with each part of the code broken. Detected commands are written even if they fail, so
+    again with each main package broken. Detected commands are written even if they fail, so
     that you can correct them. Tasks use the file once you have committed it.
 
     An agent can draft the commands from your workflows and guides. Its draft is shown, and is

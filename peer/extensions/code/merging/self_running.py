@@ -24,7 +24,7 @@ from peer.extensions.code.merging import search_paths
 from peer.extensions.code.merging.hidden_content import fold_path, list_prefixes
 from peer.extensions.engines.git.command import LINK_MODE, SUBMODULE_MODE, Git, GitError
 from peer.extensions.engines.references import MAX_REFERENCE_DEPTH, list_candidates
-from peer.extensions.tasks.git.objects import ListedFile, list_tree, read_blob
+from peer.extensions.tasks.git.objects import ListedFile, list_tree, read_blob, read_blobs
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.policy.acceptance import FileReason
 
@@ -384,23 +384,8 @@ def read_install_steps(
 
 def _read_texts(git: Git, blobs: Mapping[str, ListedFile]) -> dict[str, str]:
     """Return the text of each named git object, leaving out those that are larger than 1 MiB."""
-    sizes = {
-        name: blob.size_bytes
-        for name, blob in blobs.items()
-        if blob.size_bytes <= _MAX_SETTINGS_BYTES
-    }
-    if not sizes:
-        return {}
-    if sum(sizes.values()) > _MAX_TOTAL_BYTES:
+    small = {name: blob for name, blob in blobs.items() if blob.size_bytes <= _MAX_SETTINGS_BYTES}
+    if sum(blob.size_bytes for blob in small.values()) > _MAX_TOTAL_BYTES:
         raise GitError("the hooks and settings are too large to inspect; remove some of them")
-    request = "\n".join(blobs[name].object_id for name in sizes)
-    output = git.run_binary("cat-file", "--batch", stdin=request)
-    texts = {}
-    end = -1
-    for name, size in sizes.items():
-        start = output.index(b"\n", end + 1) + 1
-        if not output[end + 1 : start].endswith(b" blob %d\n" % size):
-            raise GitError("a file of the result is missing from the mirror; submit the task again")
-        end = start + size
-        texts[name] = output[start:end].decode(errors="replace")
-    return texts
+    contents = read_blobs(git, [blob.object_id for blob in small.values()])
+    return {name: data.decode(errors="replace") for name, data in zip(small, contents, strict=True)}

@@ -88,7 +88,9 @@ def build_request(
         section = f"\n\n{heading}:\n{quote_untrusted(mask_secrets(text)[:_MAX_SECTION_CHARS])}"
         if text and len((request + section).encode(errors="replace")) <= _MAX_REQUEST_BYTES:
             request += section
-    return f"{request}\n\nRead any other file in your checkout.".encode(errors="replace").decode()
+    return f"{request}\n\nFiles that did not fit are in your checkout.".encode(
+        errors="replace"
+    ).decode()
 
 
 def ask_agent(peer: LocalPeer, repository: UserRepository, request: str, engine: str) -> str:

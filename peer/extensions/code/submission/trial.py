@@ -9,11 +9,7 @@ from peer.extensions.code.verification.coverage import CoverageProbe, add_omissi
 from peer.extensions.code.workspace.checks import run_checks
 from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.git.user_repository import UserRepository
-from peer.extensions.tasks.repository.detection import (
-    describe_missing_programs,
-    detect_in_commit,
-    list_omissions,
-)
+from peer.extensions.tasks.repository.detection import list_omissions
 from peer.extensions.tasks.repository.mirrors import name_trial_queue
 from peer.extensions.tasks.repository.repositories import prepare_submission
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
@@ -77,10 +73,6 @@ def _try_commands(
     if not config.check:
         problem = "no check is set, and none was detected in your last commit"
         return Trial("no_check", (f"{problem}; set `check` to the command that runs the tests",))
-    if config.detected and (
-        problem := describe_missing_programs(detect_in_commit(repository.git, repository.head))
-    ):
-        return Trial("not_tried", (problem,))
     state = prepare_submission(peer, repository.path, "", config=config)
     queue_id = name_trial_queue(peer.address, state.repository)
     queue = MergeQueue("", "", repository.path, replace(state, id=queue_id))

@@ -48,7 +48,7 @@ def add_omissions(check: CheckSummary, omissions: Sequence[Omission]) -> CheckSu
     listed = [*dict.fromkeys([*omissions, *check.omissions])]
     if len(listed) > MAX_OMISSIONS:
         rest = f"{len(listed) - MAX_OMISSIONS + 1} more"
-        listed[MAX_OMISSIONS - 1 :] = [Omission("more", rest, "see `peer task init`")]
+        listed[MAX_OMISSIONS - 1 :] = [Omission("more", rest, "`peer task init` lists all steps")]
     return replace(
         check,
         coverage=next(kind for kind in get_args(Coverage) if kind in kinds),

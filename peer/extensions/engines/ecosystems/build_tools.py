@@ -32,7 +32,7 @@ def plan_cargo(project: Project) -> Commands | None:
         return None
     workspace = read_object(project.parse("Cargo.toml"), "workspace")
     options = " --workspace" if workspace and "default-members" not in workspace else ""
-    return Commands(("cargo fetch",), (f"cargo test{options}",), ("cargo",))
+    return Commands(("cargo fetch",), (f"cargo test{options}",))
 
 
 def plan_go(project: Project) -> Commands | None:
@@ -42,27 +42,27 @@ def plan_go(project: Project) -> Commands | None:
     modules = re.findall(r"(?m)^(?:use)?[ \t]*(\.(?:/[\w./-]*)?)(?=\s|$)", project.read("go.work"))
     packages = join_posix(f"{module.rstrip('/')}/..." for module in modules or ["."])
     setup = () if project.has("vendor/modules.txt") else ("go mod download",)
-    return Commands(setup, (f"go test {packages}",), ("go",))
+    return Commands(setup, (f"go test {packages}",))
 
 
 def plan_maven(project: Project) -> Commands | None:
     """Return the commands for Maven."""
     if not project.find(_JVM_TESTS):
         return None
-    maven, program = _choose_wrapper(project, "mvn", ".mvn/wrapper/maven-wrapper.properties")
+    maven = _choose_wrapper(project, "mvn", ".mvn/wrapper/maven-wrapper.properties")
     # The download fails for modules that depend on each other. The check fetches the remainder.
     setup = f"{maven} -B -q --fail-never dependency:go-offline"
     options = "" if "<module>" in project.read("pom.xml") else " -DfailIfNoTests"
-    return Commands((setup,), (f"{maven} -B test{options}",), (program,))
+    return Commands((setup,), (f"{maven} -B test{options}",))
 
 
 def plan_gradle(project: Project) -> Commands | None:
     """Return the commands for Gradle."""
     if not project.find(_JVM_TESTS):
         return None
-    gradle, program = _choose_wrapper(project, "gradle", "gradle/wrapper/gradle-wrapper.jar")
+    gradle = _choose_wrapper(project, "gradle", "gradle/wrapper/gradle-wrapper.jar")
     gradle += " --no-daemon"
-    return Commands((f"{gradle} -q dependencies",), (f"{gradle} test",), (program,))
+    return Commands((f"{gradle} -q dependencies",), (f"{gradle} test",))
 
 
 def plan_bundler(project: Project) -> Commands | None:
@@ -88,7 +88,7 @@ def plan_bundler(project: Project) -> Commands | None:
         check.append(f"ruby -Ilib:test:spec -e '{script}'")
     # The system's gem directory is not writable.
     setup = "(bundle check || (bundle config set --local path vendor/bundle && bundle install))"
-    return Commands((setup,), tuple(f"bundle exec {step}" for step in check), ("bundle",))
+    return Commands((setup,), tuple(f"bundle exec {step}" for step in check))
 
 
 def plan_cmake(project: Project) -> Commands | None:
@@ -113,7 +113,7 @@ def plan_cmake(project: Project) -> Commands | None:
         f"cmake --build {build} --parallel 4",
         f"(cd {build} && ctest --output-on-failure --no-tests=error)",
     )
-    return Commands((), check, ("cmake",))
+    return Commands((), check)
 
 
 def plan_make(project: Project) -> Commands | None:
@@ -127,12 +127,12 @@ def plan_make(project: Project) -> Commands | None:
         names.strip() == ".PHONY" and "test" in needs.split() for names, needs, _ in rules
     )
     # Otherwise make takes a directory `test` for the finished target, and runs nothing.
-    return Commands((), ("make test" if is_phony else "make -B test",), ("make",))
+    return Commands((), ("make test" if is_phony else "make -B test",))
 
 
-def _choose_wrapper(project: Project, program: str, support_file: str) -> tuple[str, str]:
-    """Return the command that starts a build tool, and the program that it needs."""
+def _choose_wrapper(project: Project, program: str, support_file: str) -> str:
+    """Return the command that starts a build tool."""
     wrapper = f"{program}w"
     if wrapper not in project.paths or support_file not in project.paths:
-        return program, program
-    return f"./{wrapper}" if wrapper in project.executables else f"bash {wrapper}", "java"
+        return program
+    return f"./{wrapper}" if wrapper in project.executables else f"bash {wrapper}"

@@ -44,14 +44,12 @@ class Detection:
         tools: The names of the table's rows that apply.
         setup: The shell command that installs the dependencies.
         check: The shell command that builds the project and runs its tests.
-        missing_programs: The programs that the commands need and this machine lacks.
         omissions: The tools, the directories and the steps of scripts that the commands leave out.
     """
 
     tools: tuple[str, ...] = ()
     setup: str = ""
     check: str = ""
-    missing_programs: tuple[str, ...] = ()
     omissions: tuple[Omission, ...] = ()
 
 
@@ -71,9 +69,7 @@ def detect_commands(project: Project) -> Detection:
     if len(setup + check) > MAX_COMMAND_CHARS or not (setup + check).isprintable():
         return Detection(omissions=tuple(_find_omissions(project, [])))
     tools = dict.fromkeys(ecosystem.name for _, ecosystem, _ in plans)
-    programs = dict.fromkeys(name for _, _, commands in plans for name in commands.programs)
-    missing = tuple(name for name in programs if not project.has_program(name))
-    return Detection(tuple(tools), setup, check, missing, tuple(_find_omissions(project, plans)))
+    return Detection(tuple(tools), setup, check, tuple(_find_omissions(project, plans)))
 
 
 def _find_omissions(

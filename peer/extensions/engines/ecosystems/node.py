@@ -142,7 +142,7 @@ def _plan(project: Project, manager: str, setup: str, recursive: str) -> Command
     if any(_WATCHES_OUTSIDE_CI.search(str(each.scripts)) for each in (root, *members.values())):
         check.insert(0, "export CI=true")
     skipped = tuple(step for package in (root, *members.values()) for step in package.skipped)
-    return Commands((setup,), tuple(check), ("node", manager.partition(" ")[0]), skipped)
+    return Commands((setup,), tuple(check), skipped)
 
 
 def _list_workspaces(project: Project) -> list[str]:

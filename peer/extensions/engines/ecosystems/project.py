@@ -28,13 +28,11 @@ class Commands:
     Attributes:
         setup: The shell commands that install the dependencies, in order.
         check: The shell commands that build the project and run its tests.
-        programs: The programs that must be installed for them.
         skipped: The steps of the project's own scripts that `check` leaves out.
     """
 
     setup: tuple[str, ...]
     check: tuple[str, ...]
-    programs: tuple[str, ...]
     skipped: tuple[str, ...] = ()
 
 

@@ -73,11 +73,11 @@ def plan_uv(project: Project) -> Commands | None:
         for name in _select_test_groups(read_object(manifest, "dependency-groups"))
     ]
     options += [f"--extra={name}" for name in _select_test_groups(_list_extras(project))]
-    setup, uv, programs = _provide_tool(project, "uv")
+    setup, uv = _provide_tool(project, "uv")
     setup.append(f"{uv} sync {join_posix(options)}")
     if packages := _list_unlocked_packages(project, runner, "uv.lock"):
         setup.append(f"{uv} pip install --python .venv {join_posix(packages)}")
-    return _build_commands(project, setup, runner, programs)
+    return _build_commands(project, setup, runner)
 
 
 def plan_poetry(project: Project) -> Commands | None:
@@ -90,7 +90,7 @@ def plan_poetry(project: Project) -> Commands | None:
     if optional := [name for name in _select_test_groups(groups) if name not in default]:
         options.append(f"--only={','.join(['main', *default, *optional])}")
     options += [f"--extras={name}" for name in _select_test_groups(_list_extras(project))]
-    setup, poetry, programs = _provide_tool(project, "poetry")
+    setup, poetry = _provide_tool(project, "poetry")
     # Without a sandbox, Poetry would install into the environment that the user has activated.
     setup.append(
         "env -u VIRTUAL_ENV -u CONDA_PREFIX POETRY_VIRTUALENVS_CREATE=1"
@@ -98,7 +98,7 @@ def plan_poetry(project: Project) -> Commands | None:
     )
     if packages := _list_unlocked_packages(project, runner, "poetry.lock"):
         setup.append(_format_install(packages))
-    return _build_commands(project, setup, runner, programs)
+    return _build_commands(project, setup, runner)
 
 
 def plan_pip(project: Project) -> Commands | None:
@@ -112,7 +112,7 @@ def plan_pip(project: Project) -> Commands | None:
     is_package = _is_package(project, manifest)
     if not is_package or "pytest" in project.read("requirements.txt"):
         files = [*project.find(r"requirements(/base)?\.txt"), *files]
-    setup, programs = _create_environment(project, ".venv")
+    setup = _create_environment(project, ".venv")
     if groups:
         setup.append(_format_install(["pip>=25.1"]))
     if files:  # A file with hashes cannot be installed together with a directory.
@@ -137,12 +137,10 @@ def plan_pip(project: Project) -> Commands | None:
         setup.append(_pin_version(project) + _format_install(dict.fromkeys(arguments)))
     if not is_package and project.has("src"):
         runner = f"PYTHONPATH=src {runner}"
-    return _build_commands(project, setup, runner, programs)
+    return _build_commands(project, setup, runner)
 
 
-def _build_commands(
-    project: Project, setup: list[str], runner: str, programs: tuple[str, ...]
-) -> Commands:
+def _build_commands(project: Project, setup: list[str], runner: str) -> Commands:
     # A source package includes generated files, which an installation rewrites.
     generated = list(map(posixpath.dirname, project.find(r"(\w+/)?[^/]+\.egg-info/PKG-INFO")))
     if _pin_version(project):
@@ -151,7 +149,7 @@ def _build_commands(
         generated += [name for name in dict.fromkeys(names) if name in project.paths]
     if generated:
         setup = [*setup, f"git checkout -q -- {join_posix(generated)}"]
-    return Commands(tuple(setup), (f". .venv/{_get_bin_name()}/activate", runner), programs)
+    return Commands(tuple(setup), (f". .venv/{_get_bin_name()}/activate", runner))
 
 
 def _get_bin_name() -> str:
@@ -163,8 +161,8 @@ def _format_install(arguments: Iterable[str], environment: str = ".venv") -> str
     return f"{environment}/{_get_bin_name()}/python -m pip install {join_posix(arguments)}"
 
 
-def _create_environment(project: Project, path: str) -> tuple[list[str], tuple[str, ...]]:
-    """Return the commands that create a virtual environment with pip, and their programs."""
+def _create_environment(project: Project, path: str) -> list[str]:
+    """Return the commands that create a virtual environment with pip."""
     python = "python3" if _get_bin_name() == "bin" else "python"
     if not (project.has_program(python) and project.has_program(VENV_MODULE)):
         alternatives = {
@@ -173,17 +171,17 @@ def _create_environment(project: Project, path: str) -> tuple[list[str], tuple[s
             "pip3": [f"{python} -m venv --without-pip {path}", f"pip3 --python {path} install pip"],
         }
         if program := next(filter(project.has_program, alternatives), None):
-            return alternatives[program], (program,)
-    return [f"{python} -m venv {path}"], (python, VENV_MODULE)
+            return alternatives[program]
+    return [f"{python} -m venv {path}"]
 
 
-def _provide_tool(project: Project, name: str) -> tuple[list[str], str, tuple[str, ...]]:
-    """Return the commands that install a tool if it is missing, its path, and their programs."""
+def _provide_tool(project: Project, name: str) -> tuple[list[str], str]:
+    """Return the commands that install a tool if it is missing, and its path."""
     if project.has_program(name):
-        return [], name, (name,)
+        return [], name
     path = f".{name}-venv"  # Poetry takes any path that starts with `.venv` for the project's own.
-    setup, programs = _create_environment(project, path)
-    return [*setup, _format_install([name], path)], f"{path}/{_get_bin_name()}/{name}", programs
+    setup = _create_environment(project, path)
+    return [*setup, _format_install([name], path)], f"{path}/{_get_bin_name()}/{name}"
 
 
 def _is_package(project: Project, manifest: dict[str, Any]) -> bool:

@@ -50,7 +50,11 @@ from peer.extensions.forge.pull_requests.selection import (
 from peer.extensions.forge.storage.forge import ForgeIssueStore, ForgeRepositoryStore
 from peer.extensions.forge.storage.pull_requests import PullRequestRow, PullRequestStore
 from peer.extensions.tasks.git.user_repository import name_branch
-from peer.extensions.tasks.lifecycle.evidence import derive_evidence, summarize_evidence
+from peer.extensions.tasks.lifecycle.evidence import (
+    derive_evidence,
+    list_check_omissions,
+    summarize_evidence,
+)
 from peer.extensions.tasks.lifecycle.merge_records import get_target, recall_landing
 from peer.extensions.tasks.lifecycle.states import is_ready
 from peer.extensions.tasks.policy.blockers import find_work_blocker
@@ -69,6 +73,7 @@ from peer.kernel.base.text import format_count
 from soma_protocol.errors import HumanNeededError, UsageError
 
 _MAX_TITLE_CHARS = 200
+_MAX_SKIPPED_CHARS = 2_000
 _MAX_BODY_CHARS = 60_000
 
 
@@ -340,8 +345,9 @@ def _open_request(
     evidence = summarize_evidence(derive_evidence(task) for task in tasks.values())
     source = f"Opened by `peer` for {format_count(len(tasks), 'task')}{evidence}."
     # A reason can name a local path, so only the names are published.
-    if hooks := [omission.subject for omission in replay.omissions if omission.kind == "hook"]:
-        source += f" Skipped in whole or in part: {', '.join(hooks)}."
+    omissions = [*replay.omissions, *list_check_omissions(tasks.values())]
+    if skipped := escape_markup(", ".join(each.subject for each in omissions)[:_MAX_SKIPPED_CHARS]):
+        source += f"\n\nSkipped in whole or in part:\n\n{skipped}"
     _require_not_halted(peer)
     return forge.create_pull_request(
         title=title,

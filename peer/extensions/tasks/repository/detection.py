@@ -52,17 +52,6 @@ def list_omissions(git: Git, commit: str, config: RepositoryConfig) -> list[Omis
     return [*undetected, *list_skipped_steps(open_project(git, commit), commands)]
 
 
-def describe_missing_programs(detection: Detection) -> str:
-    """Return a message about the programs that the detected commands lack, or ""."""
-    if not detection.missing_programs:
-        return ""
-    names = " and ".join(detection.missing_programs)
-    return (
-        f"the detected commands need {names}, which this machine lacks; install {names}, or set"
-        " other commands in .peer.toml"
-    )
-
-
 def read_workspace_rules(mirror: TaskMirror, commit: str, check: str) -> GitRules:
     """Return the user's git rules, extended to ignore the files that a check creates.
 

@@ -27,11 +27,7 @@ from peer.extensions.tasks.lifecycle.baselines import DRAFT_HINT
 from peer.extensions.tasks.policy.confinement import runs_unconfined
 from peer.extensions.tasks.policy.workers import list_possible_workers
 from peer.extensions.tasks.repository.config_rules import CONFIG_FILE
-from peer.extensions.tasks.repository.detection import (
-    describe_missing_programs,
-    detect_in_commit,
-    list_omissions,
-)
+from peer.extensions.tasks.repository.detection import list_omissions
 from peer.extensions.tasks.repository.network_access import find_access_blocker
 from peer.extensions.tasks.repository.repo_config import read_repository_config
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
@@ -243,7 +239,7 @@ def list_config_warnings(
 def list_missing_check_warnings(
     repository: UserRepository, options: TaskOptions, start: str = ""
 ) -> list[str]:
-    """Warn if a task has no check, or if the detected one lacks a step or a program."""
+    """Warn if a task has no check, or if the detected one lacks a step."""
     warnings = []
     with suppress(SomaError):  # Submitting the task reports an unusable repository.
         git = repository.git
@@ -259,9 +255,7 @@ def list_missing_check_warnings(
                 f"without a check, a result stays unchecked and needs your acceptance; {DRAFT_HINT}"
                 ", or pass --check COMMAND"
             )
-        elif not options.is_remote:
-            warnings.append(describe_missing_programs(detect_in_commit(git, start)))
-    return list(filter(None, warnings))
+    return warnings
 
 
 def list_access_warnings(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:

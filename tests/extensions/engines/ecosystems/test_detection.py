@@ -176,13 +176,12 @@ def test_project_without_usable_tests_gets_no_commands(files: Files) -> None:
 def test_missing_tool_is_replaced(files: Files, missing: str, part: str) -> None:
     detection = detect_commands(open_project(files, missing))
     assert part in detection.setup
-    assert not detection.missing_programs
 
 
-def test_missing_compiler_is_reported_and_keeps_its_check() -> None:
+def test_missing_compiler_keeps_its_check() -> None:
     """DETECT-2."""
     detection = detect_commands(open_project(GO, "go"))
-    assert (detection.check, detection.missing_programs) == ("go test ./...", ("go",))
+    assert detection.check == "go test ./..."
 
 
 @pytest.mark.posix
