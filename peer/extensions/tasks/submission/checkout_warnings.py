@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import os
 import posixpath
+import re
 from collections.abc import Sequence
 from contextlib import suppress
+from pathlib import Path
 
 from peer.extensions.engines.git.command import Git, GitError, join_paths, split_paths
 from peer.extensions.engines.omissions import format_omissions
@@ -41,7 +43,7 @@ from peer.extensions.tasks.tool_servers.offers import (
     select_equipped_members,
 )
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import truncate
+from peer.kernel.base.text import format_count, truncate
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol.errors import SomaError, UsageError
 
@@ -71,6 +73,7 @@ _FETCH_COMMANDS = {
     _MISSING_SUBMODULES: "submodule update",
     _MISSING_LFS_FILES: "lfs pull",
 }
+_PATH_WORD = re.compile(r"[\w~./-]+")
 
 _Problem = tuple[str, str]  # A description, and a path to which it applies.
 
@@ -255,6 +258,51 @@ def list_missing_check_warnings(
                 f"without a check, a result stays unchecked and needs your acceptance; {DRAFT_HINT}"
                 ", or pass --check COMMAND"
             )
+    return warnings
+
+
+def list_missing_file_warnings(
+    repository: UserRepository, options: TaskOptions, text: str, attached: Sequence[str]
+) -> list[str]:
+    """Warn a session about the files that its tasks will not see, naming those that they mention.
+
+    Args:
+        repository: The user's repository.
+        options: The tasks' options, whose `repo` is the top of a working tree.
+        text: The texts of all the tasks.
+        attached: The paths of their attachments, absolute or relative to `repo`.
+    """
+    ignored = [path for path, state in repository.status.items() if state == "!!"]
+    given = {Path(options.repo, path) for path in attached}
+    changed = [
+        path
+        for path, state in repository.status.items()
+        if state != "!!" and Path(options.repo, path) not in given
+    ]
+    words = {word.rstrip(".") for word in _PATH_WORD.findall(text)}
+    basenames = set(map(os.path.basename, words))
+    warnings = []
+    if changed and not options.uncommitted:
+        warning = f"uncommitted changes in {format_count(len(changed), 'file')} are left out"
+        if named := [path for path in changed if os.path.basename(path) in basenames]:
+            warning += f", including {format_paths(named)}, which the text mentions"
+        warnings.append(
+            f"{warning}; if they are needed, cancel and resubmit with `attach` for files to "
+            "read, or `uncommitted` for work to review or continue"
+        )
+    unavailable = []
+    for word in sorted(words):
+        path = Path(os.path.normpath(Path(options.repo, os.path.expanduser(word))))
+        if os.path.isfile(path) and (
+            not path.is_relative_to(options.repo)
+            or any(path.is_relative_to(Path(options.repo, name)) for name in ignored)
+        ):
+            unavailable.append(word)
+    if unavailable:
+        warnings.append(
+            "these files are ignored or outside the repository, so a task may not see them; put"
+            f" their content into its text: {format_paths(unavailable)}"
+        )
     return warnings
 
 

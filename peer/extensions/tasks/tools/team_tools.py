@@ -31,8 +31,8 @@ from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.submission.agent_plan import parse_agent_plan
 from peer.extensions.tasks.submission.checkout_warnings import (
     list_config_warnings,
+    list_missing_file_warnings,
 )
-from peer.extensions.tasks.submission.current_repository import describe_uncommitted_files
 from peer.extensions.tasks.submission.input_files import read_repository_files
 from peer.extensions.tasks.submission.plan_file import Plan
 from peer.extensions.tasks.submission.prepare import prepare_tasks
@@ -216,11 +216,9 @@ class TaskController:
             return
         options = next(iter(prepared.tasks.values())).options
         if options.repo:
+            texts = "\n".join(task.text for task in requests.values())
             repository = prepared.open_repository(options.repo)
-            given = [os.path.join(options.repo, path) for path in attach]
-            omitted = describe_uncommitted_files(repository, given)
-            if omitted and not options.uncommitted:
-                notes.append(f"{omitted}; if needed, cancel and use `attach` or `uncommitted`")
+            notes += list_missing_file_warnings(repository, options, texts, attach)
             notes += list_config_warnings(repository, options)
         tasks, is_new = submit_request(peer.local, prepared, notes.append)
         yield from map(format_state, tasks)
