@@ -26,8 +26,8 @@ def configure(shop: RepositoryPeer, *checks: str) -> None:
     shop.commit_files(FILES | {".peer.toml": f"check = {json.dumps(' && '.join(checks))}\n"})
 
 
-def run_task(shop: RepositoryPeer, script: str, **options: str) -> TaskSummary:
-    task = shop.add_task(**options)
+def run_task(shop: RepositoryPeer, script: str) -> TaskSummary:
+    task = shop.add_task()
     shop.run_until_idle(f"{script}; echo ok")
     return summarize_task(shop.peer, shop.reload(task))
 

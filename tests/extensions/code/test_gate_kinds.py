@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shlex
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -24,7 +25,7 @@ GIF = "GIF89a\1\0\1\0\0\0\0;"
 BUNDLE = "a;" * 6_000
 
 
-def run_task(shop: RepositoryPeer, script: str, **options: object) -> Task:
+def run_task(shop: RepositoryPeer, script: str, **options: Any) -> Task:
     task = shop.add_task(check="true", by_agent=False, **options)
     shop.run_until_idle(f"{script}; echo ok")
     return shop.reload(task)
