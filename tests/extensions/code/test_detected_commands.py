@@ -23,6 +23,7 @@ __all__ = ["shop"]
 CARGO = """#!/bin/sh
 touch Cargo.lock
 [ "$1" = fetch ] || { mkdir -p target; touch target/app; [ ! -f broken ]; } || exit
+echo 'test result: ok. 1 passed; finished in 0.01s'
 [ "$1" = fetch ] || ! grep -rqs '[(<]' src  # It rejects broken code, as a compiler would.
 """
 

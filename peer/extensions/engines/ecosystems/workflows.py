@@ -28,7 +28,7 @@ _PREPARATION = re.compile(
 )
 _RELEASE_CONDITION = re.compile(r"^[^!|]*(refs/tags|releases?_created)[^!|]*$")
 _COMMAND = re.compile(r"""(?:"[^"\n]*"|'[^'\n]*'|(?<!&)&(?!&)|[^;&\n])+""")
-_LAUNCHER = re.compile(r"run|exec|--yes|npx|uv|poetry|python[\d.]*|-I?m|-[qv]+|--(quiet|verbose)?")
+_LAUNCHER = re.compile(r"run|exec|--yes|npx|uv|poetry|python[\d.]*|-I?m|-[qvB]+|--(quiet|verbose)?")
 
 
 def list_workflows(project: Project) -> list[str]:
