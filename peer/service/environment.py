@@ -435,3 +435,8 @@ def _is_at_terminal() -> bool:
     has_terminal = os.environ.get("TERM", "dumb") not in ("", "dumb", "unknown")
     has_terminal = has_terminal or is_terminal(sys.stdin)
     return has_terminal and not any(map(os.environ.get, _list_session_variables()))
+
+
+def omit_proxy_variables(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return a copy of an environment without `PROXY_VARIABLES`."""
+    return {name: value for name, value in environment.items() if name not in PROXY_VARIABLES}

@@ -28,7 +28,7 @@ from peer.trust.policy import Action, find_allowed_ids, show
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError, SomaError
 from soma_protocol.peer_documents import AgentStatus
-from soma_protocol.records import record, replace
+from soma_protocol.records import project, record, replace
 
 _MAX_SCANNED_MESSAGES = 100
 
@@ -117,20 +117,16 @@ def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSumma
 
 
 def _summarize(name: str, machine: str, status: AgentStatus, *, is_local: bool) -> AgentSummary:
-    return AgentSummary(
+    return project(
+        AgentSummary,
+        status,
         name=name,
-        role=status.role,
         machine=machine,
         is_local=is_local,
-        state=status.state,
         reason=status.reason or "",
         last_turn_at=None if status.last_turn_at is None else format_timestamp(status.last_turn_at),
         last_turn_cost=status.last_turn_cost / 1e6,
         daily_cost=status.daily_cost / 1e6,
-        failed_causes=status.failed_causes,
-        held_causes=status.held_causes,
-        exports_insights=status.exports_insights,
-        reads_linked_insights=status.reads_linked_insights,
     )
 
 

@@ -20,7 +20,7 @@ from peer.trust.governance.muting import is_muted, list_muted
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import Member
 from soma_protocol.names import to_short_name
-from soma_protocol.records import record
+from soma_protocol.records import project, record
 from soma_protocol.relay import linked_clusters
 
 
@@ -161,16 +161,12 @@ def _summarize_reputation(
 
 
 def _summarize_evidence(peer: LocalPeer, entry: Evidence) -> EvidenceSummary:
-    return EvidenceSummary(
-        kind=entry.kind,
-        good=entry.good,
+    return project(
+        EvidenceSummary,
+        entry,
         witness=to_short_name(entry.witness, peer.identity.cluster),
-        item=entry.item,
-        subject=entry.subject,
-        age_days=entry.age_days,
         counts=entry.counts,
         weight=round(entry.remaining_weight, 3),
-        ignored_reason=entry.ignored_reason,
     )
 
 

@@ -7,6 +7,7 @@ them.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TypeVar
 
 from peer.kernel.storage import Home, state_keys
@@ -49,14 +50,11 @@ def load_effective_documents(home: Home, network: str, now_ms: int = 0) -> Effec
     Raises:
         HomeError: The home does not contain the network's root document.
     """
-    effective = home.documents.get_derived(
-        "effective", lambda: _compute_effective_documents(home, network, now_ms)
-    )
+    compute = partial(_compute_effective_documents, home, network, now_ms)
+    effective = home.documents.get_derived("effective", compute)
     if is_outdated(home, effective, now_ms):
         home.documents.invalidate_derived()
-        effective = home.documents.get_derived(
-            "effective", lambda: _compute_effective_documents(home, network, now_ms)
-        )
+        effective = home.documents.get_derived("effective", compute)
     return effective
 
 

@@ -6,6 +6,7 @@ backend.
 
 from __future__ import annotations
 
+import operator
 import os
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import field
@@ -54,10 +55,6 @@ def _ignore_progress(done: int, total: int, label: str) -> None:
 
 def _always_continue() -> bool:
     return True
-
-
-def _call_without_timeout(operation: Callable[[], Any]) -> Any:
-    return operation()
 
 
 def _ignore_stall_hint(text: str) -> None:
@@ -123,7 +120,7 @@ class LocalPeer:
     lookup_times_ms: dict[str, list[int]] = field(default_factory=dict)
     progress: Callable[[int, int, str], None] = _ignore_progress
     should_continue: Callable[[], bool] = _always_continue
-    call_with_timeout: Callable[[Callable[[], Any]], Any] = _call_without_timeout
+    call_with_timeout: Callable[[Callable[[], Any]], Any] = operator.call
     set_stall_hint: Callable[[str], None] = _ignore_stall_hint
 
     @property

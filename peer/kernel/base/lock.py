@@ -15,8 +15,8 @@ from contextlib import contextmanager
 
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.platform.locks import is_locked, try_lock
-from peer.kernel.storage.paths import make_write_error, open_private
-from soma_protocol.errors import HomeError, SomaError
+from peer.kernel.storage.paths import make_read_error, make_write_error, open_private
+from soma_protocol.errors import SomaError
 
 TICK_LOCK = "lock"
 DAEMON_LOCK = "run.lock"  # Held by the service for each peer that it runs.
@@ -130,9 +130,7 @@ def is_held(folder: str | None, name: str) -> bool:
     except FileNotFoundError:
         return False
     except OSError as error:
-        raise HomeError(
-            f"cannot read {path} ({error.strerror})", "check the path's owner and permissions"
-        ) from error
+        raise make_read_error(path, error) from error
     try:
         return is_locked(descriptor)
     finally:

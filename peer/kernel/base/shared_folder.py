@@ -273,16 +273,11 @@ class WatchdogShare:
             results += self.run_operation(
                 "read",
                 batch_paths[0],
-                partial(self._read_batch, batch_paths, bytes_max, batch_digests),
+                partial(self._inner.read_many, batch_paths, bytes_max, batch_digests),
             )
             was_fast = self._clock.monotonic_ms() - started_ms < FAST_BATCH_MS
             batch_size = min(2 * batch_size, MAX_BATCH_FILES) if was_fast else 1
         return results
-
-    def _read_batch(
-        self, paths: Sequence[str], bytes_max: int, known: Sequence[bytes | None] | None
-    ) -> list[bytes | ShareError | None]:
-        return self._inner.read_many(paths, bytes_max, known)
 
     def read_range(self, path: str, offset: int, bytes_max: int) -> bytes:
         """Read a byte range of a file under the watchdog; see `Share.read_range`."""

@@ -12,7 +12,7 @@ from peer.kernel.base.secret_formats import locate_formats
 from peer.kernel.base.text import UNITS_MS
 from soma_protocol import limits
 from soma_protocol.errors import RuleError, UsageError
-from soma_protocol.names import check_scope
+from soma_protocol.names import check_name, check_scope
 
 MAX_TIMEOUT_S = 30 * 86_400
 MAX_DURATION_DAYS = 365
@@ -32,6 +32,14 @@ def validate_text(text: str) -> str:
             f"limits are {limits.text_chars_max} and {limits.item_bytes_max}); send it in parts"
         )
     return text
+
+
+def validate_name(name: str, noun: str) -> None:
+    """Raise UsageError unless a name is valid. `noun` is its bearer, such as "peer" or "squad"."""
+    try:
+        check_name(name)
+    except RuleError as error:
+        raise UsageError(f"invalid {noun} name {name!r}: {error.reason}") from error
 
 
 def parse_label(text: str) -> str:

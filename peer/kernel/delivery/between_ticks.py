@@ -83,7 +83,7 @@ def _push_items(peer: LocalPeer, *, holds_tick_lock: bool) -> None:
 
 def refresh_heartbeats(peer: LocalPeer) -> None:
     """Store the latest heartbeats and the pages that they announce. A tick reports any failure."""
-    with suppress(HomeError, HumanNeededError, ShareError):
+    with suppress(HomeError):
         run_with_tick_lock(peer, _read_heartbeats)
 
 

@@ -159,14 +159,6 @@ class Database:
         while self._folder and not make_room(self._folder) and self.wait_for_room():
             pass
 
-    def copy_to(self, path: str) -> None:
-        """Write a consistent copy of all committed data to a new database file."""
-        make_private_file(path)
-        try:
-            self._connection.execute("VACUUM INTO ?", (path,))
-        except sqlite3.DatabaseError as error:
-            raise self._translate_error(error) from error
-
     def read(self, sql: str, *values: object) -> list[Row]:
         """Run a query and return all rows."""
         try:

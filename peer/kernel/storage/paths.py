@@ -124,9 +124,7 @@ def read_private(path: str) -> bytes:
             "and ask a steward to run `peer member admit NAME --reuse`",
         ) from error
     except OSError as error:
-        raise HomeError(
-            f"cannot read {path} ({error.strerror})", "check the path's owner and permissions"
-        ) from error
+        raise make_read_error(path, error) from error
     if HAS_PERMISSION_BITS and stat.S_IMODE(mode) & 0o077:
         raise HomeError(
             f"other users can read {path}",
@@ -178,6 +176,12 @@ def replace_durably(source: str, path: str) -> None:
 def _unlink_if_exists(path: str) -> None:
     with suppress(FileNotFoundError):
         os.unlink(path)
+
+
+def make_read_error(path: str, error: OSError) -> HomeError:
+    """Convert a failed read in the home to a `HomeError` that suggests a fix."""
+    fix = "check the path's owner and permissions"
+    return HomeError(f"cannot read {path} ({error.strerror})", fix)
 
 
 def make_write_error(path: str, error: OSError) -> HomeError:
@@ -422,9 +426,7 @@ def list_identities(
     except FileNotFoundError:
         return []
     except OSError as error:
-        raise HomeError(
-            f"cannot read {home} ({error.strerror})", "check the path's owner and permissions"
-        ) from error
+        raise make_read_error(home, error) from error
     identities = []
     for name in folders:
         folder = os.path.join(home, role, name)

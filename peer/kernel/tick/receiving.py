@@ -19,7 +19,6 @@ from peer.trust.governance.authorization import (
     cache_roster_digest,
     get_authorization,
 )
-from soma_protocol.errors import HumanNeededError, ShareError
 from soma_protocol.messages import Note
 from soma_registry.layout import PageName
 
@@ -84,7 +83,4 @@ def fetch_presence(peer: LocalPeer) -> bool:
 
     Waiting messages are received too, because a heartbeat may announce them.
     """
-    try:
-        return run_with_tick_lock(peer, _receive_while_locked)
-    except (HumanNeededError, ShareError):
-        return False  # The next tick reports the error.
+    return run_with_tick_lock(peer, _receive_while_locked)

@@ -142,7 +142,8 @@ class NativeNotifier:
                 on_change()
 
         _disable_rename_delay()
-        _silence_watchdog_logging()
+        # The library logs harmless errors when its threads stop.
+        logging.getLogger("watchdog.observers.inotify").setLevel(logging.CRITICAL)
         self._root = root
         self._run_with_watchdog = run_with_watchdog
         self._handler = Handler()
@@ -218,8 +219,3 @@ def _disable_rename_delay() -> None:
         from watchdog.observers.inotify_move_event_grouper import InotifyMoveEventGrouper
 
         InotifyMoveEventGrouper.delay = 0.0
-
-
-def _silence_watchdog_logging() -> None:
-    """Suppress the harmless errors that the `watchdog` library logs when its threads stop."""
-    logging.getLogger("watchdog.observers.inotify").setLevel(logging.CRITICAL)

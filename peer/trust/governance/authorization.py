@@ -161,33 +161,28 @@ def find_reissue_candidates(
         currently outranks.
     """
     effective = load_effective_documents(home, network)
-    return home.documents.get_derived(
-        "reissue_candidates", lambda: _find_reissue_candidates(home, effective)
-    )
 
+    def compute() -> tuple[list[StoredDocument], list[StoredDocument]]:
+        candidates = [
+            stored
+            for stored in home.documents.list_metadata()
+            if (stored.type, stored.scope) in effective.newest
+        ]
+        urgent = [
+            stored for stored in candidates if (stored.type, stored.scope) in effective.unauthorized
+        ]
+        numbers = {stored.hash: stored.number for stored in candidates}
+        outranked = [
+            stored
+            for stored in candidates
+            if (stored.type, stored.scope) not in effective.unauthorized
+            and stored.number >= numbers[effective.newest[stored.type, stored.scope]]
+            and stored.type != ROOT
+            and not is_authorized(summarize_document(home, stored), effective.trust)
+        ]
+        return urgent, outranked
 
-def _find_reissue_candidates(
-    home: Home, effective: EffectiveDocuments
-) -> tuple[list[StoredDocument], list[StoredDocument]]:
-    """Compute the result of `find_reissue_candidates` without using the cache."""
-    candidates = [
-        stored
-        for stored in home.documents.list_metadata()
-        if (stored.type, stored.scope) in effective.newest
-    ]
-    urgent = [
-        stored for stored in candidates if (stored.type, stored.scope) in effective.unauthorized
-    ]
-    numbers = {stored.hash: stored.number for stored in candidates}
-    outranked = [
-        stored
-        for stored in candidates
-        if (stored.type, stored.scope) not in effective.unauthorized
-        and stored.number >= numbers[effective.newest[stored.type, stored.scope]]
-        and stored.type != ROOT
-        and not is_authorized(summarize_document(home, stored), effective.trust)
-    ]
-    return urgent, outranked
+    return home.documents.get_derived("reissue_candidates", compute)
 
 
 # Heads grow with the number of signers, and a heartbeat needs space for other fields too.
@@ -488,20 +483,15 @@ def list_effective_documents(peer: LocalPeer) -> list[StoredDocument]:
     An order halts, pauses or resumes peers.
     """
     effective = get_effective_documents(peer)
-    return peer.home.documents.get_derived(
-        "effective_list", lambda: _list_effective_documents(peer, effective)
-    )
 
+    def compute() -> list[StoredDocument]:
+        documents = peer.home.documents
+        newest = [documents.get(effective.newest[slot]) for slot in sorted(effective.newest)]
+        result = [stored for stored in newest if stored is not None]
+        result += [*documents.list_by_type(REVOCATION), *documents.list_by_type(ORDER)]
+        return [replace(stored, data=intern_bytes(stored.data)) for stored in result]
 
-def _list_effective_documents(
-    peer: LocalPeer, effective: EffectiveDocuments
-) -> list[StoredDocument]:
-    """Compute the result of `list_effective_documents` without using the cache."""
-    documents = peer.home.documents
-    newest = [documents.get(effective.newest[slot]) for slot in sorted(effective.newest)]
-    result = [stored for stored in newest if stored is not None]
-    result += [*documents.list_by_type(REVOCATION), *documents.list_by_type(ORDER)]
-    return [replace(stored, data=intern_bytes(stored.data)) for stored in result]
+    return peer.home.documents.get_derived("effective_list", compute)
 
 
 def list_supporting_documents(peer: LocalPeer) -> list[StoredDocument]:
@@ -511,19 +501,14 @@ def list_supporting_documents(peer: LocalPeer) -> list[StoredDocument]:
     decisions.
     """
     effective = get_effective_documents(peer)
-    return peer.home.documents.get_derived(
-        "supporting", lambda: _list_supporting_documents(peer, effective)
-    )
 
+    def compute() -> list[StoredDocument]:
+        return [
+            *filter(None, map(peer.home.documents.get, effective.roots[:-1])),
+            *peer.home.documents.list_by_type(DECISION),
+        ]
 
-def _list_supporting_documents(
-    peer: LocalPeer, effective: EffectiveDocuments
-) -> list[StoredDocument]:
-    """Compute the result of `list_supporting_documents` without using the cache."""
-    return [
-        *filter(None, map(peer.home.documents.get, effective.roots[:-1])),
-        *peer.home.documents.list_by_type(DECISION),
-    ]
+    return peer.home.documents.get_derived("supporting", compute)
 
 
 def find_orphaned_documents(peer: LocalPeer) -> frozenset[str]:
@@ -533,19 +518,16 @@ def find_orphaned_documents(peer: LocalPeer) -> frozenset[str]:
     are active halts, because a steward must be able to find them in order to lift them.
     """
     effective = get_effective_documents(peer)
-    return peer.home.documents.get_derived(
-        "orphaned", lambda: _find_orphaned_documents(peer, effective)
-    )
 
+    def compute() -> frozenset[str]:
+        by_type = map(peer.home.documents.list_by_type, (ORDER, DECISION, REVOCATION))
+        return frozenset(
+            stored.hash
+            for stored in chain.from_iterable(by_type)
+            if stored.hash not in effective.halts and not is_still_valid(stored, effective.trust)
+        )
 
-def _find_orphaned_documents(peer: LocalPeer, effective: EffectiveDocuments) -> frozenset[str]:
-    """Compute the result of `find_orphaned_documents` without using the cache."""
-    by_type = map(peer.home.documents.list_by_type, (ORDER, DECISION, REVOCATION))
-    return frozenset(
-        stored.hash
-        for stored in chain.from_iterable(by_type)
-        if stored.hash not in effective.halts and not is_still_valid(stored, effective.trust)
-    )
+    return peer.home.documents.get_derived("orphaned", compute)
 
 
 def get_heartbeat_heads(peer: LocalPeer) -> tuple[dict[str, Any], ...]:
@@ -556,28 +538,25 @@ def get_heartbeat_heads(peer: LocalPeer) -> tuple[dict[str, Any], ...]:
     a peer that was offline can verify only the head of the root that follows its own.
     """
     effective = get_effective_documents(peer)
-    return peer.home.documents.get_derived(
-        "heads", lambda: _select_heartbeat_heads(peer, effective)
-    )
 
+    def compute() -> tuple[dict[str, Any], ...]:
+        """Select heads in order of importance until the size or count limit is reached."""
+        ranked = sorted(
+            list_effective_documents(peer),
+            key=lambda stored: _head_sort_key(stored, effective.halts),
+        )
+        earlier_roots = map(peer.home.documents.get, reversed(effective.roots[1:-1]))
+        heads: list[dict[str, Any]] = []
+        remaining_bytes = MAX_HEADS_BYTES
+        for stored in (*ranked, *filter(None, earlier_roots)):
+            head = canonical.decode(stored.data)["head"]
+            size = len(canonical.encode_unchecked(head)) + 1
+            if size <= remaining_bytes and len(heads) < limits.heads_max:
+                heads.append(head)
+                remaining_bytes -= size
+        return tuple(heads)
 
-def _select_heartbeat_heads(
-    peer: LocalPeer, effective: EffectiveDocuments
-) -> tuple[dict[str, Any], ...]:
-    """Select heads in order of importance until the size or count limit is reached."""
-    ranked = sorted(
-        list_effective_documents(peer), key=lambda stored: _head_sort_key(stored, effective.halts)
-    )
-    earlier_roots = map(peer.home.documents.get, reversed(effective.roots[1:-1]))
-    heads: list[dict[str, Any]] = []
-    remaining_bytes = MAX_HEADS_BYTES
-    for stored in (*ranked, *filter(None, earlier_roots)):
-        head = canonical.decode(stored.data)["head"]
-        size = len(canonical.encode_unchecked(head)) + 1
-        if size <= remaining_bytes and len(heads) < limits.heads_max:
-            heads.append(head)
-            remaining_bytes -= size
-    return tuple(heads)
+    return peer.home.documents.get_derived("heads", compute)
 
 
 def _head_sort_key(stored: StoredDocument, halts: dict[str, Order]) -> tuple[int, int, str]:

@@ -18,6 +18,7 @@ from peer.kernel.base.effective_documents import apply_revocations
 from peer.kernel.base.git_remote.access import require_private
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.shared_folder import open_share
+from peer.kernel.base.validation import validate_name
 from peer.kernel.delivery import key_state
 from peer.kernel.delivery.card import publish_card
 from peer.kernel.delivery.write_heartbeat import publish_heartbeat
@@ -255,7 +256,7 @@ def verify_network(
     home: str, share_path: str, name: str, root: str | None, clock: Clock, entropy: Entropy
 ) -> VerifiedNetwork:
     """Verify a shared folder against a root fingerprint, and follow a move."""
-    _check_peer_name(name)
+    validate_name(name, "peer")
     path = normalize_share_path(share_path)
     share = open_share(path, name, entropy, home=home)
     marker = steward_documents.fetch_marker(share)
@@ -298,13 +299,6 @@ def _store_roots(home: Home, roots: Sequence[StewardDocument], clock: Clock) -> 
             home.documents.save(root, clock.wall_ms())
         if len(roots) > len(stored):
             home.quarantine.clear_by_rules(steward_documents.FOLDERS, TRUST_DEPENDENT_RULES)
-
-
-def _check_peer_name(name: str) -> None:
-    try:
-        names.check_name(name)
-    except RuleError as error:
-        raise UsageError(f"invalid peer name {name!r}: {error.reason}") from error
 
 
 def _resolve_relocation(

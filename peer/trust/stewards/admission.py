@@ -8,6 +8,7 @@ from typing import Any, Literal
 
 from peer.kernel.base import keys
 from peer.kernel.base.effective_documents import apply_revocations
+from peer.kernel.base.validation import validate_name
 from peer.kernel.platform.shell import quote_argument
 from peer.kernel.storage.paths import list_identities
 from peer.trust.stewards.applicants import find_vouching_host
@@ -56,10 +57,7 @@ def fetch_applicant_card(signing: SigningSession, name: str) -> Card:
         UsageError: The name is invalid.
         NotFoundError: The card is missing or invalid.
     """
-    try:
-        names.check_name(name)
-    except RuleError as error:
-        raise UsageError(f"invalid peer name {name!r}: {error.reason}") from error
+    validate_name(name, "peer")
     try:
         data = peer_folder.fetch_card(signing.share, name)
         return verify_card(data, signing.identity.network, name, signing.identity.cluster)

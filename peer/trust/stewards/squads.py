@@ -15,9 +15,9 @@ from typing import Any
 
 from peer.kernel.base.effective_documents import apply_revocations
 from peer.kernel.base.text import format_duration
+from peer.kernel.base.validation import validate_name
 from peer.trust.stewards.admission import add_role, change_roles, remove_role
 from peer.trust.stewards.signing import SigningSession, get_roster_and_draft
-from soma_protocol import names
 from soma_protocol.errors import NotFoundError, RuleError, UsageError
 from soma_protocol.governance.documents import (
     COORDINATOR_ROLE_PREFIX,
@@ -35,14 +35,6 @@ from soma_registry import peer_folder
 
 # Ten minutes, plus the minute by which jitter may delay a tick.
 _MAX_COORDINATOR_INTERVAL_MS = 11 * 60_000
-
-
-def check_squad_name(squad: str) -> None:
-    """Raise UsageError unless a squad's name is valid."""
-    try:
-        names.check_name(squad)
-    except RuleError as error:
-        raise UsageError(f"invalid squad name {squad!r}: {error.reason}") from error
 
 
 def load_draft_roster(signing: SigningSession) -> Roster:
@@ -97,7 +89,7 @@ def update_squad(
     Raises:
         NotFoundError: A peer to add is not an active member.
     """
-    check_squad_name(squad)
+    validate_name(squad, "squad")
     roster = include_invited(load_draft_roster(signing))
     if add:
         check_not_reserved(roster, squad)
@@ -133,7 +125,7 @@ def set_coordinator(signing: SigningSession, squad: str, name: str) -> tuple[lis
     Raises:
         NotFoundError: The peer is not an active member of the squad.
     """
-    check_squad_name(squad)
+    validate_name(squad, "squad")
     member = include_invited(load_draft_roster(signing)).get_member(name)
     if member is None or not member.active:
         raise NotFoundError(

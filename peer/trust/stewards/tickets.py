@@ -8,6 +8,7 @@ expired is dropped by `admission.build_next_roster`.
 from __future__ import annotations
 
 from peer.kernel.base.effective_documents import apply_revocations
+from peer.kernel.base.validation import validate_name
 from peer.kernel.platform.shell import quote_argument
 from peer.kernel.storage import state_keys
 from peer.trust.governance.ticket_codes import (
@@ -26,7 +27,6 @@ from peer.trust.stewards.known_admissions import iter_local_peers
 from peer.trust.stewards.signing import SigningSession, get_roster_and_draft
 from peer.trust.stewards.squads import (
     check_not_reserved,
-    check_squad_name,
     enrol_invited_member,
     enrol_own_machine,
     include_invited,
@@ -75,7 +75,7 @@ def issue_ticket(
         UsageError: A name is invalid or taken, no member can admit, or too many tickets are open.
     """
     if squad is not None:
-        check_squad_name(squad)
+        validate_name(squad, "squad")
     code = TicketCode(
         name,
         bytes.fromhex(signing.load_catalog().trust.hash)[:ROOT_PREFIX_BYTES],

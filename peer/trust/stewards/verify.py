@@ -77,18 +77,14 @@ def describe_decision_signers(peer: LocalPeer, request_hash: str, address: str) 
         address: The full address of the peer that made it.
     """
     decision = get_authorization(peer).get_decision(request_hash, address)
-    return (
-        None if decision is None else describe_signers(peer, _find_decision_digest(peer, decision))
-    )
-
-
-def _find_decision_digest(peer: LocalPeer, decision: Decision) -> str:
-    """Return the digest of the stored document that contains a decision."""
-    return next(
+    if decision is None:
+        return None
+    digest = next(
         stored.hash
         for stored in peer.home.documents.list_by_type(DECISION)
         if parse_readable_body(Decision, stored) == decision
     )
+    return describe_signers(peer, digest)
 
 
 def _map_steward_names(roots: Iterable[StoredDocument], trust: Trust) -> dict[str, str]:

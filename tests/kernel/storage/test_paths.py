@@ -192,13 +192,12 @@ def test_all_home_files_are_private_under_any_umask(tmp_path: Path, mask: int) -
         save_setting(str(core), "run.poll_s", 3)
         network.peers["core"].blobs.put([b"an attachment"])
         network.peers["core"].blobs.open_partial("5d" * 32, "scout").close()
-        network.peers["core"].home.db.copy_to(str(core / "copy.db"))
         modes = {path: path.stat().st_mode & 0o777 for path in Path(network.home).rglob("*")}
     finally:
         os.umask(previous_mask)
     network.close()
     names = {path.name for path in modes}
-    assert {"home.db", "home.db-wal", "home.db-shm", "copy.db", "lock"} <= names
+    assert {"home.db", "home.db-wal", "home.db-shm", "lock"} <= names
     assert {"key", "key.next", "blobs", "5d" * 32 + ".scout.part"} <= names
     assert {
         path.name: mode

@@ -116,7 +116,7 @@ def trace_statements(owner: HomeOwner, action: Callable[[], object]) -> list[str
 
 def back_up(owner: HomeOwner, path: str) -> None:
     """Copy all committed data to a new file."""
-    _get_home(owner).db.copy_to(path)
+    _get_home(owner).db._connection.execute("VACUUM INTO ?", (path,))
 
 
 def checkpoint(owner: HomeOwner) -> None:

@@ -143,17 +143,14 @@ def cast_vote(peer: LocalPeer, prefix: str, yes: bool) -> Sent:
     if existing_id is not None:
         return Sent((existing_id,), (ALL,), "delivered", addresses=(ALL,))
 
-    def check_conflict() -> None:
-        # This runs inside the transaction, because another process may be voting too.
-        _check_no_conflicting_ballot(peer, electors, ballot)
-
     return send_items(
         peer,
         [ALL],
         [body],
         re=proposal.id,
         thread=proposal.id,
-        in_transaction=check_conflict,
+        # The check runs inside the transaction, because another process may be voting too.
+        in_transaction=partial(_check_no_conflicting_ballot, peer, electors, ballot),
         record_ids=partial(_store_own_items, peer),
     )
 

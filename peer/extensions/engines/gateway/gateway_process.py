@@ -22,7 +22,7 @@ from peer.kernel.base.version import python_command
 from peer.kernel.platform.programs import resolve_command, restrict_search_path
 from peer.kernel.platform.temporary import open_temporary_directory
 from peer.kernel.platform.unix_sockets import open_private_address
-from peer.service.environment import PROXY_VARIABLES
+from peer.service.environment import omit_proxy_variables
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
@@ -157,11 +157,7 @@ class GatewayProcess:
         sandbox = self._stack.enter_context(self._open_sandbox())
         assert sandbox is not None
         # A proxy's address may include a password, which no command in the sandbox can see.
-        visible = {
-            name: value
-            for name, value in sandbox.environment.items()
-            if name not in PROXY_VARIABLES
-        }
+        visible = omit_proxy_variables(sandbox.environment)
         roots = [program.project_variable for program in list_programs()]
         definition = definition.expand(visible | dict.fromkeys(["PWD", *roots], sandbox.directory))
         # In the environment of `srt`, a variable such as PATH would run code outside.

@@ -187,7 +187,7 @@ class Conversation:
     def post_question(self, attempt_id: str, text: str) -> None:
         """Post the question of an attempt, unless that has been done."""
         if self.state.question != attempt_id:
-            comment = self._find_or_create(f"question {attempt_id}", text)
+            comment = self.post_once(f"question {attempt_id}", text)
             self.save(
                 question=attempt_id,
                 question_id=comment.id,
@@ -196,9 +196,15 @@ class Conversation:
                 activity=None,
             )
 
-    def post_notice(self, key: str, text: str) -> None:
-        """Post a comment, unless one with the same key exists."""
-        self._find_or_create(key, text)
+    def post_once(self, key: str, text: str) -> Comment:
+        """Post a comment, unless one with the same key exists, and return it."""
+        body = self._build_body(key, text)
+        marker = body.partition("\n")[0]
+        for comment in self._comments:
+            if comment.body.startswith(marker) and comment.author == self.context.account:
+                return comment
+        self.check_halt()
+        return self.context.forge.create_comment(self._number, body)
 
     def set_status(self, text: str) -> None:
         """Create or edit the status comment, with the omissions. No change takes no request."""
@@ -212,7 +218,7 @@ class Conversation:
                 self._edit(self.state.status_id, body)
                 self.save(status=text)
                 return
-        comment = self._find_or_create(self.state.status_key, text)
+        comment = self.post_once(self.state.status_key, text)
         if comment.body != body:
             self._edit(comment.id, body)
         self.save(status=text, status_id=comment.id, handled=(*self.state.handled, comment.id))
@@ -279,15 +285,6 @@ class Conversation:
                     omissions.append(Omission("truncation", f"the end of {place}", "too long"))
         self.save(omissions=tuple(dict.fromkeys(omissions)))
         return imported
-
-    def _find_or_create(self, key: str, text: str) -> Comment:
-        body = self._build_body(key, text)
-        marker = body.partition("\n")[0]
-        for comment in self._comments:
-            if comment.body.startswith(marker) and comment.author == self.context.account:
-                return comment
-        self.check_halt()
-        return self.context.forge.create_comment(self._number, body)
 
     def _edit(self, comment_id: str, body: str) -> None:
         self.check_halt()

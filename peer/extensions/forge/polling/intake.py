@@ -177,7 +177,7 @@ def _refuse(
         text = f"This issue was not started: {_REFUSALS[cause]}. Please {remedy}."
         conversation = Conversation(context, issue.number, "{}", lambda state: None)
         with suppress(RefusedError):  # The issue is locked. The status still has the reason.
-            conversation.post_notice(f"label {row.label_event}", text)
+            conversation.post_once(f"label {row.label_event}", text)
     with peer.home.transaction():
         peer.home[ForgeIssueStore].put(row)
 

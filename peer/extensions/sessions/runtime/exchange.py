@@ -82,10 +82,7 @@ def publish_presence(peer: LocalPeer) -> bool:
     """
     if not has_urgent_presence(peer):
         return True
-    try:
-        return run_with_tick_lock(peer, publish_between_ticks)
-    except (HumanNeededError, ShareError):
-        return False  # The next tick reports the error.
+    return run_with_tick_lock(peer, publish_between_ticks)
 
 
 def fetch_spending(peer: LocalPeer) -> None:

@@ -136,12 +136,10 @@ def _apply_terms(peer: LocalPeer, task: Task, assignment: Assignment) -> None:
     set_local_portion(peer, task, (assignment.tokens, assignment.micro_usd))
 
 
-def reply_to_assignment(
-    peer: LocalPeer, coordinator: str, record: TaskRecord, action: str, text: str
-) -> None:
-    """Answer an assignment for which no replica was stored. Call inside a transaction."""
+def send_decline(peer: LocalPeer, coordinator: str, record: TaskRecord, text: str) -> None:
+    """Decline an assignment for which no replica was stored. Call inside a transaction."""
     event = TaskEvent(
-        task=record.id, term=record.term, attempt=record.attempt, action=action, text=text
+        task=record.id, term=record.term, attempt=record.attempt, action="decline", text=text
     )
     send_update(peer, coordinator, event)
 

@@ -13,10 +13,11 @@ import unicodedata
 from peer.extensions.engines.skill_format import SKILL_FILE, SkillError, parse_skill
 from peer.extensions.tasks.wire import tasks
 from peer.kernel.base.secrets import find_secret
+from peer.kernel.base.validation import validate_name
 from peer.kernel.platform.encoding import open_text
 from peer.trust.stewards.charters import get_base_charter, sign_skills
 from peer.trust.stewards.signing import SigningSession
-from peer.trust.stewards.squads import check_squad_name, describe_squads, load_draft_roster
+from peer.trust.stewards.squads import describe_squads, load_draft_roster
 from soma_protocol import limits
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import Charter, SquadSkill
@@ -36,7 +37,7 @@ def read_skill_file(squad: str, path: str, name: str = "") -> SquadSkill:
     Raises:
         UsageError: The file cannot be read, or a name or its content is invalid.
     """
-    check_squad_name(squad)
+    validate_name(squad, "squad")
     path = os.path.abspath(os.path.join(path, SKILL_FILE) if os.path.isdir(path) else path)
     folder, file_name = os.path.split(path)
     stem = os.path.splitext(file_name)[0]

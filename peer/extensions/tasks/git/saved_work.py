@@ -203,12 +203,8 @@ def limit_file_list(paths: Sequence[str]) -> tuple[str, ...]:
     return (*paths[:MAX_LISTED_FILES], f"… and {excess} more") if excess > 0 else tuple(paths)
 
 
-def _format_trailer(task: Task) -> str:
-    return f"{TRAILER}: {task.id}"
-
-
 def _list_task_commits(mirror: TaskMirror, task: Task, revisions: str) -> list[str]:
     """Return the commits in a range that landed for a task, oldest first."""
     options = ("--reverse", "--no-merges", f"--max-count={MAX_LANDED_COMMITS}")
-    pattern = f"--grep=^ *{_format_trailer(task)}$"
+    pattern = f"--grep=^ *{TRAILER}: {task.id}$"
     return mirror.git.run("rev-list", *options, pattern, revisions).split()

@@ -137,7 +137,7 @@ def _refuse_message(peer: LocalPeer, item: Item, reason: str) -> None:
     if isinstance(item.body, TaskSubmission):
         coordinator.reply_to_batch(peer, [item], "deny", reason)
     elif isinstance(item.body, TaskState) and item.body.assignment is not None:
-        assignee.reply_to_assignment(peer, item.head.author, item.body.task, "decline", reason)
+        assignee.send_decline(peer, item.head.author, item.body.task, reason)
 
 
 def _receive_event(peer: LocalPeer, item: Item, event: TaskEvent) -> str | None:

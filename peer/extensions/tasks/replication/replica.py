@@ -54,7 +54,7 @@ def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
     if problem := _find_record_problem(peer, task, message, author):
         peer.home.attachments.release([item.id])
         if message.assignment is not None:
-            assignee.reply_to_assignment(peer, author, record, "decline", problem)
+            assignee.send_decline(peer, author, record, problem)
             if task is not None and task.is_foreign and record.term > task.term:
                 # A restored home may have lost the announcement of that term.
                 question = TaskEvent(task=task.id, term=task.term, action="sync")

@@ -119,13 +119,8 @@ class AttachmentStore(Store):
 
     def filter_local(self, names: Iterable[str]) -> set[str]:
         """Return those of the given hashes that belong to a stored outgoing item."""
-        local = set()
-        for name in names:
-            if self._db.read_one(
-                "SELECT 1 FROM attachment WHERE sha256 = ? AND is_local = 1", name
-            ):
-                local.add(name)
-        return local
+        query = "SELECT 1 FROM attachment WHERE sha256 = ? AND is_local = 1"
+        return {name for name in names if self._db.read_one(query, name)}
 
     def list_needed(self) -> set[str]:
         """Return the hashes of the attachment files that the home must keep."""

@@ -37,7 +37,7 @@ from peer.kernel.base.caller import RUN_VARIABLES
 from peer.kernel.base.text import one_line
 from peer.kernel.platform.programs import require_program
 from peer.kernel.storage.paths import make_private_folder
-from peer.service.environment import PROXY_VARIABLES
+from peer.service.environment import omit_proxy_variables
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
@@ -243,9 +243,7 @@ def _profile_settings(turn: EngineRequest, sandbox: Sandbox) -> Json:
     filesystem |= {
         path: "read" for path in turn.list_protected_paths() if path not in sandbox.hidden
     }
-    variables = {
-        name: value for name, value in turn.environment.items() if name not in PROXY_VARIABLES
-    }
+    variables = omit_proxy_variables(turn.environment)
     variables |= select_variables(turn.server_environment, RUN_VARIABLES)
     overrides = {"HOME": sandbox.environment["HOME"], "TMPDIR": sandbox.scratch}
     overrides |= _install_startup_script(sandbox)

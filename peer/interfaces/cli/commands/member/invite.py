@@ -19,7 +19,7 @@ from peer.interfaces.cli.signing import open_documents, open_signing, passphrase
 from peer.interfaces.formatting import output
 from peer.interfaces.parameters import parse_name
 from peer.kernel.base.text import Row, format_minute, format_timestamp
-from peer.kernel.base.validation import parse_duration_ms
+from peer.kernel.base.validation import parse_duration_ms, validate_name
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.shell import quote_argument
 from peer.kernel.platform.terminal import is_terminal
@@ -34,7 +34,6 @@ from peer.trust.stewards.describe import WarningLine
 from peer.trust.stewards.move_network import move_network
 from peer.trust.stewards.signing import SigningSession
 from peer.trust.stewards.squads import (
-    check_squad_name,
     include_invited,
     load_draft_roster,
 )
@@ -190,7 +189,7 @@ def issue(
     """
     lifetime_ms = parse_duration_ms(time, "--for")
     if squad is not None:
-        check_squad_name(squad)  # Check before the network is moved.
+        validate_name(squad, "squad")  # Check before the network is moved.
     if not move_to and is_local_share(invocation.home, invocation.steward()[1].share):
         move_to = _ask_for_destination(invocation, name)
     signing = open_signing(invocation, passphrase_file)
