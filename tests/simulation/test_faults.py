@@ -29,6 +29,7 @@ from soma_protocol.errors import (
 )
 from soma_protocol.governance.documents import Order, find_active_halts
 from soma_registry import layout
+from tests.simulation.tools.output import describe
 from tests.support import homes
 
 pytestmark = pytest.mark.slow
@@ -151,7 +152,7 @@ def assert_no_fault_remains(world: World) -> None:
 
 @pytest.mark.parametrize("fault", faults.load_faults())
 def test_fault_description_is_one_short_sentence(fault: str) -> None:
-    line = faults.describe_fault(fault)
+    line = describe(faults.load_faults()[fault])
     assert line.endswith(".")
     assert 20 < len(line) <= 100
 

@@ -66,11 +66,6 @@ def load_checkers() -> dict[str, type[Checker]]:
     return dict(sorted((checker.name, checker) for checker in Checker.__subclasses__()))
 
 
-def describe_checker(name: str) -> str:
-    """Return the one-line description of a checker for `python -m tests.simulation list`."""
-    return (load_checkers()[name].__doc__ or "").partition("\n")[0]
-
-
 def create_checkers(world: World) -> list[Checker]:
     """Instantiate all checkers, omitting those with quadratic state in a large network."""
     is_large = len(world.instances) > LARGE_NETWORK_PEERS

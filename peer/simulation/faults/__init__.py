@@ -64,8 +64,3 @@ def load_faults() -> dict[str, FaultInjector]:
         import_module(f"{__name__}.{module}")
     list_hooks(SimulationHooks)  # This imports the faults of extensions.
     return dict(sorted(_injectors.items()))
-
-
-def describe_fault(name: str) -> str:
-    """Return the one-line description of a fault for `python -m tests.simulation list`."""
-    return (load_faults()[name].__doc__ or "").partition("\n")[0]

@@ -17,14 +17,19 @@ from soma_protocol import DAY_MS, HOUR_MS
 MAX_SYMPTOMS = 3
 
 
+def describe(definition: object) -> str:
+    """Return the first line of the docstring of a fault or a checker."""
+    return (definition.__doc__ or "").partition("\n")[0]
+
+
 def format_catalog() -> Iterator[str]:
     """Yield the available scenarios, faults and checkers."""
     catalog = {
         "scenarios": {
             name: scenario.load_scenario(name).description for name in scenario.list_scenarios()
         },
-        "faults": {name: faults.describe_fault(name) for name in faults.load_faults()},
-        "checkers": {name: checkers.describe_checker(name) for name in checkers.load_checkers()},
+        "faults": {name: describe(fault) for name, fault in faults.load_faults().items()},
+        "checkers": {name: describe(checker) for name, checker in checkers.load_checkers().items()},
     }
     name_width = max(len(name) for rows in catalog.values() for name in rows)
     for section, rows in catalog.items():

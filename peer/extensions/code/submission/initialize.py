@@ -42,12 +42,6 @@ _COMMANDS = """
 {setup}
 # Must succeed before a result counts as checked.
 {check}"""
-_OPTIONS = """
-# copy = [".env"]         # Ignored files that each checkout needs.
-# hosts = ["github.com"]  # Hosts other than the public package registries.
-# ports = [5432]          # Services on localhost.
-# timeout = 60            # Minutes for setup and the check together.
-"""
 
 
 @record
@@ -139,8 +133,7 @@ class Initializer:
         if _read_source(self._path) != source:
             raise UsageError(f"{CONFIG_FILE} has changed during the trial; run this command again")
         if not (text or sets_commands(source)) and (result.config.detected or not source):
-            commands = _format_commands(result.config)
-            text = source + commands if source else _HEADER + commands + _OPTIONS
+            text = (source or _HEADER) + _format_commands(result.config)
         if text and text != source:
             result = replace(result, change="replaced" if sets_commands(source) else "extended")
             if not self._path.exists():

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import Literal, get_args
 
@@ -69,7 +69,9 @@ class CoverageProbe:
         log: Receives a heading for each part.
         should_stop: Polled several times a second.
 
-    The methods raise the errors of `run_checks`.
+    Attributes:
+        parts: The parts of the commit.
+        measure: Returns how well the commands cover a part, or raises an error of `run_checks`.
     """
 
     def __init__(
@@ -94,14 +96,8 @@ class CoverageProbe:
         self._run_checks = partial(
             checks.run_checks, peer, queue, task=task, included=included, should_stop=should_stop
         )
-        self._measured: dict[Part, Coverage] = {}
+        self.measure = cache(self._recall_or_measure)
         self.parts = PartIndex(self._tree, self._commands)
-
-    def measure(self, part: Part) -> Coverage:
-        """Return how well the commands cover a part."""
-        if part not in self._measured:
-            self._measured[part] = self._recall_or_measure(part)
-        return self._measured[part]
 
     def _recall_or_measure(self, part: Part) -> Coverage:
         memo = Path(self._directory, f"{compute_digest(self._commands, str(part))}.covered")
