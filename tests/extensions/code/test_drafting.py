@@ -40,7 +40,7 @@ def test_agent_corrects_its_draft_despite_a_failing_setup(shop: RepositoryPeer) 
 
     assert (result["outcome"], result["change"], result["tests_passed"]) == (
         "passed",
-        "replaced",
+        "extended",
         2,
     )
     text = (shop.repo / ".peer.toml").read_text()
@@ -116,3 +116,9 @@ def test_interrupted_draft_leaves_no_task_running(
     with pytest.raises(KeyboardInterrupt):
         initializer.draft_commands(initializer.try_commands())
     assert shop.reload(task).state == "cancelled"
+
+
+def test_draft_fails_if_its_setup_rewrites_a_tracked_file(shop: RepositoryPeer) -> None:
+    initializer = initialize.Initializer(shop.peer, str(shop.repo), print)
+    result = initializer.try_commands("setup = 'echo >>price.txt'\ncheck = 'true'")
+    assert result.trial.outcome == "failed"

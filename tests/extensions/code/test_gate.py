@@ -123,6 +123,7 @@ def test_installed_hooks_links_and_install_scripts_are_found(shop: RepositoryPee
     script = """echo '{"scripts": {"install": "x"}}' > package.json
         touch tools/post-checkout lint.sh update notes.md plain.sh PRICE.txt"""
     assert list_open_findings(shop, run_task(shop, script)) == {
+        "": "unchecked",  # The check runs none of the new scripts.
         "PRICE.txt": "name_collision",
         "lint.sh": "script",
         "notes.md": "agent",
@@ -257,7 +258,7 @@ def test_embedded_repository_and_commands_of_a_hook_are_found(shop: RepositoryPe
         touch Makefile ci/scan.py ci/config docs/config docs/refs/a docs/objects/a
         echo 'ref: refs/heads/a' > docs/HEAD"""
     paths = {"Makefile", "ci/scan.py", "docs/HEAD", "docs/config", "package.json"}
-    assert list_open_findings(shop, run_task(shop, script)).keys() == paths
+    assert list_open_findings(shop, run_task(shop, script)).keys() == {"", *paths}
 
 
 @pytest.mark.parametrize("name", ["AGENTS.md", "package.json", ".zshenv"])

@@ -37,6 +37,7 @@ def submit_reviewed_tasks(squad: RemoteSquad, gate: Path) -> tuple[Task, Task]:
     shop = squad.shop
     shop.script.write_text(REVIEWED_AGENT)
     check = f"echo first; echo second; while [ -e mine ] && [ ! -e {gate} ]; do sleep 0.1; done"
+    check += '; [ ! -e price.py ] || python3 -Bc "import price; price.get_price()"'
     shop.commit_files({".peer.toml": f"check = '{check}'\n"})
     update_settings(str(shop.cli.get_peer_dir("core")), {"work.sandbox": "off"})
     price = squad.submit("Add a price")

@@ -15,6 +15,7 @@ CHANGED_TEST = "tests/test_price.py"
 _CHECKS = {
     "checked": CheckSummary(),
     "recovered": CheckSummary(),
+    "builds_only": CheckSummary(coverage="builds_only"),
     "flaky": CheckSummary(is_flaky=True),
     "tests_changed": CheckSummary(base_status=1, check_inputs=(CHANGED_TEST,)),
 }

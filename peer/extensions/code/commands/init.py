@@ -28,12 +28,7 @@ _OUTCOMES = {
     "no_check": (1, "There is nothing to try"),
     "not_tried": (6, "The commands could not be fully tried on this machine"),
 }
-_CHANGES = {
-    "created": "Wrote",
-    "extended": "Added the commands to",
-    "replaced": "Replaced the commands in",
-    "unchanged": "Did not change",
-}
+_CHANGES = {"created": "Wrote", "extended": "Added the commands to", "unchanged": "Did not change"}
 
 
 @group.command("init", examples=["peer task init", "peer task init --draft ~/code/shop"])

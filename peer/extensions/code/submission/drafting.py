@@ -44,7 +44,8 @@ _INSTRUCTIONS = """Draft .peer.toml for this repository.
 
 Write the commands that set up and check a fresh checkout, following the project's CI and guides.
 Your result must be one TOML code block with these keys:
-- setup: `sh` commands that install the dependencies inside the checkout.
+- setup: `sh` commands that install the dependencies inside the checkout. They must change no
+  tracked file, such as a lock file.
 - check: `sh` commands that run the tests of every part, and then its builds, type checks and
   linters. Every source file should at least be compiled. Spell commands as CI does.
 - Only if needed: timeout (minutes), hosts (names) and ports (of services on localhost).

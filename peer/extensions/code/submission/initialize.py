@@ -58,7 +58,7 @@ class Initialization:
     """
 
     path: str
-    change: Literal["created", "extended", "replaced", "unchanged"]
+    change: Literal["created", "extended", "unchanged"]
     config: RepositoryConfig
     trial: Trial
     commit_commands: tuple[str, ...] = ()
@@ -93,7 +93,9 @@ class Initializer:
         """Try the text of a draft, or else the configured or detected commands."""
         repository = self._repository
         config = build_repository_config(repository.git, repository.head, draft or self._source)
-        trial = try_config(self._peer, repository, config, self._log)
+        # A tracked file that setup rewrites, such as a lock file, would be in every result.
+        guarded = replace(config, check=f"git diff --stat --exit-code || exit; {config.check}")
+        trial = try_config(self._peer, repository, guarded if draft else config, self._log)
         return Initialization(str(self._path), "unchanged", config, trial, draft=draft)
 
     def draft_commands(self, current: Initialization, engine: str = "") -> Initialization:
@@ -135,9 +137,7 @@ class Initializer:
         if not (text or sets_commands(source)) and (result.config.detected or not source):
             text = (source or _HEADER) + _format_commands(result.config)
         if text and text != source:
-            result = replace(result, change="replaced" if sets_commands(source) else "extended")
-            if not self._path.exists():
-                result = replace(result, change="created")
+            result = replace(result, change="extended" if self._path.exists() else "created")
             self._path.write_bytes(text.encode())
         return replace(result, commit_commands=_list_commit_commands(self._repository))
 
