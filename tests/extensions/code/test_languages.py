@@ -18,6 +18,7 @@ PROGRAMS = {
         'f()\nassert f.__doc__ == "Text."',
     ),
     "a.js": ("node a.js", "#!/usr/bin/env node\nconst a = 1\nprocess.exit(0)"),
+    "b.js": ("node b.js | grep 1", "console.log(1)"),
     "a.sh": ("sh a.sh", "#!/bin/sh\nexit 0"),
     "a.c": (
         "cc -Werror a.c && ./a.out",

@@ -46,14 +46,14 @@ LANGUAGES = (
         "Python",
         "py",
         "pyproject.toml setup.py setup.cfg requirements.txt Pipfile",
-        r"^(?=if __name__|sys\.exit)|\Z",
+        r"^(?=if __name__|[a-z][\w.]*\()|\Z",
         '\nint(str(7919 * 7907) + "x" * $on)\n',
     ),
     Language(
         "JavaScript",
         "js cjs mjs jsx ts cts mts tsx vue svelte astro",
         "package.json deno.json",
-        r"^(?=</script>|process\.exit)|\Z",
+        r"^(?=</script>|[a-z][\w.]*\()|\Z",
         "\n// prettier-ignore\n"
         "if (Date.now() * $on > 0) { throw new Error(String(7919 * 7907)) }"
         " // eslint-disable-line\n",
