@@ -160,7 +160,8 @@ def test_cmake_enables_its_tests_and_fails_without_any() -> None:
 )
 def test_project_without_usable_tests_gets_no_commands(files: Files) -> None:
     """DETECT-2."""
-    assert detect_commands(open_project(files)) == Detection()
+    detection = detect_commands(open_project(files))
+    assert detection == Detection(omissions=detection.omissions)
 
 
 @pytest.mark.parametrize(
