@@ -45,7 +45,7 @@ QUESTION = "Which colour?"
 ASKING_AGENT = """
 case "$1" in
   *ANSWER:blue*) test -f draft.txt -a -f scratch && echo blue > draft.txt && echo painted;;
-  *) echo scratch > .gitignore; touch scratch; echo draft > draft.txt
+  *) touch scratch; echo draft > draft.txt
      echo '{"question": "Which colour?"}';;
 esac
 """
@@ -62,6 +62,9 @@ def test_answer_resumes_a_task_in_the_same_directory(
     tmp_path: Path, repo: Path, runner: str
 ) -> None:
     """TEAM-50: the check would fail on the draft, so it must not run for a question."""
+    (repo / ".gitignore").write_text("scratch\n")
+    run_git(repo, "add", ".gitignore")
+    run_git(repo, "commit", "-qm", "ignore the scratch file")
     kay = make_network(tmp_path)
     kay("squad", "add", "dev", "core", "scout")
     kay.env["PEER_NAME"] = runner
