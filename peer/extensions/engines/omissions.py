@@ -1,4 +1,4 @@
-"""What an operation has left out, as data that reaches both the user and the agent."""
+"""Record the omissions of an operation as data that reaches both the user and the agent."""
 
 from __future__ import annotations
 

@@ -266,7 +266,7 @@ def test_turns_return_with_the_files_and_are_never_the_users(shop: RepositoryPee
     lock.release()
 
 
-def test_user_and_session_learn_what_the_returned_turns_lack(shop: RepositoryPeer) -> None:
+def test_omissions_of_returned_turns_reach_user_and_session(shop: RepositoryPeer) -> None:
     """HANDOFF-74."""
     task = hand_off(shop)
     shop.run_until_idle(FINISH)
