@@ -28,12 +28,12 @@ from peer.kernel.storage.paths import select_identity
 from soma_protocol.errors import HumanNeededError, UsageError
 from tests.support.homes import tasks as homes
 from tests.support.repositories import run_git
-from tests.support.tasks.git_repositories import RepositoryPeer, shop
-from tests.support.tasks.merges import add_task, call, land
+from tests.support.tasks.git_repositories import RepositoryPeer
+from tests.support.tasks.merges import add_task, call, land, plain_shop, shop
 
 pytestmark = pytest.mark.integration
 
-__all__ = ["shop"]
+__all__ = ["plain_shop", "shop"]
 
 BRANCH = "peer/core/main"
 FINISH = """echo '{"result": "ok"}'"""

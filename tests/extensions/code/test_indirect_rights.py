@@ -28,10 +28,10 @@ from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.records import replace
 from tests.support.homes import tasks as homes
-from tests.support.tasks.git_repositories import RepositoryPeer, shop
-from tests.support.tasks.merges import land
+from tests.support.tasks.git_repositories import RepositoryPeer
+from tests.support.tasks.merges import land, plain_shop, shop
 
-__all__ = ["shop"]
+__all__ = ["plain_shop", "shop"]
 
 pytestmark = pytest.mark.integration
 

@@ -96,6 +96,7 @@ def test_conflict_changes_nothing_and_names_the_task_and_the_file(shop: Reposito
     assert call(shop, "task", "show", harmless.id)["merged"] is False
 
 
+@pytest.mark.parametrize("shop", ["free_slot"], indirect=True)
 def test_rebase_has_the_agent_resolve_a_conflict_with_the_users_commit(
     shop: RepositoryPeer,
 ) -> None:
@@ -312,6 +313,7 @@ def test_diff_flags_a_file_that_a_task_restored(shop: RepositoryPeer) -> None:
     assert [file["path"] for file in files if file["is_restored"]] == ["price.txt"]
 
 
+@pytest.mark.parametrize("shop", ["free_slot"], indirect=True)
 def test_wait_start_reports_a_red_baseline_and_the_task_can_start_without_it(
     shop: RepositoryPeer,
 ) -> None:

@@ -38,13 +38,13 @@ from soma_protocol.records import replace
 from tests.support import peer_cli
 from tests.support.homes import forge as homes
 from tests.support.repositories import FINISH, run_git
-from tests.support.tasks.git_repositories import RepositoryPeer, shop
+from tests.support.tasks.git_repositories import RepositoryPeer
 from tests.support.tasks.lessons import recall
-from tests.support.tasks.merges import land
+from tests.support.tasks.merges import land, plain_shop, shop
 from tests.support.tasks.squad import WORKERS, Squad
 from tests.support.tasks.transfers import RemoteSquad, squad
 
-__all__ = ["shop", "squad"]
+__all__ = ["plain_shop", "shop", "squad"]
 
 FEEDBACK = ForgeOrigin(repository="https://example.org/team/shop")
 ISSUE = replace(FEEDBACK, issue=7)

@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import pytest
 
 from peer.extensions.forge.clients.connection import log_in, open_forge
 from peer.extensions.forge.clients.errors import BadTokenError
 from peer.extensions.forge.pull_requests.publish import publish_tasks
 from peer.extensions.forge.pull_requests.rounds import return_task
-from peer.extensions.tasks.storage.worker_files import slot_lock_name
-from peer.kernel.base import lock
 from soma_protocol.errors import UsageError
 from tests.support.forge.fake import BOT
 from tests.support.forge.gitea import GiteaServer
@@ -22,14 +18,6 @@ from tests.support.tasks.merges import call, land, plain_shop, shop
 pytestmark = pytest.mark.integration
 
 __all__ = ["plain_shop", "shop"]
-
-
-@pytest.fixture(autouse=True)
-def occupied_slot(shop: RepositoryPeer) -> Iterator[None]:
-    """Keep the worker that polls the forge from claiming a returned task before `land` does."""
-    with lock.try_acquire(shop.peer.folder, slot_lock_name(0)) as is_locked:
-        assert is_locked
-        yield
 
 
 def test_change_and_correction_from_a_fork_share_one_request(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -11,8 +12,10 @@ from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
+from peer.extensions.tasks.storage.worker_files import slot_lock_name
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.wire.task_messages import CheckSummary
+from peer.kernel.base import lock
 from tests.support.homes import tasks as homes
 from tests.support.repositories import run_git
 from tests.support.tasks.cli import UNUSED_SLOT
@@ -25,10 +28,17 @@ BRANCH = "peer/core/main"
 
 
 @pytest.fixture
-def shop(plain_shop: RepositoryPeer) -> RepositoryPeer:
+def shop(plain_shop: RepositoryPeer, request: pytest.FixtureRequest) -> Iterator[RepositoryPeer]:
+    """Occupy the only slot, so that no worker that a command starts claims a task before `land`.
+
+    A test that needs such a worker passes the parameter `free_slot`.
+    """
     run_git(plain_shop.repo, "config", "user.name", "Kay")
     run_git(plain_shop.repo, "config", "user.email", "kay@example.org")
-    return plain_shop
+    slot = UNUSED_SLOT if getattr(request, "param", "") == "free_slot" else 0
+    with lock.try_acquire(plain_shop.peer.folder, slot_lock_name(slot)) as is_locked:
+        assert is_locked
+        yield plain_shop
 
 
 def land(
