@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.progress.model import Progress
 from peer.extensions.tasks.pull_requests import PullRequestSummary
-from peer.extensions.tasks.wire.tasks import SETTLED_STATES
+from peer.extensions.tasks.wire.tasks import FINISHED_STATES
 from peer.kernel.base.text import JsonModel, Row
 from soma_protocol.records import record
 
@@ -230,7 +230,7 @@ class TaskSummary(JsonModel):
         if self.is_changing:
             return []
         if not self.is_own:  # This machine's owner may only advise or stop the work.
-            is_active = self.state not in SETTLED_STATES
+            is_active = self.state not in FINISHED_STATES
             return [each for each in actions if is_active and each in ("log", "tell", "cancel")]
         if self.phase == "baseline" and self.details.get("can_repair"):
             return ["repair", *actions]
