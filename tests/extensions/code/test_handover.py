@@ -98,9 +98,10 @@ def test_another_peer_finishes_the_task_of_a_dead_worker(
     )
     core.cli("tick")  # This reads the dead peer's last heartbeat.
     with monkeypatch.context() as patch:
-        patch.setattr(leases, "MIN_LEASE_MS", 0)
+        patch.setattr(leases, "MIN_LEASE_MS", 3)
         patch.setattr(leases, "HEARTBEATS_PER_LEASE", 0)
-        run_tick(open_peer(*select_identity(str(core.home), "peers", "core", None)))
+        for _ in range(4):  # A tick counts for at most a third of a lease.
+            run_tick(open_peer(*select_identity(str(core.home), "peers", "core", None)))
 
     def is_done() -> bool:
         other.cli("tick")

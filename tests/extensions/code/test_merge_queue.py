@@ -497,14 +497,13 @@ def test_remote_worker_resolves_a_conflict_and_deletes_its_clone_when_the_task_i
 
 @pytest.mark.slow
 def test_coordinator_runs_no_check_that_has_come_to_need_approval(
-    squad: RemoteSquad, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    squad: RemoteSquad, tmp_path: Path
 ) -> None:
     task = squad.submit("touch a", check=f"test -e a && touch {tmp_path}/checked")
     squad.step(squad.coordinator, squad.worker)
     run_tick(squad.coordinator)
-    monkeypatch.setattr(
-        "peer.extensions.tasks.policy.permissions.list_shared_squads", lambda *_: set()
-    )
+    squad.shop.cli("squad", "remove", "dev", "core")
+    run_tick(squad.coordinator)
     run_merge_queues(squad.coordinator)
     current = homes.get_task(squad.coordinator, task.id)
     assert (current.state, current.awaiting_approval) == ("merging", 1)

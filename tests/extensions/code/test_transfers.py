@@ -92,6 +92,7 @@ def test_history_crosses_each_hop_once_and_later_messages_carry_only_new_commits
     assert [entry.checkpoint for entry in homes.list_standby_entries(squad.worker)] == [""] * 4
     monkeypatch.setattr(retention, "_STANDBY_DAYS", -1)
     retention.delete_old_tasks(squad.worker)
+    retention.delete_old_tasks(squad.coordinator)  # It also stands by for its own later terms.
     assert [homes.count_received_attachments(peer) for peer in peers] == [0, 0, 0]
     assert not list(squad.shop.cli.share.glob("**/blobs/*"))
 
@@ -278,10 +279,7 @@ def test_moved_tasks_keep_their_landed_and_saved_work_without_the_old_coordinato
 def test_result_that_has_not_been_unpacked_survives_a_move(squad: RemoteSquad) -> None:
     task = squad.submit("echo a > a; echo $((6 * 7))")
     takeover.move_tasks(squad.submitter, "scout", "core")
-    squad.step(squad.worker)  # It answers that it has no earlier work.
-    for _ in range(2):
-        squad.step(squad.submitter)
-    squad.step(squad.worker)
+    squad.step(squad.submitter, squad.worker)
     run_tick(squad.submitter)
     assert squad.shop.reload(task).state == "merging"
     takeover.move_tasks(squad.submitter, "core", "scout")
