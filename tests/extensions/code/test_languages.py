@@ -24,6 +24,12 @@ PROGRAMS = {
         "cc -Werror a.c && ./a.out",
         "int\nmain (void)\r\n{\r\n  switch (1) {\n  default: return 0;\n  }\n}\n",
     ),
+    "b.c": (
+        "cc -std=c89 -pedantic -Wall -Wextra -Werror b.c && ./a.out",
+        "int main(void)\n{\n  int status = 0;\n  return status;\n}\n",
+    ),
+    "a.cpp": ("c++ -O2 -Wall -Wold-style-cast -Werror a.cpp && ./a.out", "int main() {\n}\n"),
+    "a.pl": ("perl a.pl", "use warnings FATAL => 'all';\nsub f (;@) {\n  1\n}\nf();"),
     "a.rs": ("rustc -Dwarnings a.rs && ./a", "const fn f() {}\nfn main() {\n    f()\n}\n"),
     "a.go": ("go run a.go", "package main\n\nfunc main() {\n}\n"),
     "A.java": (

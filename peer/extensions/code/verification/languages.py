@@ -98,7 +98,8 @@ LANGUAGES = (
         "c h cc cpp cxx hpp",
         "/CMakeLists.txt /meson.build configure.ac",
         _C_FUNCTION,
-        "if ($on) { __builtin_trap(); }",
+        # C89 allows only a declaration before other declarations.
+        "int mutant __attribute__((unused)) = $on ? ((void)__builtin_trap(), 1) : 0;",
     ),
     Language(
         "Ruby", "rb", "Gemfile *.gemspec", r"\Z", "\nraise((7919 * 7907).to_s) if $on.positive?\n"
@@ -110,12 +111,13 @@ LANGUAGES = (
         r"\bfunction \w+\([^;{]{0,400}\{$",
         r"if (time() * $on) { throw new \\Error((string) (7919 * 7907)); }",
     ),
+    Language("Perl", "pl pm", "", r"^[ \t]*+sub \w.{0,200}\n?\{$", "die 7919 * 7907 if $on;"),
     Language("Shell", "sh bash", "", r"\A(#.*\n)*", '[ "$(($on * $$))" = 0 ] || exit 1\n'),
     Language("Swift", "swift", "Package.swift"),
     Language("Dart", "dart", "pubspec.yaml"),
     Language("Elixir", "ex exs", "mix.exs"),
     Language("Scala", "scala", "build.sbt"),
-    Language("other", "zig fs m mm groovy hs ml clj erl lua pl pm jl R tf", "build.zig *.cabal"),
+    Language("other", "zig fs m mm groovy hs ml clj erl lua jl R tf", "build.zig *.cabal"),
 )
 _BY_SUFFIX = {suffix: language for language in LANGUAGES for suffix in language.suffixes.split()}
 
