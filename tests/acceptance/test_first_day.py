@@ -228,9 +228,9 @@ def review_uncommitted_change(laptop: Machine, claude: Terminal) -> None:
         engine="codex",
         uncommitted=True,
     )
-    session = laptop.script.session
-    claude.wait_until(lambda: session.has_read("codex objects"), "the review", TIMEOUT_S)
-    assert session.has_read("def unfinished(")
+    prompts = laptop.script.session.prompts  # The notice that wakes the session quotes the result.
+    claude.wait_until(lambda: "codex objects" in "".join(prompts), "the review", TIMEOUT_S)
+    assert "def unfinished(" in "".join(prompts)
     assert laptop.user.run("git status --porcelain; git rev-parse HEAD") == before
 
 
