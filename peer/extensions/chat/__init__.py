@@ -9,9 +9,7 @@ Modules:
     targets      The services and webhooks in the setting `notify.urls`.
     telegram     The Telegram bot, which also receives commands.
     operation_commands  The commands that are derived from operations.
-    replies      The commands on tasks that a notifier also accepts.
     sync         The scan that a worker runs, and the test notification.
-    doctor       The checks of `peer doctor`.
 
 Only workers and `peer config test-notification` send, so a slow service never delays a tick.
 `peer.extensions.chat.scan` tells a tick when to start a worker.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 
-from peer.extensions.chat.replies import is_acting_notifier
+from peer.extensions.chat.content import quote_text
 from peer.extensions.tasks.lifecycle.evidence import qualify_state
 from peer.extensions.tasks.lifecycle.states import OPEN_STATES
 from peer.extensions.tasks.operations.do import submit_request
@@ -15,6 +15,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.task_secrets import open_detector
+from peer.extensions.tasks.views.tasks import describe_agent
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.mail.replies import send_reply
@@ -48,7 +49,7 @@ def list_chat_tasks(peer: LocalPeer) -> list[Task]:
     return [
         task
         for task in (*store.list_by_state(OPEN_STATES), *ended)
-        if (task.is_own or is_acting_notifier(peer, task)) and not task.origin.review_of
+        if task.is_own and not task.origin.review_of
     ]
 
 
@@ -111,3 +112,12 @@ def _describe_sent(address: str, sent: Sent) -> str:
         "held": "the message is waiting for a steward's approval",
     }
     return "\n".join([outcomes[sent.state], *sent.warnings])
+
+
+def format_task(peer: LocalPeer, task: Task) -> str:
+    """Return a task's state and title, with its quoted question, result or reason."""
+    outcome = task.question if task.state == "needs_input" else task.result or task.reason
+    state = qualify_state(task) + (f" ({agent})" if (agent := describe_agent(peer, task)) else "")
+    mask = open_detector(peer, task).mask
+    title = one_line(mask(task.text), 80)
+    return f"{task.id[:8]} {state}: {title}{quote_text(mask(outcome or ''))}"

@@ -32,7 +32,6 @@ from peer.extensions.tasks.policy import stolen_keys
 from peer.extensions.tasks.policy.notifiers import is_own_machine, is_steward, is_unowned
 from peer.extensions.tasks.replication.receive import receive_task_message
 from peer.extensions.tasks.state_keys import (
-    HAS_SHARED_BOT,
     NOTIFIER_STATE,
     SENT_NOTIFICATION_TARGETS,
 )
@@ -141,13 +140,7 @@ def _store_state(peer: LocalPeer, item: Item) -> str | None:
     state = peer.home.state
     state.put(NOTIFIER_STATE[author], message.ciphertext)
     state.put(NOTIFIER_UPDATES, state.get(NOTIFIER_UPDATES) + 1)
-    _record_bot(peer)
     return None
-
-
-def _record_bot(peer: LocalPeer) -> None:
-    has_bot = any(state.bot for state in load_states(peer).values())
-    peer.home.state.put(HAS_SHARED_BOT, int(has_bot))
 
 
 def publish_state(peer: LocalPeer, *, lacks_standby: bool | None = None) -> list[str]:
@@ -174,7 +167,6 @@ def publish_state(peer: LocalPeer, *, lacks_standby: bool | None = None) -> list
         is_used = state != empty or peer.home.state.has(key)
         if is_used:
             peer.home.state.put(key, _encrypt_state(peer, state, peer.address, own_key))
-        _record_bot(peer)
         if not (is_used and get_authorization(peer).may_act):
             return []
         return [address for address in recipients if _send_state(peer, state, address)]

@@ -1,21 +1,15 @@
-"""Check the targets of notifications, and share them when their settings change."""
+"""Share the targets of notifications when their settings change."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
 from peer.kernel.base.local_peer import LocalPeer
-from peer.service.findings import Findings
-from peer.service.hooks import Identities, ServiceHooks
+from peer.service.hooks import ServiceHooks
 
 
 class ChatServiceHooks(ServiceHooks):
     """The hooks of this extension."""
-
-    def diagnose(self, home: str, identities: Identities) -> Findings:
-        from peer.extensions.chat.doctor import check_notifications
-
-        yield from check_notifications(identities)
 
     def apply_setting(
         self, open_peer: Callable[[], LocalPeer], name: str, value: str

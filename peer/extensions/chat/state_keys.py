@@ -9,7 +9,4 @@ NOTIFICATIONS_SENT = KeyFamily(BytesKey, "notifications_sent")  # By channel.
 NOTIFICATION_BACKOFF = KeyFamily(BytesKey, "notification_backoff")  # By channel.
 NOTIFIER_STAMP = KeyFamily(TextKey, "notifier_stamp")  # By recipient: a digest of the sent state.
 NOTIFIER_UPDATES = IntKey("notifier_updates")  # The number of received states.
-TELEGRAM_HELD_UPDATES = BytesKey("telegram_held_updates")  # Pairs of an update's ID and a time.
-TELEGRAM_SEEN_MESSAGES = KeyFamily(TextKey, "telegram_seen_messages")  # By bot.
-TELEGRAM_TAILS = KeyFamily(BytesKey, "telegram_tails")  # By bot: the time of each task's request.
 TELEGRAM_NEXT_UPDATE = IntKey("telegram_next_update")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from peer.extensions.chat import machine_commands, replies, stalls, task_events, telegram
+from peer.extensions.chat import machine_commands, stalls, task_events, telegram
 from peer.extensions.chat import notifier_exchange as notifiers
 from peer.extensions.chat import scan as notification_scan
 from peer.extensions.chat.content import (
@@ -16,14 +16,12 @@ from peer.extensions.chat.delivery import (
     deliver_notifications,
     list_sent_keys,
 )
-from peer.extensions.chat.replies import is_acting_notifier
 from peer.extensions.chat.senders import is_left_to_coordinator
 from peer.extensions.chat.settings import NOTIFY
 from peer.extensions.chat.targets import list_url_channels
-from peer.extensions.chat.wire import NotifierState, TelegramBot
+from peer.extensions.chat.wire import NotifierState
 from peer.extensions.tasks.lifecycle.updates import flush_outbox
 from peer.extensions.tasks.policy.notifiers import is_steward
-from peer.extensions.tasks.state_keys import IS_READING_REPLIES
 from peer.extensions.tasks.storage.standby import StandbyStore
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
@@ -32,7 +30,6 @@ from soma_protocol.errors import UsageError
 
 _LOCK = "notify.lock"
 _MAX_CONSECUTIVE_SCANS = 3
-_OUTPUT_POLL_MS = 5_000
 
 
 def sync_notifications(peer: LocalPeer, *, retry_now: bool = False) -> None:
@@ -87,8 +84,7 @@ def _try_send(channel: Channel, notification: Notification) -> str | None:
 def _run_scan(peer: LocalPeer, retry_now: bool) -> None:
     notifiers.share_targets(peer)
     open_tasks = task_events.list_open_tasks(peer)
-    is_notifier = any(is_acting_notifier(peer, task) for task in open_tasks)
-    has_chat = _read_chats(peer)
+    has_chat = _read_chat(peer)
     mark = notification_scan.mark_scan_start(peer)
     states = notifiers.load_states(peer)
     events = list(task_events.list_notifications(peer))
@@ -117,10 +113,7 @@ def _run_scan(peer: LocalPeer, retry_now: bool) -> None:
     )
     if channel_names and is_busy:
         due_ms = min(due_ms, now_ms + notification_scan.BUSY_SCAN_INTERVAL_MS)
-    if replies.is_awaiting_output(peer):
-        due_ms = min(due_ms, now_ms + _OUTPUT_POLL_MS)
     with peer.home.transaction(durable=False):
-        peer.home.state.put(IS_READING_REPLIES, int(has_chat and is_notifier))
         peer.home.problems.resolve_all("notification", peer.clock.wall_ms(), keep=channel_names)
         notification_scan.record_scan(peer, mark, due_ms)
 
@@ -130,22 +123,20 @@ def _expects_commands(peer: LocalPeer) -> bool:
     return bool(get_authorization(peer).list_agents() or machine_commands.list_chat_tasks(peer))
 
 
-def _read_chats(peer: LocalPeer) -> bool:
-    """Read the bots of the user's machines, and return whether there are any.
+def _read_chat(peer: LocalPeer) -> bool:
+    """Read the bot in the settings, and return whether this machine does so.
 
-    Of the machines that have a bot in their settings, a steward's or else the first consumes its
-    updates. Any other machine only looks at them.
+    Of the user's machines that have the same bot, a steward's or else the first reads it.
     """
-    own_bot = notifiers.read_bot(peer.settings)
-    bots = {address: state.bot for address, state in notifiers.load_states(peer).items()}
-    bots[peer.address] = own_bot
-    readers: dict[str, tuple[TelegramBot, bool]] = {}
-    for address in sorted(bots, key=lambda address: (not is_steward(peer, address), address)):
-        if bot := bots[address]:
-            readers.setdefault(notifiers.identify_target(bot), (bot, address == peer.address))
-    if readers:
-        telegram.process_chats(peer, readers.values())
-    return bool(readers)
+    bot = notifiers.read_bot(peer.settings)
+    readers = [
+        address for address, state in notifiers.load_states(peer).items() if state.bot == bot
+    ]
+    first = min([peer.address, *readers], key=lambda other: (not is_steward(peer, other), other))
+    if bot is None or first != peer.address:
+        return False
+    telegram.process_chat(peer, bot)
+    return True
 
 
 def _list_deliveries(

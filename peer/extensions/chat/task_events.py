@@ -98,7 +98,7 @@ def _list_finished_work(peer: LocalPeer) -> Iterator[Notification]:
         if task.state == "done" and not task.is_merged and task.method != PLAN
         if task.plan or task.options.is_remote or task.origin.is_handoff
         if _is_followed(peer, task)
-        if not (task.origin.review_of or task.origin.is_repair)
+        if not task.origin.review_of
     }
     for task in groups.values():
         members = _list_plan_members(peer, task) if task.plan else [task]

@@ -5,20 +5,19 @@ Only the private chat in the setting `telegram.chat` is accepted. Plain text is 
 such as a forwarded one, gets a reply that says so. Nothing can be approved here, because that needs
 a steward's key.
 
-Telegram is polled whenever a worker starts, and therefore at every tick. Only one machine consumes
-the updates of a bot. A notifier reads them without confirming any, and applies only the commands on
-its tasks. All other messages wait at Telegram, so no machine can forge one for another.
+Telegram is polled whenever a worker starts, and therefore at every tick. Only a machine with the
+bot in its own settings reads it. While that machine is off, the messages wait at Telegram.
 """
 
 from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
-from peer.extensions.chat import machine_commands, operation_commands, replies
+from peer.extensions.chat import machine_commands, operation_commands
 from peer.extensions.chat.content import (
     RESULT_AGE_LIMIT_MS,
     Notification,
@@ -28,21 +27,15 @@ from peer.extensions.chat.delivery import Channel, SendError
 from peer.extensions.chat.machine_commands import LABEL
 from peer.extensions.chat.notifier_exchange import identify_target, is_valid_token
 from peer.extensions.chat.state_keys import (
-    TELEGRAM_HELD_UPDATES,
     TELEGRAM_NEXT_UPDATE,
-    TELEGRAM_SEEN_MESSAGES,
 )
 from peer.extensions.chat.wire import TelegramBot
 from peer.extensions.engines.http import HttpRequestError, post_json
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.wire.task_messages import MAX_CHAT_MESSAGES
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secrets import mask_secrets
-from peer.kernel.base.text import one_line
 from peer.kernel.mail.mailbox import Mailbox
-from peer.trust.policy import list_own_machines
-from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import SomaError
 
 CHAT_CHANNEL = "telegram-chat"  # The subject of a problem with reading the chat.
@@ -51,7 +44,6 @@ _MAX_MESSAGE_CHARS = 2_000  # Telegram allows 4,096, but counts some characters 
 _SPLIT_UNITS = 4_096
 _MAX_PART_GAP_S = 5
 _PART_WAIT_MS = 2_000
-_HOLD_MS = HOUR_MS  # The time for which a command is left for another of the user's machines.
 _REMEDY = "check telegram.token and telegram.chat with `peer config show`"
 # The command that a reply to the bot stands for. Only a tag at the very start of a message counts,
 # because untrusted text may follow it.
@@ -62,7 +54,6 @@ _OWN_COMMANDS = {
     "/reply": " ID TEXT: Reply to a message.",
     "/tasks": ": List open and recent tasks.",
     "/show": " ID: Show a task.",
-    "/tail": " ID: Show a task's latest output.",
 }
 
 
@@ -93,20 +84,18 @@ class _Input(NamedTuple):
         return self.last_part_units >= _SPLIT_UNITS // 2
 
 
-def process_chats(peer: LocalPeer, readers: Iterable[tuple[TelegramBot, bool]]) -> None:
-    """Handle the user's new messages, and report a failure as a problem.
-
-    Args:
-        peer: The local peer.
-        readers: Each bot, and whether this machine consumes its updates.
-    """
+def process_chat(peer: LocalPeer, bot: TelegramBot) -> None:
+    """Handle the user's new messages, and report a failure as a problem."""
     problem = ""
-    for bot, is_consumer in readers:
-        try:
-            (_consume_updates if is_consumer else _inspect_updates)(peer, bot)
-            replies.send_tails(peer, identify_target(bot), partial(_send_text, bot))
-        except SendError as error:
-            problem = f"cannot use Telegram: {error}"
+    try:
+        for entry in _fetch_whole_inputs(bot, peer.home.state.get(TELEGRAM_NEXT_UPDATE)):
+            mark_used = partial(peer.home.state.put, TELEGRAM_NEXT_UPDATE, entry.last_id + 1)
+            answer = entry.refusal or (entry.text and _handle_input(peer, bot, entry, mark_used))
+            with peer.home.transaction():
+                mark_used()
+            _send_text(bot, answer)
+    except SendError as error:
+        problem = f"cannot use Telegram: {error}"
     now_ms = peer.clock.wall_ms()
     with peer.home.transaction(durable=False):
         if problem:
@@ -115,109 +104,6 @@ def process_chats(peer: LocalPeer, readers: Iterable[tuple[TelegramBot, bool]]) 
             )
         else:
             peer.home.problems.resolve("notification", now_ms, CHAT_CHANNEL)
-
-
-def _consume_updates(peer: LocalPeer, bot: TelegramBot) -> None:
-    state = peer.home.state
-    now_ms = peer.clock.wall_ms()
-    next_id = state.get(TELEGRAM_NEXT_UPDATE)
-    held = canonical.decode(state.get(TELEGRAM_HELD_UPDATES) or b"[]")
-    held = [[update_id, at_ms] for update_id, at_ms in held if abs(now_ms - at_ms) < _HOLD_MS]
-    offset = held[0][0] if held else next_id
-    if held:  # This machine may have taken the task over since.
-        _inspect_updates(peer, bot, offset, {update_id for update_id, _ in held})
-    for entry in _fetch_whole_inputs(bot, offset):
-        if held and offset <= entry.last_id < next_id:
-            continue
-        mark_used = partial(_advance_cursor, peer, entry)
-        if answer := _describe_other_recipient(peer, entry):
-            held.append([entry.first_id, now_ms])
-        elif _identify_message(bot, entry) not in _list_seen_ids(peer, bot):
-            answer = entry.refusal or (entry.text and _handle_input(peer, bot, entry, mark_used))
-        with peer.home.transaction():
-            mark_used()
-            state.put(TELEGRAM_HELD_UPDATES, canonical.encode(held))
-        _send_text(bot, answer)
-    if not held and (offset := state.get(TELEGRAM_NEXT_UPDATE)) != next_id:
-        # Otherwise a notifier could apply a command that was refused here to a later question.
-        _call_bot_api(bot, "getUpdates", offset=offset, limit=1)
-
-
-def _advance_cursor(peer: LocalPeer, entry: _Input) -> None:
-    peer.home.state.put(TELEGRAM_NEXT_UPDATE, entry.last_id + 1)
-
-
-def _describe_other_recipient(peer: LocalPeer, entry: _Input) -> str:
-    """Return the consumer's reply to a message that it leaves for another machine, or ""."""
-    text = entry.command + entry.text
-    if command := replies.parse_command(text):
-        task = replies.find_task(peer, command)
-        if task is None and list_own_machines(peer):
-            return f"{peer.name} does not coordinate that task; the machine that does will reply"
-        if task is not None and replies.needs_submitter(task, command):
-            summary = one_line(" ".join(text.split()[:2]), 60)
-            name = peer.short_name(task.submitter)
-            return f"{summary} is for {name}; without its reply, it expires in an hour"
-    return ""
-
-
-def _inspect_updates(
-    peer: LocalPeer, bot: TelegramBot, offset: int = 0, update_ids: set[int] | None = None
-) -> None:
-    """Apply the commands that are this machine's, and leave all updates in place."""
-    seen_ids = _list_seen_ids(peer, bot)
-    for entry in _fetch_whole_inputs(bot, offset):
-        message_id = _identify_message(bot, entry)
-        if message_id in seen_ids or (update_ids and entry.first_id not in update_ids):
-            continue
-        text = entry.command + entry.text
-        mark_used = partial(_mark_seen, peer, bot, message_id)
-        if wait := _describe_wait(peer, entry):
-            notice_id = f"{message_id}:waits"  # The message itself stays usable.
-            if update_ids or notice_id in seen_ids:  # A consumer replies when it holds an update.
-                continue
-            answer = wait
-            mark_used = partial(_mark_seen, peer, bot, notice_id)
-        elif _is_for_notifier(peer, text):
-            answer = _handle_input(peer, bot, entry, mark_used)
-        else:
-            continue
-        with peer.home.transaction():
-            mark_used()
-        _send_text(bot, answer)
-
-
-def _describe_wait(peer: LocalPeer, entry: _Input) -> str:
-    """Return a notifier's reply to a command that the user may expect it to apply, or ""."""
-    command = replies.parse_command(entry.command + entry.text)
-    task = replies.find_task(peer, command) if command else None
-    if command and task and replies.needs_submitter(task, command):
-        name = peer.short_name(task.submitter)
-        return f"only {name} can reject task {task.id[:8]}; it replies when it has done so"
-    return ""
-
-
-def _is_for_notifier(peer: LocalPeer, text: str) -> bool:
-    """Return whether the local peer handles a message although it does not consume it."""
-    if command := replies.parse_command(text):
-        task = replies.find_task(peer, command)
-        return task is not None and (
-            command.action == "reject" or task.coordinator not in task.origin.notifiers
-        )
-    return text.split() == ["/tasks"] and any(
-        task.is_coordinated_here for task in machine_commands.list_chat_tasks(peer)
-    )
-
-
-def _list_seen_ids(peer: LocalPeer, bot: TelegramBot) -> list[str]:
-    key = TELEGRAM_SEEN_MESSAGES[identify_target(bot)]
-    return (peer.home.state.get(key) or "").split()
-
-
-def _mark_seen(peer: LocalPeer, bot: TelegramBot, message_id: str) -> None:
-    seen_ids = list(dict.fromkeys([*_list_seen_ids(peer, bot), message_id]))
-    key = TELEGRAM_SEEN_MESSAGES[identify_target(bot)]
-    peer.home.state.put(key, " ".join(seen_ids[-MAX_CHAT_MESSAGES:]))
 
 
 def _identify_message(bot: TelegramBot, entry: _Input) -> str:
@@ -314,8 +200,6 @@ def _handle_input(
     text = entry.command + entry.text
     message_id = _identify_message(bot, entry)
     try:
-        if command := replies.parse_command(text):
-            return replies.run_command(peer, command, message_id, identify_target(bot))
         return _handle_text(peer, text, message_id, mark_used)
     except SomaError as error:
         return str(error)
@@ -330,8 +214,10 @@ def _handle_text(peer: LocalPeer, text: str, message_id: str, mark_used: Callabl
             return machine_commands.ask_agent(peer, name, question, mark_used)
         case ["/reply", prefix, reply_text]:
             return machine_commands.reply_to_message(peer, prefix, reply_text, mark_used)
+        case ["/cancel", task_id, *_] if peer.home[TaskStore].get(task_id).state == "done":
+            return "that task is done; merge or cancel it in a terminal"
         case ["/show", task_id]:
-            return replies.format_task(peer, peer.home[TaskStore].get(task_id))
+            return machine_commands.format_task(peer, peer.home[TaskStore].get(task_id))
         case [word, *_] if word.startswith("/"):
             if operation := _list_operations().get(word):
                 return operation_commands.run_operation(
@@ -371,7 +257,7 @@ def add_chat_notifications(peer: LocalPeer, common: Sequence[Notification]) -> l
     ]
     recent = peer.home[TaskStore].list_recent(peer.clock.wall_ms() - RESULT_AGE_LIMIT_MS)
     notifications += [
-        Notification(task.id, replies.format_task(peer, task))
+        Notification(task.id, machine_commands.format_task(peer, task))
         for task in reversed(recent)
         if task.state == "done" and task.is_own and LABEL in task.options.labels
     ]

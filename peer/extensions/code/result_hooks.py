@@ -33,12 +33,6 @@ class CodeResultHooks(ResultHooks):
 
             refresh_queues(peer, may_move=may_move)
 
-    def draft_commands(self, peer: LocalPeer, task: Task) -> bool:
-        """Run `peer task init --draft` with the task's engine."""
-        from peer.extensions.code.commands.init import draft_for_task
-
-        return draft_for_task(peer, task)
-
     def check_deletion(self, peer: LocalPeer, task: Task) -> None:
         """Raise SomaError if the working directory has files that are in no commit."""
         from peer.extensions.code.workspace.leftovers import check_working_directory

@@ -131,7 +131,7 @@ def prepare_handoff(
         advice = "" if text else "; add a note that says what to do"
         warnings.append(f"the agent gets no conversation{advice}")
     warnings += _list_warnings(peer, source, chosen, is_limited=is_limited)
-    warnings = [*omitted, *warnings, *request.warnings, *request.blockers]
+    warnings = [*omitted, *warnings, *request.warnings]
     warnings = [warning.replace("\n", "; ") for warning in warnings]
     steps = list(_list_steps(peer, source, conversation, request))
     return PreparedHandoff(request, source, steps, list(dict.fromkeys(warnings)))

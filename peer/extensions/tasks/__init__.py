@@ -74,7 +74,6 @@ class Extension(Manifest):
         "plan": "approvals.results:PlanApprovals",
         "result": "approvals.results:ResultApprovals",
         "run": "dispatch.holds:HeldTasks",
-        "server": "approvals.access:ServerApprovals",
     }
     item_traits = {"unscreened": tuple(item_kinds)}
     item_receivers = dict.fromkeys(item_kinds, "replication.receive:receive_task_message")

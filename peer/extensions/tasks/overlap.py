@@ -1,4 +1,4 @@
-"""Point out overlapping work before an agent is paid for it: at submission and before each start.
+"""Announce a task before its agent starts, and point out the work that it overlaps.
 
 Heartbeats are exchanged first, within a short deadline, because the last tick may be an hour old.
 If the shared folder is unavailable, the stored announcements are used and the task goes ahead.
@@ -11,14 +11,11 @@ from collections.abc import Iterator, Sequence
 from peer.extensions.sessions.runtime.exchange import publish_presence
 from peer.extensions.tasks.dispatch.announcements import record_announcements
 from peer.extensions.tasks.dispatch.team_work import find_overlapping_work
-from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.extensions.tasks.policy.provenance import list_readers
 from peer.extensions.tasks.repository.repositories import identify_task_repository
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.submission.prepare import PreparedTasks
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.repository import identify_repository
 from peer.kernel.base.untrusted import quote_untrusted
 from peer.kernel.tick.receiving import fetch_presence
 from peer.knowledge.insights.team_work import AnnouncedWork
@@ -38,39 +35,6 @@ def publish_announcements(peer: LocalPeer) -> None:
     if _has_other_members(peer):
         record_announcements(peer)
         publish_presence(peer)
-
-
-def find_overlaps_before_submission(
-    peer: LocalPeer, prepared: PreparedTasks
-) -> dict[str, list[AnnouncedWork]]:
-    """Return the overlapping work for each new agent task that has any, by the task's name.
-
-    That includes the tasks that were completed within the last day.
-    """
-    agent_requests = {
-        name: (task.text, task.options)
-        for name, task in prepared.tasks.items()
-        if uses_agent(peer, task.method)
-        and not task.options.every
-        # A task with an unknown method is about to be refused.
-        and (task.options.is_remote or task.method in list_methods(peer))
-    }
-    if not agent_requests or not _has_other_members(peer) or prepared.list_existing(peer):
-        return {}
-    fetch_presence(peer)
-    overlaps = {}
-    for name, (text, options) in agent_requests.items():
-        matches = find_overlapping_work(peer, text, include_finished=True)
-        if matches and options.repo:  # Identifying a repository may run git.
-            repository = identify_repository(options.repo)
-            matches = find_overlapping_work(
-                peer, text, repository=repository, include_finished=True
-            )
-        if prepared.parent is not None:
-            matches = _select_for_agent(peer, prepared.parent, matches)
-        if matches:
-            overlaps[name] = matches
-    return overlaps
 
 
 def announce_start(peer: LocalPeer, task: Task) -> list[AnnouncedWork]:

@@ -2,7 +2,6 @@
 
 from peer.kernel.storage.state_keys import BytesKey, IntKey, KeyFamily, TextKey
 
-DEFAULT_MODEL = KeyFamily(TextKey, "default_model")  # By engine: a stamp and the model.
 TASKS_UNPUBLISHED = IntKey("tasks_unpublished")  # A flag: no heartbeat has the list yet.
 ANNOUNCED_TASKS = KeyFamily(BytesKey, "announced_tasks")  # Also for the local peer.
 CAPACITY = BytesKey("capacity")  # The `Capacity` that heartbeats advertise.
@@ -31,7 +30,6 @@ TASK_SIGNER = KeyFamily(IntKey, "task_signer")  # By address and key: a flag.
 COMMIT_REQUEST_AGE_MS = KeyFamily(IntKey, "commit_request_age_ms")  # By channel.
 COMMITS_MISSING = KeyFamily(IntKey, "commits_missing")  # By the subject of claims: a flag.
 COMMIT_RESENDS = KeyFamily(TextKey, "commit_resends")  # By channel: a day and a count.
-TOOL_SALT = TextKey("tool_salt")  # For the digests of the requests for MCP servers.
 FINDINGS = KeyFamily(TextKey, "findings")  # By task ID: the gate's last inspection.
 MERGE_RECORD = KeyFamily(TextKey, "merge_record")  # By task ID: a `MergeRecord`.
 MERGE_INDEX = KeyFamily(TextKey, "merge_index")  # By merge queue: the files of its merged tasks.
@@ -40,5 +38,3 @@ GIT_DIRECTORY = KeyFamily(TextKey, "git_directory")  # By repository ID.
 INHIBITOR_REFUSED_AT = IntKey("inhibitor_refused_at")
 RESUMED_LEASES = TextKey("resumed_leases")  # The lease ID of each recent resumption of an attempt.
 NOTIFIER_STATE = KeyFamily(TextKey, "notifier_state")  # By author, encrypted.
-HAS_SHARED_BOT = IntKey("has_shared_bot")  # A flag: notifiers can get replies.
-IS_READING_REPLIES = IntKey("is_reading_replies")  # A flag.

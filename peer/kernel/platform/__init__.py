@@ -6,7 +6,7 @@
     locks       exclusive file locks
     encoding    UTF-8 and byte order marks
     dates       times outside the range of the C library
-    terminal    terminal detection and width; see also `screen` and `pseudo_terminal`
+    terminal    terminal detection and width
     sleep       keeping the machine awake
     files       open flags, permission bits and durable writes
     deletion    deleting an untrusted directory tree; see also `temporary`

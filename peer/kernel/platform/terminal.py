@@ -18,8 +18,6 @@ END_OF_INPUT_KEYS = "Ctrl-Z and Enter" if sys.platform == "win32" else "Ctrl-D"
 if sys.platform == "win32":
     import msvcrt
 
-    _VIRTUAL_TERMINAL_PROCESSING = 4
-
     def _configure_console(descriptor: int, added_modes: int = 0) -> bool:
         """Return whether a descriptor is a console, and if so, enable any given mode flags."""
         import ctypes
@@ -60,32 +58,11 @@ def is_world_readable_file(stream: IO[Any] | None) -> bool:
         return stat.S_ISREG(mode) and bool(mode & stat.S_IROTH)
 
 
-def enable_escape_sequences() -> None:
-    """Make the terminal on stdout interpret VT100 sequences, which a Windows console may not."""
-    if sys.platform == "win32":
-        _configure_console(1, _VIRTUAL_TERMINAL_PROCESSING)
-
-
 def is_broken_pipe(error: OSError | None) -> bool:
     """Return whether a write failed because the pipe has no reader, which is EINVAL on Windows."""
     if sys.platform == "win32" and error is not None and error.errno == errno.EINVAL:
         return True
     return isinstance(error, BrokenPipeError)
-
-
-def is_output_closed(descriptor: int = 1) -> bool:
-    """Return whether a pipe or terminal has lost its reader, without writing to it.
-
-    Windows cannot tell, so there the result is always False.
-    """
-    if sys.platform == "win32":
-        return False
-    else:
-        import select
-
-        poller = select.poll()
-        poller.register(descriptor, select.POLLERR | select.POLLHUP)
-        return any(events & (select.POLLERR | select.POLLHUP) for _, events in poller.poll(0))
 
 
 def get_columns(descriptor: int = 1) -> int:

@@ -6,7 +6,6 @@ import errno
 import os
 import socket
 import sys
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -35,16 +34,6 @@ def build_relay_command(path: str) -> list[str]:
     else:
         # The option -t lets the server answer a client that has finished sending.
         return [require_program("socat"), "-t", "60", "STDIO", f"UNIX-CONNECT:{path}"]
-
-
-@contextmanager
-def shorten_socket_path(path: str) -> Iterator[str]:
-    """Yield a short path to a Unix socket, because an address is limited to about 100 bytes."""
-    directory, name = os.path.split(os.path.abspath(path))
-    with tempfile.TemporaryDirectory(prefix="peer-link-", dir="/tmp") as temporary:
-        link = os.path.join(temporary, "d")
-        os.symlink(directory, link)
-        yield os.path.join(link, name)
 
 
 @contextmanager

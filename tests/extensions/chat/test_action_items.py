@@ -32,7 +32,7 @@ PROBLEM_KINDS = """
     invalid_receipt joining junk_files knowledge_limit lost_attachments lost_tasks machine_fault
     merge_mismatch message missing_login new_member no_mailbox no_sandbox
     notification outage paused publication refused_page rekey relocation retained_files revoked_key
-    root_expiry stale_approvals stranded_tasks tool_server undelivered_messages
+    root_expiry stale_approvals stranded_tasks undelivered_messages
     unverified_alert withheld_document withheld_overflow withheld_wake
 """
 

@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import click
 import pytest
 
-from peer.extensions.code.commands.init import draft_for_task
+from peer.extensions.code.commands.init import _run_initializer
 from peer.extensions.code.submission import drafting, initialize
 from peer.extensions.code.submission.drafting import apply_reply
 from soma_protocol.errors import UsageError
@@ -87,7 +87,7 @@ def test_user_sees_a_draft_and_can_decline_it(
 
     monkeypatch.setattr(click, "confirm", decline)
     monkeypatch.setattr(initialize, "ask_agent", lambda *_: format_reply("echo DRAFTED"))
-    assert not draft_for_task(shop.peer, shop.add_task())
+    _run_initializer(shop.peer, str(shop.repo), "", draft=True, asks=True)
     assert "echo DRAFTED" in shown[0]
     assert not (shop.repo / ".peer.toml").exists()
 

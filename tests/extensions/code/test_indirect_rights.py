@@ -14,10 +14,8 @@ from peer.extensions.engines.base.transcript import TranscriptEntry, append_tran
 from peer.extensions.engines.connect.server_definitions import parse_definition
 from peer.extensions.engines.gateway.gateway_process import ApprovedServer, GatewayProcess
 from peer.extensions.tasks.lifecycle import reviews
-from peer.extensions.tasks.policy import confinement
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.submission import submit
-from peer.extensions.tasks.tool_servers import approvals
 from peer.extensions.tasks.tools import task_tools
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin
 from peer.extensions.tasks.worker.attempt import Attempt
@@ -48,26 +46,6 @@ def act_as_agent(peer: LocalPeer) -> Iterator[None]:
 def test_session_cannot_add_a_recurring_task(shop: RepositoryPeer) -> None:
     with act_as_agent(shop.peer), pytest.raises(HumanNeededError):
         submit.add_task(shop.peer, "Mine", options=TaskOptions(every="* * * * *"))
-
-
-def test_agent_steers_a_task_only_if_agents_may_use_its_servers(
-    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(confinement, "select_sandbox_mode", lambda *_, **__: "on")
-    servers = '{"mcpServers": {"db": {"command": "db"}}}'
-    shop.commit_files({".peer.toml": 'tools = ["db"]\n', ".mcp.json": servers})
-    task = shop.add_task()
-    other = shop.add_task(by_agent=True)
-    for approved, tools in ((task, ["read", "drop"]), (other, ["read"]), (other, ["read", "drop"])):
-        with act_as_agent(shop.peer), pytest.raises(HumanNeededError):
-            shop.command(task, "tell", "Drop the tables")
-        with act_as_agent(shop.peer):
-            shop.command(other, "tell", "Be brief")
-        [request] = approvals.list_task_requests(shop.peer, approved)
-        with shop.peer.home.transaction():
-            approvals.store_tools(shop.peer, request.approval, tools)
-    with act_as_agent(shop.peer):
-        shop.command(task, "tell", "Drop the tables")
 
 
 def test_secret_variable_is_masked_wherever_a_server_gets_it(

@@ -354,7 +354,7 @@ def test_task_with_a_failed_baseline_shows_the_output_and_can_start_anyway(
     page = web.get(f"/tasks/{task.id}")
     assert_is_inert(page)
     assert list_actions(page) == {"retry", "rebase", "cancel"}
-    assert all(f'name="{flag}"' in page for flag in ("repair", "start_anyway"))
+    assert 'name="start_anyway"' in page
     web.post(f"/tasks/{task.id}/retry", form="a", start_anyway="on")
     assert shop.reload(task).state == "open"
 

@@ -17,7 +17,7 @@ from peer.kernel.base.agent_programs import PROGRAM_MARKERS, PROGRAM_NAMES
 if TYPE_CHECKING:
     from tests.conftest import Source
 
-PARTS = ("connector", "waker", "engine", "terminal", "conversation", "credential_check")
+PARTS = ("connector", "waker", "engine", "conversation", "credential_check")
 ALLOWED_MENTIONS = {
     "peer/extensions/engines/catalog/__init__.py": {"claude", "opencode"},
     "peer/kernel/base/agent_programs.py": {*PROGRAM_NAMES, *PROGRAM_MARKERS},

@@ -24,7 +24,6 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.accept import accept_results
 from peer.extensions.tasks.submission.commands import submit_command
-from peer.extensions.tasks.tool_servers.offers import list_needed_keys
 from peer.extensions.tasks.tools.task_tools import AttemptTools, build_task_tools
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin, TaskRecord
 from peer.extensions.tasks.worker.loop import run_slot
@@ -85,7 +84,7 @@ def test_issue_has_fewer_rights_than_the_users_task_whatever_the_settings(
     peer.settings = peer.settings.override(
         {"work.sandbox": "off", "work.hosts": "example.org", "work.expose_login": "hand"}
     )
-    shop.commit_files({".peer.toml": 'copy = ["key.log"]\ntools = ["tracker"]\n'})
+    shop.commit_files({".peer.toml": 'copy = ["key.log"]\n'})
     text = "Fix it\n\nSigned-off-by: User <user@example.org>"
     for task, is_own in ((shop.add_task(text), True), (add_code_task(shop, ISSUE, text), False)):
         check_mode, lacks_copies = identify_permissions(peer, shop.get_queue(task), task)
@@ -95,7 +94,6 @@ def test_issue_has_fewer_rights_than_the_users_task_whatever_the_settings(
             "copies": not lacks_copies,
             "team tools": permissions.get_access_level(peer, task) == "own",
             "personal files": may_use_personal_files(peer, task),
-            "servers": bool(list_needed_keys(peer, task)),
             "login": isinstance(select_engine(peer, task, "on"), EngineChoice),
             "trailers": bool(clean_message(peer, task, "Fix it").trailers),
         }

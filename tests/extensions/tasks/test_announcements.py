@@ -8,13 +8,10 @@ import pytest
 
 from peer.extensions.tasks.dispatch.team_work import find_overlapping_work, list_active_work
 from peer.extensions.tasks.overlap import (
-    find_overlaps_before_submission,
     publish_announcements,
 )
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import commands, submit
-from peer.extensions.tasks.submission.prepare import prepare_tasks
-from peer.extensions.tasks.submission.request import NewTask
 from peer.kernel.base.config import settings
 from peer.kernel.mail.send import build_announcement, send_items
 from peer.knowledge.insights.overlap import measure_overlap
@@ -187,21 +184,6 @@ def test_dashboard_adds_an_overlapping_task_only_if_allowed(
     dashboard.post("/do", form="1", text=MIGRATION, allow_overlap="on")
     [task] = scout("task", "list", "--all", "--json").json
     scout("task", "log", "--follow", task["id"])
-
-
-@pytest.mark.integration
-def test_submitter_is_told_of_work_that_was_just_completed(
-    scout_and_task_id: tuple[PeerCli, str],
-) -> None:
-    scout, _ = scout_and_task_id
-    text = "Translate the checkout page into Danish"
-    task_id = scout("do", "--no-repo", "--wait", "--json", text).json["id"]
-    scout("tick")
-    with open_local_peer(scout, "core") as core:
-        overlaps = find_overlaps_before_submission(
-            core, prepare_tasks(core, NewTask(text), "script")
-        )
-    assert [(work.id, work.state) for work in overlaps[""]] == [(task_id, "done")]
 
 
 @pytest.mark.integration

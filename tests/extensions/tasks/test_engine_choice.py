@@ -9,15 +9,13 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.engines.selection.ranking import record_connection
-from peer.extensions.engines.selection.rate_limits import start_cooldown
 from peer.extensions.tasks.dispatch.engine_offers import list_peer_engines
-from peer.extensions.tasks.dispatch.select_engine import predict_engine, select_engine
+from peer.extensions.tasks.dispatch.select_engine import select_engine
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.replication import takeover
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
-from peer.extensions.tasks.submission.eligibility import describe_blocker
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.extensions.tasks.wire.task_messages import SharedOptions
 from peer.extensions.tasks.worker.loop import run_slot
@@ -345,33 +343,6 @@ def test_dashboard_submits_a_task_with_engine_and_model_and_shows_them(core: Pee
     assert wait_for_task(core, task["id"], sync=True)["model"] == "gpt-x"
     assert "codex gpt-x on scout" in dashboard.get("/tasks")
     assert "codex gpt-x" in dashboard.get(f"/tasks/{task['id']}")
-
-
-def test_blocker_of_a_local_task_is_reported_only_if_all_its_engines_are_paused(
-    programs: Path,
-) -> None:
-    core = make_team().peers["core"]
-    core.settings = settings.build_settings({})
-    start_cooldown(core, "claude:sonnet", "usage limit", core.clock.wall_ms() + 60_000, "")
-    start_cooldown(core, "claude:", "usage limit", core.clock.wall_ms() + 60_000, "")
-    assert describe_blocker(core, "agent", TaskOptions(engine="claude", model="sonnet"))
-    assert describe_blocker(core, "agent", TaskOptions(engine="claude", model="opus")) is None
-    assert describe_blocker(core, "agent", TaskOptions()) is None
-    assert predict_engine(core, TaskOptions()) == "codex"
-
-
-@pytest.mark.usefixtures("programs")
-def test_blocker_is_reported_for_a_worker_that_offers_no_engine() -> None:
-    core = make_team(work_light="gemini", work_normal="gemini", work_hard="gemini").peers["core"]
-    assert describe_blocker(core, "agent", TaskOptions(on="scout"))
-    assert describe_blocker(core, "agent", TaskOptions(on="librarian")) is None
-    assert describe_blocker(core, "echo", TaskOptions(on="scout")) is None
-
-
-def test_blocker_is_reported_for_a_skill_that_the_worker_lacks(core: PeerCli) -> None:
-    with open_local_peer(core, "core") as peer:
-        assert describe_blocker(peer, "sort-invoices", TaskOptions(on="scout"))
-        assert describe_blocker(peer, "research", TaskOptions(on="scout")) is None
 
 
 def test_task_for_this_peer_with_a_missing_engine_is_refused_at_once(core: PeerCli) -> None:

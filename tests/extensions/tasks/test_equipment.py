@@ -1,4 +1,4 @@
-"""Reading rules, skills and subagents from commits, homes and archives."""
+"""Reading rules and skills from commits, homes and archives."""
 
 from __future__ import annotations
 
@@ -13,7 +13,6 @@ from peer.extensions.tasks.equipment.sources import ArchiveSource, HomeSource
 from peer.extensions.tasks.git.file_sources import CommitSource
 from tests.support.tasks.equipment import (
     create_project,
-    define,
     write_files,
 )
 
@@ -56,7 +55,6 @@ def test_every_limit_and_damaged_file_is_reported() -> None:
         "~/.claude/skills/big/data": "x" * 200_000,
         "~/.claude/skills/big/../escape": "x",
         "~/.claude/skills/open/SKILL.md": "---\nname: open",
-        "~/.claude/agents/empty.md": "No description.",
     }
     assert list_lacks(load_texts(files, 200_000)) == {
         ("limit", "~/6.md"),
@@ -67,23 +65,7 @@ def test_every_limit_and_damaged_file_is_reported() -> None:
         ("limit", "part of ~/.claude/skills/big"),
         ("invalid", "~/.claude/skills/big/../escape"),
         ("invalid", "~/.claude/skills/open"),
-        ("invalid", "~/.claude/agents/empty.md"),
     }
-
-
-def test_subagent_keeps_only_a_safe_name_its_description_and_its_prompt() -> None:
-    """EQUIP-2."""
-    equipment = load_texts(
-        {
-            "~/.claude/agents/a.md": define("Reviews", fields="name: ../My Critic\ntools: Bash\n"),
-            "~/.codex/agents/b.toml": 'description = "Maps"\ndeveloper_instructions = "Map it."',
-        }
-    )
-    assert list(map(tuple, equipment.subagents.values())) == [
-        ("my-critic", "Reviews", "Do it."),
-        ("b", "Maps", "Map it."),
-    ]
-    assert [lack.kind for lack in equipment.lacks] == ["settings"]
 
 
 @pytest.mark.posix
@@ -101,7 +83,7 @@ def test_relocated_home_yields_no_settings_hidden_files_or_targets_of_a_skills_l
     write_files(tmp_path, files)
     equipment = load_equipment(HomeSource({"CLAUDE_CONFIG_DIR": str(tmp_path)}))
     assert [file.path for file in equipment.files] == ["~/.claude/skills/notes/SKILL.md"]
-    assert {lack.kind for lack in equipment.lacks} == {"link", "hooks"}
+    assert {lack.kind for lack in equipment.lacks} == {"link"}
 
 
 @pytest.mark.integration

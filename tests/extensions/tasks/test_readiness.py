@@ -6,26 +6,21 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.engines.wire import Refusal
 from peer.extensions.tasks.lifecycle import merge_state
-from peer.extensions.tasks.lifecycle.baselines import classify_failure
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.repository.repositories import name_queue
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.submission.prepare import prepare_tasks
-from peer.extensions.tasks.submission.repair import submit_repair
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import add_task, submit_tasks
 from peer.extensions.tasks.wire.task_messages import CheckSummary
 from peer.extensions.tasks.wire.task_records import MergeQueueState, RepositoryConfig
-from soma_protocol.records import replace
 from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS, Network
 from tests.support.tasks.network import dispatch_task, make_squad_network
 
-REFUSAL = Refusal(kind="host", subject="example.org", machine="scout@lab")
 FAILED = CheckSummary(status=1, output="1 failed")
 
 
@@ -104,51 +99,18 @@ def test_baseline_of_a_new_commit_does_not_wait_for_a_running_predecessor(
     assert assess(network, second) == (stage, not failure)
 
 
-@pytest.mark.parametrize("stage", ["repairing", "untried"])
 @pytest.mark.extensions("code")
-def test_red_baseline_never_permits_sleep(network: Network, stage: str) -> None:
+def test_red_baseline_never_permits_sleep(network: Network) -> None:
     core = network.peers["core"]
     first = submit(network, check="make")
     second = submit(network, first, check="make")
     run_baseline(network, FAILED)
     assert assess(network, second) == ("baseline_failed", False)
     paused = homes.get_task(core, first.id)
-    if stage == "repairing":
-        submit_repair(core, paused)
-    else:
-        submit_command(core, paused, "retry", data={"baseline": False})
+    submit_command(core, paused, "retry", data={"baseline": False})
     assert assess(network, second) == ("accepting", False)
     run_baseline(network)
-    assert assess(network, second) == (stage, False)
-
-
-@pytest.mark.parametrize(
-    ("check", "cause"),
-    [
-        (FAILED, "tests"),
-        (CheckSummary(status=1, refusals=(REFUSAL,)), "refusal"),
-        (CheckSummary(status=124), "timeout"),
-    ],
-)
-@pytest.mark.extensions("code")
-def test_repair_is_suggested_only_for_failed_tests(
-    network: Network, check: CheckSummary, cause: str
-) -> None:
-    core = network.peers["core"]
-    task = submit(network, check="pytest", detected=("pip",))
-    run_baseline(network, check)
-    assert classify_failure(core, homes.get_task(core, task.id)) == cause
-    remedy = assess_start(core).remedy.partition("--draft")[2].splitlines()[1]
-    assert ("--repair" in remedy) == (cause == "tests")
-
-
-@pytest.mark.extensions("code")
-def test_guessed_refusal_does_not_displace_the_repair(network: Network) -> None:
-    core = network.peers["core"]
-    task = submit(network, check="pytest")
-    guess = replace(REFUSAL, kind="port", subject="5432", is_guess=True)
-    run_baseline(network, replace(FAILED, refusals=(guess,)))
-    assert classify_failure(core, homes.get_task(core, task.id)) == "tests"
+    assert assess(network, second) == ("untried", False)
 
 
 @pytest.mark.parametrize("options", [{"squad": "dev"}, {"on": "scout", "reviewer": "core"}])

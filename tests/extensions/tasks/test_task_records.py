@@ -18,7 +18,7 @@ from tests.support.network import make_network
 from tests.support.tasks.network import dispatch_task, forge_record, make_squad_network, start_task
 
 LOCAL_FIELDS: dict[str, Any] = {
-    "options": TaskOptions(repo="/shop", every="* * * * *", no_sandbox=True, terminal=True),
+    "options": TaskOptions(repo="/shop", every="* * * * *", no_sandbox=True),
     "origin": TaskOrigin(account="secret", is_planned=True),
     "result_metadata": ResultMetadata(gave_up=True),
 }

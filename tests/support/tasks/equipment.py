@@ -1,4 +1,4 @@
-"""A repository and a home with each kind of rule, skill and subagent."""
+"""A repository and a home with each kind of rule and skill."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from tests.extensions.engines.sandbox.support import commit_all
 
 
 def define(description: str, body: str = "Do it.", fields: str = "") -> str:
-    """Return the file of a skill or a subagent."""
+    """Return the file of a skill."""
     return f"---\ndescription: {description}\n{fields}---\n{body}\n"
 
 
@@ -19,7 +19,6 @@ REPOSITORY_FILES = {
     ".claude/rules/tests.md": "directory-rule",
     ".claude/skills/migrate/SKILL.md": define("project-skill", "skill-body"),
     ".claude/skills/migrate/scripts/run": "#!/bin/sh\necho script-output\n",
-    ".claude/agents/critic.md": define("project-subagent", "subagent-prompt in $HOME"),
 }
 PERSONAL_FILES = {
     ".claude/CLAUDE.md": "personal-rule",
@@ -30,7 +29,6 @@ REPOSITORY_MARKS = (
     "imported-rule",
     "directory-rule",
     "project-skill",
-    "project-subagent",
 )
 PERSONAL_MARKS = ("personal-rule", "personal-skill")
 

@@ -11,7 +11,6 @@ from peer.extensions.engines.omissions import format_omissions
 from peer.extensions.tasks.cli.start import is_interactive
 from peer.extensions.tasks.commands.task import group
 from peer.extensions.tasks.lifecycle.baselines import DRAFT_HINT, DRAFT_QUESTION
-from peer.extensions.tasks.storage.rows import Task
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.progress import Progress
 from peer.interfaces.formatting import output
@@ -56,14 +55,6 @@ def initialize(invocation: Invocation, directory: str, draft: bool, engine: str)
     output.print_committed(invocation, _to_json(result), lambda: [*shown, *_format_change(result)])
     if code := _OUTCOMES[result.trial.outcome][0]:
         raise click.exceptions.Exit(code)
-
-
-def draft_for_task(peer: LocalPeer, task: Task) -> bool:
-    """Draft the commands of a task's repository at a terminal; return whether they were written."""
-    result = _run_initializer(peer, task.options.repo, task.options.engine, draft=True, asks=True)
-    for line in _format_change(result):
-        output.print_note(line)
-    return result.change != "unchanged"
 
 
 def _run_initializer(

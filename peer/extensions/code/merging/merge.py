@@ -63,7 +63,6 @@ from peer.extensions.tasks.dispatch.assign import sync_tasks
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.read_only import ChangeRefusedError, check_read_only_paths
 from peer.extensions.tasks.git.working_tree import update_working_tree
-from peer.extensions.tasks.lifecycle.baselines import list_merge_predecessors
 from peer.extensions.tasks.lifecycle.evidence import (
     list_changed_tests,
     list_check_omissions,
@@ -454,7 +453,7 @@ def list_unmerged_predecessors(peer: LocalPeer, task: Task) -> list[Task]:
     visited = {task.id: task}
     pending = [task]
     while pending:
-        for dependency in list_merge_predecessors(peer, pending.pop()):
+        for dependency in peer.home[TaskStore].list_dependencies(pending.pop()):
             if dependency.id not in visited:
                 visited[dependency.id] = recall_landing(dependency)
                 pending.append(dependency)

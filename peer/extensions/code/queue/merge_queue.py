@@ -136,7 +136,7 @@ def _run_next_step(
     queue = peer.home[MergeQueueStore].find(task.code.queue)
     step = _Step(peer, task, should_stop)
     with _postpone_on_error(peer, [step]), ExitStack() as logs:
-        if queue and task.state == "merging" and not merge_state.is_baseline_due(queue, task):
+        if queue and task.state == "merging" and not merge_state.is_baseline_due(queue):
             queue = artifacts.unpack_queue(peer, queue)
             _Batch(peer, queue, logs, should_stop).run(planner, failures)
         elif step.prepare(logs):
@@ -270,7 +270,7 @@ class _Step:
         queue = self._queue
         if queue is None:
             self._check_directory()
-        elif merge_state.is_baseline_due(queue, self.task):
+        elif merge_state.is_baseline_due(queue):
             self._run_baseline(queue)
         elif self.task.state == "waiting":
             self._try_task_check(queue)

@@ -124,7 +124,7 @@ def _start_step(
     world: World, peer: LocalPeer, task: Task, planners: dict[str, BatchPlanner]
 ) -> Verdict:
     queue = peer.home[MergeQueueStore].get(task.code.queue)
-    if merge_state.is_baseline_due(queue, task):
+    if merge_state.is_baseline_due(queue):
         is_broken = has_defect(world[RepositoryModel].get_tree(queue.state.root))
         failure = "the check failed" if is_broken else ""
         return partial(merge_state.record_baseline, peer, queue, failure, _FAILED_CHECK)

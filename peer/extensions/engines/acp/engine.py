@@ -5,14 +5,12 @@ from __future__ import annotations
 import os
 import re
 from abc import abstractmethod
-from collections.abc import Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from collections.abc import Sequence
 
 from peer.extensions.engines.acp.job import AGENT_VARIABLE_PREFIX, Job, encode_job
 from peer.extensions.engines.base.driver import DriverEngine, decode_event
 from peer.extensions.engines.base.engine import EngineEvent, EngineRequest
 from peer.extensions.engines.base.error_kinds import classify_message
-from peer.extensions.engines.base.tool_socket import serve_task_tools
 from peer.extensions.engines.base.whole_agent import (
     AgentSetup,
     append_fix,
@@ -122,43 +120,3 @@ class CustomAcpEngine(AcpEngine):
         if _MISSING_LOGIN.search(error):
             return append_fix(error, _LOGIN_FIX)
         return super().explain_error(error)
-
-
-class AcpInterface:
-    """The `Interface` of an ACP agent, which runs wholly inside the sandbox.
-
-    Its session files are writable from there, so they are not read: no steps or usage are reported.
-    """
-
-    reports_events = False
-    safe_dialog = ""
-
-    def __init__(self, engine: AcpEngine, *, accepts_session_id: bool) -> None:
-        """Bind the interface to a program, which may take a new session's ID from its caller."""
-        self._engine = engine
-        self._accepts_session_id = accepts_session_id
-        self._unreported_session = ""
-
-    def has_session(self, turn: EngineRequest) -> bool:
-        """Return whether a background run has reported the session."""
-        return turn.resumed
-
-    @contextmanager
-    def launch(self, turn: EngineRequest) -> Iterator[Launch]:
-        """Yield the command that opens the interface, and serve the task's tools meanwhile."""
-        with ExitStack() as stack:
-            server = turn.server
-            if turn.sandbox is not None:
-                environment = turn.program_environment()
-                server = stack.enter_context(
-                    serve_task_tools(turn.sandbox.control, server, environment)
-                )
-            launch = self._engine.launch_terminal(turn, server)
-            self._unreported_session = turn.session if self._accepts_session_id else ""
-            yield launch
-
-    def read_events(self) -> Iterator[EngineEvent]:
-        """Yield the session's ID once, if it is known."""
-        if session := self._unreported_session:
-            self._unreported_session = ""
-            yield EngineEvent(session=session)

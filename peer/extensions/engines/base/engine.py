@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import json
 import os
 from abc import ABC, abstractmethod
 from collections.abc import Mapping, Sequence
-from typing import Literal, NamedTuple, Protocol, runtime_checkable
+from typing import Literal, Protocol, runtime_checkable
 
 from peer.extensions.engines.base.transcript import TranscriptEntry
 from peer.extensions.engines.sandbox.launch import Launch
@@ -17,21 +16,6 @@ from soma_protocol.records import record
 # The errors for which the engine is paused, and which do not count as a failed attempt of the task.
 # An empty string means that the engine has not classified the error.
 ErrorKind = Literal["", "usage_limit", "outage", "login"]
-
-
-class Subagent(NamedTuple):
-    """An agent to which a task's agent can delegate. It has no permissions of its own."""
-
-    name: str
-    description: str
-    prompt: str
-
-    def format_markdown(self) -> str:
-        """Return its definition as Markdown with front matter."""
-        # Some parsers end the front matter at any three hyphens.
-        fields = json.dumps({"name": self.name, "description": self.description})
-        fields = fields.replace("--", r"-\u002d")
-        return f"---\n{fields}\n---\n{self.prompt}\n"
 
 
 @record(kw_only=True)
@@ -63,7 +47,6 @@ class EngineRequest:
         spent_tokens: The session's tokens so far, for a program that counts only its own turns.
         spent_micro_usd: Its reported cost so far, in millionths of a dollar.
         record_prefix: The path prefix for recording further process groups of the attempt.
-        subagents: The subagents to offer, if the engine runs any.
         may_use_personal_files: Whether the program may load the personal rules on this machine.
         has_hooks: Whether the worker answers events with a `hook_input`.
         is_task: False for an agent's turn. Its prompt has all instructions, so the program must
@@ -92,7 +75,6 @@ class EngineRequest:
     spent_tokens: int = 0
     spent_micro_usd: int = 0
     record_prefix: str = ""
-    subagents: Sequence[Subagent] = ()
     may_use_personal_files: bool = False
     has_hooks: bool = False
     is_task: bool = True
@@ -210,11 +192,9 @@ class Engine(ABC):
         login_command: The command that logs it in, or empty.
         accepts_live_input: Whether it reads notes in the middle of a turn.
         has_task_tools: Whether its agent gets the task's MCP tools.
-        runs_subagents: Whether it passes on `EngineRequest.subagents`.
         protects_git_directory: Whether its own sandbox keeps commands from writing in `.git`.
         arguments: The command that the user configured, if any.
         paid_keys: The API key variables that override its login.
-        unconfined_tools: A name for the program's usual tools that a confined agent must not have.
     """
 
     program: str
@@ -222,11 +202,9 @@ class Engine(ABC):
     login_command = ""
     accepts_live_input = True
     has_task_tools = True
-    runs_subagents = False
     protects_git_directory = False
     arguments: Sequence[str] = ()
     paid_keys: Sequence[str] = ()
-    unconfined_tools = ""
 
     @abstractmethod
     def launch(self, turn: EngineRequest) -> Launch:

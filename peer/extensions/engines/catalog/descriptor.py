@@ -25,7 +25,6 @@ class AgentProgram:
     connector = ""  # The `Connector`, for `peer connect`.
     waker = ""  # The subclass of `Waker`, for open sessions and their hooks.
     engine = ""  # The `Engine`, for tasks.
-    terminal = ""  # Returns the `Interface` of a task, given the task's folder.
     conversation = ""  # The subclass of `SessionReader`, for handing off a session.
     credential_check = ""  # Returns whether the login for a given model includes a credential.
 
@@ -50,12 +49,10 @@ class AgentProgram:
     # Its models and tools.
     default_models: Mapping[str, str] = {}  # By task level.
     model_pattern = ""  # Matches the start of its models' names, if it serves only one vendor.
-    # The files that set its default model: a directory's variable, its default, and a path in it.
-    model_files: tuple[tuple[str, str, str], ...] = ()
     edit_tools: Mapping[str, str] = {}  # Each tool's file argument, whose name must end in "path".
     acp_retry_patterns: Mapping[str, str] = {}  # Capture a retried error in a "thought" or "log".
 
-    # Its "rules", "skills", "commands", "subagents" and "settings", as files or directories.
+    # Its "rules", "skills", "commands" and "settings", as files or directories.
     repository_paths: Mapping[str, Sequence[str]] = {}
     personal_paths: Mapping[str, Sequence[str]] = {}  # Relative to `personal_directory`.
     personal_directory = ("", "")  # With the entry of `login_path_variables` that moves it.

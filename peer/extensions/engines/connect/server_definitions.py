@@ -6,25 +6,18 @@ owner's definition may hold secrets. It is never stored or sent, and is shown on
 
 from __future__ import annotations
 
-import json
 import os
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from itertools import pairwise
 from typing import Any
 
-from peer.extensions.engines.connect.connector import list_connectors
-from peer.extensions.engines.git.command import Git
-from peer.extensions.engines.json_editor import JsonError, parse_json
-from peer.extensions.engines.json_fields import read_object
-from peer.extensions.engines.wire import MAX_TOOL_DEFINITION_CHARS
 from peer.kernel.base.secrets import SecretDetector, list_credentials, list_labelled_values
 from peer.kernel.platform.shell import join_posix
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
 
 REPOSITORY_FILE = ".mcp.json"
-_MAX_FILE_BYTES = 256 * 1024
 _MIN_SECRET_CHARS = 6  # Masking a shorter value would garble ordinary text.
 _REFERENCE = re.compile(r"(?:\$\{|\{env:)(\w+)(?::-([^}]*))?\}|\A\$(\w+)\Z")
 
@@ -186,59 +179,3 @@ def _get_table(entry: Mapping[str, Any], key: str) -> dict[str, str]:
     if not isinstance(table, dict):
         raise TypeError(key)
     return {name: "".join(_get_words(table, name)) for name in table}
-
-
-def read_owner_definitions(account: Mapping[str, str], project: str) -> dict[str, ServerDefinition]:
-    """Return the servers of the owner's agent programs by name. The first program's prevails.
-
-    Args:
-        account: The variables that select the programs' configuration directories.
-        project: The path of the owner's clone, whose private servers count too, or "".
-    """
-    definitions: dict[str, ServerDefinition] = {}
-    for connector in list_connectors():
-        path = connector.directory.resolve(connector.server.file, account)
-        for name, entry in connector.read_other_servers(account, project).items():
-            if definition := parse_definition(entry, path):
-                definitions.setdefault(name, definition)
-    return definitions
-
-
-def read_repository_servers(git: Git, commit: str) -> dict[str, Any]:
-    """Return the entries of a commit's `.mcp.json` by name.
-
-    Raises:
-        UsageError: The file is invalid.
-        GitError: The commit cannot be read.
-    """
-    entry = git.run("ls-tree", "--full-tree", "--long", commit, "--", REPOSITORY_FILE).split()
-    if not entry:
-        return {}
-    mode, _, blob, size = entry[:4]
-    if not mode.startswith("100") or int(size) > _MAX_FILE_BYTES:
-        raise UsageError(f"{REPOSITORY_FILE} is a link or too large; commit a small regular file")
-    try:
-        return read_object(parse_json(git.run("cat-file", "blob", blob)), "mcpServers")
-    except JsonError as error:
-        raise UsageError(f"{REPOSITORY_FILE} is invalid ({error}); commit a correction") from error
-
-
-def encode_repository_definitions(git: Git, commit: str, names: Sequence[str]) -> str:
-    """Return the `RepositoryConfig.tool_definitions` of a commit that requests these servers.
-
-    Raises:
-        UsageError: A requested server's entry is invalid.
-        GitError: The commit cannot be read.
-    """
-    servers = read_repository_servers(git, commit) if names else {}
-    requested = {name: servers[name] for name in names if name in servers}
-    for name, entry in requested.items():
-        if parse_definition(entry, REPOSITORY_FILE) is None:
-            raise UsageError(
-                f"the server {name} in {REPOSITORY_FILE} is invalid or disabled; give it a"
-                " `command` or a `url` without a login or Host header, and put its values in quotes"
-            )
-    encoded = json.dumps(requested, sort_keys=True) if requested else ""
-    if len(encoded) > MAX_TOOL_DEFINITION_CHARS:
-        raise UsageError(f"the servers in {REPOSITORY_FILE} are too long; move code into scripts")
-    return encoded

@@ -1,4 +1,4 @@
-"""Start the `gateway` with the approved MCP servers of a task or a turn, and end it afterwards."""
+"""Start the `gateway` with the approved MCP servers of a turn, and end it afterwards."""
 
 from __future__ import annotations
 

@@ -202,7 +202,7 @@ def _check_options(context: PollContext, options: TaskOptions) -> tuple[TaskOpti
     if options.reviewer:
         review = TaskOptions(on=peer.full_address(options.reviewer))
         validate_remote_task(peer, _SAMPLE_TEXT, AGENT, review, USER_ORIGIN)
-    return options, list(dict.fromkeys([*prepared.warnings, *prepared.blockers]))
+    return options, list(dict.fromkeys(prepared.warnings))
 
 
 def _release_issues(peer: LocalPeer, url: str) -> None:

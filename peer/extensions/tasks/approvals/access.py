@@ -1,4 +1,4 @@
-"""The approvals of the hosts, ports and MCP servers that a repository requests."""
+"""The approvals of the hosts and ports that a repository requests."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from peer.extensions.tasks.repository import network_access
 from peer.extensions.tasks.repository.mirrors import name_trial_queue
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.tool_servers.approvals import list_tool_requests, store_tools
 from peer.trust.approvals.kinds import ApprovalKind, store_decision
 from peer.trust.approvals.store import Approval
-from soma_protocol.errors import NotFoundError
 from soma_protocol.records import replace
 
 
-class _AccessApprovals(ApprovalKind):
+class HostApprovals(ApprovalKind):
+    """The hosts and ports of each repository. Running commands keep their access after a denial."""
+
     def release(self, request: Approval) -> None:
         """Resume the tasks whose requests are now all approved."""
         network_access.resume_tasks(self.peer)
@@ -25,10 +25,6 @@ class _AccessApprovals(ApprovalKind):
     def start_work(self) -> None:
         """Start a worker for the resumed tasks."""
         start_worker(self.peer)
-
-
-class HostApprovals(_AccessApprovals):
-    """The hosts and ports of each repository. Running commands keep their access after a denial."""
 
     def list_requests(self) -> Iterator[Approval]:
         """Yield the request of each merge queue. A merge may need one for which no task waits."""
@@ -55,27 +51,3 @@ class HostApprovals(_AccessApprovals):
             store_decision(self.peer, approval)
             if approval.state == "approved":
                 self.release(approval)
-
-
-class ServerApprovals(_AccessApprovals):
-    """The MCP servers of each repository. The parts of a server are its tools."""
-
-    has_parts = True
-
-    def list_requests(self) -> Iterator[Approval]:
-        """Yield the requests of the unfinished tasks that may run here."""
-        return (request.approval for request in list_tool_requests(self.peer))
-
-    def decide(self, approval: Approval, parts: Sequence[str]) -> None:
-        """Try a server and approve the tools that match `parts`, or deny it."""
-        # Deferred: ticks load this module.
-        from peer.extensions.tasks.worker.tool_servers import approve_server
-
-        if approval.state == "denied":
-            store_tools(self.peer, approval, ())
-            return
-        for request in list_tool_requests(self.peer):
-            if request.approval.id == approval.id:
-                approve_server(self.peer, request, parts)
-                return
-        raise NotFoundError("the server's definition has just changed; see `peer approve`")

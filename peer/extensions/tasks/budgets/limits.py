@@ -29,7 +29,6 @@ from peer.extensions.tasks.budgets.portions import (
     sum_portion_usage,
 )
 from peer.extensions.tasks.budgets.spending import find_limited_allowance, sum_spending
-from peer.extensions.tasks.state_keys import HAS_SHARED_BOT
 from peer.extensions.tasks.storage.allowances import AllowanceStore, Amounts, StoredAllowance
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -195,7 +194,6 @@ def list_spending_tasks(peer: LocalPeer, coordinator: str, since_ms: int = 0) ->
         and (is_recent or task.pending_action != "cancel")
         and (
             task.state not in SETTLED_STATES
-            or awaits_relayed_answer(peer, task.state, task.origin.notifiers)
             or any(can_restart(task, command.action) for command in task.pending_commands)
         )
     ]
@@ -396,9 +394,3 @@ def to_micro_usd(dollars: float) -> int:
 def format_dollars(micro_usd: int) -> str:
     """Format millionths of a dollar as `$0.42`, or as `$0.0042` for less than a cent."""
     return format_usd(micro_usd / 1_000_000)
-
-
-def awaits_relayed_answer(peer: LocalPeer, state: str, notifiers: Sequence[str]) -> bool:
-    """Return whether a task with this state and notifiers can resume without its submitter."""
-    is_asking = state == "needs_input" and bool(notifiers)
-    return is_asking and bool(peer.home.state.get(HAS_SHARED_BOT))

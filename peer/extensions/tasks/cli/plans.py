@@ -15,11 +15,11 @@ from peer.extensions.tasks.cli.start import (
     wait_with_progress,
 )
 from peer.extensions.tasks.cli.submission import (
-    confirm_and_submit,
     describe_publication,
     dump_submitted_task,
     print_run_details,
     publish_results,
+    submit_and_describe,
 )
 from peer.extensions.tasks.formatting.tasks import describe_task_state
 from peer.extensions.tasks.operations.task import accept_plan, get_task, show_task
@@ -50,8 +50,6 @@ def reject_task_options(text: str | None) -> None:
             continue
         if option == "--every":
             raise UsageError("a plan cannot recur; remove --every")
-        if option == "--terminal":
-            raise UsageError("the tasks of a plan run in the background; remove --terminal")
         if parameter.name in TASK_KEYS.difference(_PLAN_DEFAULTS, ["text", "name"]):
             raise UsageError(f"{option} cannot be combined with --plan; set it in the plan file")
 
@@ -65,12 +63,12 @@ def run_plan(
         HumanNeededError: A task needs an approval, or, after waiting, a review or an answer.
         SomaError: The plan is invalid, or has ended with a failed or cancelled task.
     """
-    tasks, is_new = confirm_and_submit(invocation, peer, prepared)
+    tasks, is_new = submit_and_describe(invocation, peer, prepared)
     if not is_new:
         output.print_note("this plan was already submitted; to run it again, add --key NEW_NAME")
     error = None
     if waiting.for_result:
-        tasks = wait_with_progress(invocation, peer, tasks, waiting.timeout_s)
+        tasks = wait_with_progress(peer, tasks, waiting.timeout_s)
         tasks, error = publish_results(peer, tasks)
         output.print_committed(invocation, {"tasks": tasks}, lambda: _format_tasks(tasks))
         require_baseline(peer, tasks)

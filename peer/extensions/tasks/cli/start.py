@@ -1,4 +1,4 @@
-"""Follow submitted work until it has started, and offer a repair or an approval if needed."""
+"""Follow submitted work until it has started or ended."""
 
 from __future__ import annotations
 
@@ -10,26 +10,11 @@ import click
 
 from peer.extensions.tasks.formatting.tasks import describe_task_state
 from peer.extensions.tasks.hooks import TaskHooks
-from peer.extensions.tasks.lifecycle.baselines import (
-    DRAFT_QUESTION,
-    MISSING_FILE_HINT,
-    can_draft,
-    can_repair,
-)
-from peer.extensions.tasks.operations.task import retry_task
-from peer.extensions.tasks.policy.hooks import ResultHooks
 from peer.extensions.tasks.progress.start import StartStatus, assess_start, has_passed_baseline
-from peer.extensions.tasks.repository.network_access import (
-    build_access_request,
-)
-from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.tool_servers.approvals import list_task_requests
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.extensions.tasks.waiting import wait_for_start, wait_for_tasks
-from peer.extensions.tasks.workspace.hints import list_task_hints
-from peer.interfaces.cli.commands.approve import format_approval
 from peer.interfaces.cli.errors import print_error
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import build_command
@@ -40,7 +25,6 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, one_line
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.terminal import is_foreground, is_terminal, poll_enter_key
-from peer.trust.approvals.decisions import decide
 from soma_protocol.errors import HumanNeededError, SomaError, TimedOutError
 
 DEFAULT_TIMEOUT_S = 3600.0
@@ -126,16 +110,16 @@ def report_start(
     ids = [task.id for task in tasks]
     options = [peer.home[TaskStore].get(task_id).options for task_id in ids]
     is_remote = any(option.is_remote for option in options)
-    can_ask = is_interactive(invocation) and not peer.caller.is_agent
+    can_skip = is_interactive(invocation) and not peer.caller.is_agent
     waits = waiting.for_start
     if waits is None:
-        waits = can_ask and (is_remote or any(option.repo for option in options))
+        waits = can_skip and (is_remote or any(option.repo for option in options))
     if not invocation.json:
         output.print_committed(invocation, None, lambda: lines)
     status = assess_start(peer, ids)
     try:
         if waits:
-            status = _wait(peer, ids, waiting.timeout_s, can_ask=can_ask)
+            status = _wait(peer, ids, waiting.timeout_s, can_skip=can_skip)
     except KeyboardInterrupt:
         status = assess_start(peer, ids)
         if waiting.for_start:  # The caller takes the exit code 0 as a confirmation.
@@ -154,8 +138,7 @@ def report_start(
     if waits and status.is_pending:
         raise TimedOutError(_describe(status), f"the work stays submitted; {_STATUS_HINT}")
     if waits and status.is_stopped:
-        if not can_ask:
-            _print_output(peer, status)
+        _print_output(peer, status)
         _exit_with_remedy(status)
     _print_assurances(peer, ids if waits else [], notes if is_remote else [])
     if waits or is_remote:
@@ -195,41 +178,8 @@ def require_baseline(peer: LocalPeer, tasks: Sequence[TaskSummary]) -> None:
         _exit_with_remedy(status)
 
 
-def _offer_remedy(
-    invocation: Invocation, peer: LocalPeer, tasks: Sequence[TaskSummary], timeout_s: float
-) -> bool:
-    """At a terminal, offer the repair or the approval that has stopped a wait for results.
-
-    Returns:
-        Whether a remedy has taken effect, so that the caller can wait again.
-
-    Raises:
-        click.exceptions.Exit: A baseline has failed, and no repair was started.
-        HumanNeededError: The repair has not succeeded.
-        TimedOutError: The repair has not finished in time.
-    """
-    if not is_interactive(invocation) or peer.caller.is_agent:
-        return False
-    status = assess_start(peer, [task.id for task in tasks])
-    if status.stage != "baseline_failed":
-        return status.is_stopped and _offer_approval(peer, status)
-    _print_output(peer, status)
-    repair = _offer_repair(peer, status)
-    if repair is None:
-        _exit_with_remedy(status)
-    with Progress() as progress:
-        progress.update("waiting for the repair")
-        repair = wait_for_tasks(peer, [repair.id], timeout_s, on_stall=output.print_warning)[0]
-    if repair.state != "done":
-        raise HumanNeededError(
-            "the check is not repaired, so the work keeps waiting",
-            f"see `peer task show {repair.id[: output.ID_CHARS]}`",
-        )
-    return True
-
-
 def wait_with_progress(
-    invocation: Invocation, peer: LocalPeer, tasks: list[TaskSummary], timeout_s: float
+    peer: LocalPeer, tasks: list[TaskSummary], timeout_s: float
 ) -> list[TaskSummary]:
     """Wait for the results of a task or a plan, showing a progress line at a terminal."""
     ids = [task.id for task in tasks]
@@ -244,13 +194,9 @@ def wait_with_progress(
     with Progress() as progress:
         on_change = show if progress.enabled else None
         try:
-            while True:
-                tasks = wait_for_tasks(
-                    peer, ids, timeout_s, on_change=on_change, on_stall=output.print_warning
-                )
-                progress.clear()
-                if not _offer_remedy(invocation, peer, tasks, timeout_s):
-                    return tasks
+            return wait_for_tasks(
+                peer, ids, timeout_s, on_change=on_change, on_stall=output.print_warning
+            )
         except KeyboardInterrupt:
             progress.update(" " * (_PROGRESS_COLUMNS + len("^C")))
             raise KeyboardInterrupt(
@@ -258,8 +204,8 @@ def wait_with_progress(
             ) from None
 
 
-def _wait(peer: LocalPeer, ids: list[str], timeout_s: float, *, can_ask: bool) -> StartStatus:
-    """Wait with a progress line, also after each remedy that the user has accepted.
+def _wait(peer: LocalPeer, ids: list[str], timeout_s: float, *, can_skip: bool) -> StartStatus:
+    """Wait with a progress line.
 
     Raises:
         KeyboardInterrupt: The user pressed Ctrl-C or Enter.
@@ -269,66 +215,13 @@ def _wait(peer: LocalPeer, ids: list[str], timeout_s: float, *, can_ask: bool) -
     def show_progress(status: StartStatus, elapsed_s: float) -> None:
         minutes, seconds = divmod(int(elapsed_s), 60)
         progress.update(f"{minutes}:{seconds:02} {_describe(status)}")
-        if can_ask and poll_enter_key():
+        if can_skip and poll_enter_key():
             raise KeyboardInterrupt
 
-    if can_ask and assess_start(peer, ids).is_pending:
+    if can_skip and assess_start(peer, ids).is_pending:
         output.print_note(output.dim("waiting for the work to start; press Enter to skip"))
-    while True:
-        with progress:
-            status = wait_for_start(peer, ids, timeout_s, show_progress)
-        if not (can_ask and status.is_stopped):
-            return status
-        _print_output(peer, status)
-        if repair := _offer_repair(peer, status):
-            ids = [repair.id, *ids]
-        elif not _offer_approval(peer, status):
-            return status
-
-
-def _offer_repair(peer: LocalPeer, status: StartStatus) -> TaskSummary | None:
-    task = peer.home[TaskStore].get(status.task)
-    if status.stage != "baseline_failed":
-        return None
-    question = f"The detected commands fail.\n{DRAFT_QUESTION}"
-    if can_draft(peer, task) and click.confirm(question, default=True, err=True):
-        for hooks in list_hooks(ResultHooks):
-            if hooks.draft_commands(peer, task):
-                raise HumanNeededError(
-                    "the work waits for the new commands",
-                    "commit them, then run `peer task rebase`",
-                )
-    if not can_repair(peer, task):
-        return None
-    for hint in (*list_task_hints(peer, task), MISSING_FILE_HINT):
-        output.print_note(output.sanitize_line(hint))
-    question = "The check already fails on your commit. Have an agent repair it first?"
-    if not click.confirm(question, default=True, err=True):
-        return None
-    [repair] = retry_task(peer, task.id, repair=True)
-    output.print_note(f"{repair.id[: output.ID_CHARS]}  repairs the check first")
-    return repair
-
-
-def _offer_approval(peer: LocalPeer, status: StartStatus) -> bool:
-    """Ask for the approvals that a task lacks on this machine, and return whether it got them."""
-    task = peer.home[TaskStore].get(status.task)
-    queue = peer.home[MergeQueueStore].find(task.code.queue)
-    is_here = task.runs_here or (task.is_coordinated_here and task.is_blocked)
-    if queue is None or not (task.is_awaiting_access and is_here):
-        return False
-    config = queue.state.config
-    requests = [build_access_request(peer, queue)] if config.hosts or config.ports else []
-    if task.runs_here:
-        requests += [request.approval for request in list_task_requests(peer, task)]
-    requests = [each for each in requests if each.state != "approved" and not each.obstacle]
-    for request in requests:
-        for line in format_approval(request):
-            output.print_line(line, err=True)
-        if not click.confirm("Allow this for the repository's tasks on this machine?", err=True):
-            return False
-        decide(peer, request, approve=True)
-    return bool(requests)
+    with progress:
+        return wait_for_start(peer, ids, timeout_s, show_progress)
 
 
 def _describe(status: StartStatus) -> str:

@@ -1,4 +1,4 @@
-"""Confirm and submit the task or the plan of `peer do`, and show how it will run."""
+"""Submit the task or the plan of `peer do`, and show how it will run."""
 
 from __future__ import annotations
 
@@ -7,17 +7,12 @@ from collections.abc import Sequence
 import click
 
 from peer.extensions.engines.omissions import format_omissions
-from peer.extensions.tasks.cli.start import is_interactive
-from peer.extensions.tasks.formatting.equipment import describe_lacks, describe_model
 from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle.merge_records import get_target
 from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.operations.do import submit_request
 from peer.extensions.tasks.operations.task import get_task
-from peer.extensions.tasks.overlap import (
-    describe_overlaps,
-    find_overlaps_before_submission,
-)
+from peer.extensions.tasks.policy.confinement import runs_unconfined
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import PreparedTasks
@@ -31,30 +26,17 @@ from peer.kernel.extension_points import list_hooks
 from soma_protocol.errors import SomaError
 
 _LABEL_COLUMNS = 11
+_EQUIPMENT = "gets no rules that git ignores, and no hooks, plugins, subagents or MCP servers"
 
 SEND_COPIES_OPTION = click.option(
     "--send-copies", is_flag=True, help="Send `copy` files and personal rules and skills, encrypted"
 )
 
 
-def confirm_and_submit(
+def submit_and_describe(
     invocation: Invocation, peer: LocalPeer, prepared: PreparedTasks
 ) -> tuple[list[TaskSummary], bool]:
-    """Call `submit_request`. At a terminal, ask first if the tasks overlap other work.
-
-    Raises:
-        SomaError: The user declined, or the request was refused.
-    """
-    overlaps = find_overlaps_before_submission(peer, prepared)
-    for name, matches in overlaps.items():
-        subject = f"task {name}" if name else "this task"
-        lines = [f"{subject} may overlap other work", *describe_overlaps(matches)]
-        # The titles are untrusted, so commands in them are not completed.
-        click.echo(output.sanitize_text("\n".join(lines)), err=True)
-    if overlaps and is_interactive(invocation) and not click.confirm("Submit anyway?", err=True):
-        raise SomaError(
-            "nothing was submitted; see what the others are doing with `peer member list`"
-        )
+    """Call `submit_request`, and print the warnings, omissions and commands of the tasks."""
     tasks, is_new = submit_request(peer, prepared, output.print_note)
     for line in format_omissions(prepared.omissions):
         click.echo(line, err=True)
@@ -86,7 +68,7 @@ def describe_publication(task: TaskSummary) -> str:
 
 
 def print_run_details(peer: LocalPeer, tasks: Sequence[TaskSummary]) -> None:
-    """Print the detected commands and the models of new tasks, and the equipment that they lack."""
+    """Print the detected commands of new tasks, and what their agents lack."""
     details = []
     for task in tasks:
         stored = peer.home[TaskStore].get(task.id)
@@ -98,9 +80,8 @@ def print_run_details(peer: LocalPeer, tasks: Sequence[TaskSummary]) -> None:
             tools = ", ".join(commands["detected"])
             details.append(("project", f"{tools} (detected; `peer task init` writes .peer.toml)"))
             details += [(name, commands[name]) for name in ("setup", "check") if commands[name]]
-    agent_tasks = [task for task in tasks if uses_agent(peer, task.method)]
-    details += [("model", describe_model(task)) for task in agent_tasks]
-    details += [("lacks", line) for line in describe_lacks(agent_tasks)]
+        if uses_agent(peer, task.method) and not runs_unconfined(peer, stored):
+            details.append(("agent", _EQUIPMENT))
     columns = output.get_terminal_width(err=True)
     for label, text in dict.fromkeys(details):
         rows = wrap_line(output.sanitize_line(text), columns and columns - _LABEL_COLUMNS)

@@ -22,10 +22,10 @@ from peer.extensions.tasks.cli.start import (
 )
 from peer.extensions.tasks.cli.submission import (
     SEND_COPIES_OPTION,
-    confirm_and_submit,
     describe_publication,
     dump_submitted_task,
     publish_results,
+    submit_and_describe,
 )
 from peer.extensions.tasks.formatting.tasks import SANDBOX_MODES, describe_task_state
 from peer.extensions.tasks.lifecycle.evidence import describe_result
@@ -38,7 +38,7 @@ from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.turns.tasks import add_task
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.questions import describe_early_acceptance
-from peer.extensions.tasks.wire.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS, TaskKind
+from peer.extensions.tasks.wire.tasks import PLAN, TEXTLESS_METHODS, TaskKind
 from peer.interfaces.cli.arguments import TextCommand, text_options
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import print_operation_result
@@ -139,7 +139,6 @@ _Preparer = Callable[[LocalPeer, NewTask], PreparedTasks]
 )
 @SEND_COPIES_OPTION
 @click.option("--no-sandbox", is_flag=True, help="Run this local task with all of your permissions")
-@click.option("--terminal", is_flag=True, help="Run the agent in a tmux session that you can join")
 @click.option("--review", is_flag=True, help="Hold the result until you accept or reject it")
 @click.option(
     "--label",
@@ -259,10 +258,10 @@ def _add_turn_task(
 def _run_task(
     invocation: Invocation, peer: LocalPeer, prepared: PreparedTasks, waiting: WaitOptions
 ) -> None:
-    [task], _ = confirm_and_submit(invocation, peer, prepared)
+    [task], _ = submit_and_describe(invocation, peer, prepared)
     assignee = prepared.runners[""]
     if waiting.for_result:
-        [task] = wait_with_progress(invocation, peer, [task], waiting.timeout_s)
+        [task] = wait_with_progress(peer, [task], waiting.timeout_s)
         _report_remote_sandbox(peer, task, prepared.tasks[""].options)
         if task.method == PLAN and task.state == "review":
             print_operation_result(invocation, show_task.run(peer, {"id": task.id}))
@@ -280,18 +279,16 @@ def _run_task(
         lambda tasks: dump_submitted_task(peer, tasks[0]) | {"omissions": prepared.omissions},
         waiting,
     )
-    _print_next_step(invocation, task, assignee, is_blocked=bool(prepared.blockers))
+    _print_next_step(invocation, task, assignee)
 
 
-def _print_next_step(
-    invocation: Invocation, task: TaskSummary, assignee: str | None, *, is_blocked: bool
-) -> None:
+def _print_next_step(invocation: Invocation, task: TaskSummary, assignee: str | None) -> None:
     """Print the commands for following a new task, or raise if it needs approval."""
     if task.awaiting_approval and task.state == "waiting":
         raise HumanNeededError(
             "a steward has to approve this task first; `peer steward approvals` lists it"
         )
-    if not invocation.json and (not is_blocked or task.state in FINISHED_STATES):
+    if not invocation.json:
         output.print_note(_format_submission(task, assignee))
 
 

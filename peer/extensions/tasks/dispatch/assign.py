@@ -44,7 +44,6 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.spending import SpendingStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
-from peer.extensions.tasks.tool_servers.offers import select_equipped_members
 from peer.extensions.tasks.transfer import checkpoints, publish, submissions
 from peer.extensions.tasks.wire.heartbeat import Capacity
 from peer.extensions.tasks.wire.task_messages import TaskSubmission
@@ -371,9 +370,6 @@ def _find_available_members(peer: LocalPeer, task: Task) -> dict[str, int]:
         capable_names.add(name)
         if free_slots > 0:
             available[name] = free_slots
-    # If no member has the task's MCP servers yet, the chosen one asks its owner for them.
-    capable_names = {*select_equipped_members(peer, task, sorted(capable_names))} or capable_names
-    available = {name: free for name, free in available.items() if name in capable_names}
     if options.reviewer and len(capable_names) > 1:
         available.pop(peer.short_name(options.reviewer), None)
     ranks = {
@@ -489,7 +485,7 @@ def assign_task(peer: LocalPeer, task: Task, worker: str) -> bool:
     task = merge_state.fix_base(peer, store.get_by_row_id(task.row_id))
     queue = peer.home[MergeQueueStore].find(task.code.queue)
     config = queue.state.config if queue else None
-    needs_access = config and (config.hosts or config.ports or config.tools)
+    needs_access = config and (config.hosts or config.ports)
     if needs_access and not updates.is_routine_start(peer, task, worker):
         store.update(task.row_id, reason_code="start_unconfirmed")
     if uses_agent(peer, task.method):

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from peer.extensions.tasks.budgets.portions import has_local_portion, set_local_portion
 from peer.extensions.tasks.dispatch.capacity import get_local_capacity
-from peer.extensions.tasks.dispatch.model_offers import list_model_offers
 from peer.extensions.tasks.lifecycle import faults, kept_work, transitions
 from peer.extensions.tasks.lifecycle.leases import MIN_OFFLINE_WORK_MS, is_lost_epoch
 from peer.extensions.tasks.lifecycle.updates import flush_outbox, report_to_coordinator, send_update
@@ -25,18 +24,12 @@ from peer.extensions.tasks.state_keys import CAPACITY
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import LOCAL_WORKERS, UNASSIGNED, ResultMetadata, Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.tool_servers.offers import (
-    NO_SERVERS_IN_POOLS,
-    POOL_REMEDY,
-    list_needed_keys,
-)
 from peer.extensions.tasks.wire.heartbeat import Capacity
 from peer.extensions.tasks.wire.task_messages import Assignment, TaskEvent, TaskRecord
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
-from peer.extensions.tasks.wire.tasks import WORK_VERSION, ReasonCode
+from peer.extensions.tasks.wire.tasks import WORK_VERSION
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.squads import is_pool_worker
 from soma_protocol import canonical, wire
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
@@ -75,8 +68,6 @@ def start_assignment(peer: LocalPeer, task: Task, assignment: Assignment) -> str
         transitions.end_assignment(peer, task, "decline", describe_non_worker(peer.name))
         return None
     try:
-        if is_pool_worker(peer.name) and list_needed_keys(peer, task):
-            raise HumanNeededError(NO_SERVERS_IN_POOLS, POOL_REMEDY)
         if rule := permissions.admit_foreign_task(peer, task):
             home[TaskStore].update(task.row_id, state="waiting", awaiting_approval=True)
             report_to_coordinator(peer, task, "hold", f"waiting for a steward's approval: {rule}")
@@ -105,8 +96,6 @@ def release_held_task(peer: LocalPeer, task: Task) -> None:
 def _wait_for_access(peer: LocalPeer, task: Task, blocker: network_access.AccessBlocker) -> None:
     """Hold an attempt until its requests are approved, or decline it if they cannot be."""
     reason, reason_code = blocker
-    if reason_code == "tools_missing" and task.options.on:  # No other member could run it.
-        reason_code = "access_needed"
     if reason_code == "access_needed":
         peer.home[TaskStore].update(
             task.row_id,
@@ -175,10 +164,9 @@ def report_start(peer: LocalPeer, task: Task) -> None:
         return
     merge_queue = peer.home[MergeQueueStore].find(task.code.queue)
     config = merge_queue.state.config if merge_queue else RepositoryConfig()
-    if config.hosts or config.ports or config.tools or is_approved(peer, task):
-        code: ReasonCode = "start_unconfirmed" if list_needed_keys(peer, task) else ""
+    if config.hosts or config.ports or is_approved(peer, task):
         with peer.home.transaction():
-            report_to_coordinator(peer, task, "start", "", code)
+            report_to_coordinator(peer, task, "start")
         flush_outbox(peer, [task.coordinator], in_background=True)
 
 
@@ -250,8 +238,6 @@ def record_capacity(peer: LocalPeer, *, may_act: bool) -> None:
     capacity = Capacity(free_slots=0, version=WORK_VERSION)
     if may_act:
         capacity = get_local_capacity(peer)
-        models = tuple(list_model_offers(peer, capacity.engines or ())) or None
-        capacity = replace(capacity, models=models)
     capacity = replace(capacity, worker=get_worker_setting(peer))
     encoded = canonical.encode(wire.dump(capacity))
     if peer.home.state.get(CAPACITY) != encoded:

@@ -17,7 +17,6 @@ from peer.extensions.engines.selection.ranking import (
 from peer.extensions.engines.selection.status import list_installed_engines
 from peer.extensions.engines.wire import escalate_level
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
-from peer.extensions.tasks.terminal.state import has_interface
 from peer.kernel.base.local_peer import LocalPeer
 
 
@@ -57,8 +56,6 @@ def list_candidates(
             models = dict(reversed([*candidates, *list_entries(peer)]))
             named = [Candidate(name, model or models.get(name, "")) for name, model in named]
         candidates = named
-    if options.terminal:
-        candidates = [entry for entry in candidates if has_interface(peer, entry.engine)]
     if not options.model:
         return candidates
     names = list(dict.fromkeys(entry.engine for entry in candidates))

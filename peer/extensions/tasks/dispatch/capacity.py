@@ -9,7 +9,6 @@ from peer.extensions.tasks.lifecycle import faults
 from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.extensions.tasks.state_keys import WORK_REVISION
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.tool_servers.offers import list_offered_keys
 from peer.extensions.tasks.wire.heartbeat import Capacity
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS, SHELL, WORK_VERSION
 from peer.kernel.base.departure import is_departing
@@ -52,5 +51,4 @@ def get_local_capacity(peer: LocalPeer, *, is_own_task: bool = False) -> Capacit
         version=WORK_VERSION,
         revision=peer.home.state.get(WORK_REVISION) or None,
         engines=tuple(engines[: limits.engines_max]) or None,
-        tools=tuple(list_offered_keys(peer, peer.name)[: limits.held_tasks_max]) or None,
     )

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from peer.extensions.tasks.policy.workers import accepts_tasks, may_use_pool
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.tool_servers.offers import list_needed_keys
 from peer.extensions.tasks.wire.task_messages import TaskSubmission
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
@@ -23,7 +22,7 @@ def is_eligible_worker(peer: LocalPeer, task: Task, address: str) -> bool:
         return False
     if options.on:
         return peer.full_address(options.on) == address
-    if is_pool_worker(name) and (not may_use_pool(peer, options) or list_needed_keys(peer, task)):
+    if is_pool_worker(name) and not may_use_pool(peer, options):
         return False
     return (
         "@" not in name

@@ -20,7 +20,6 @@ from peer.extensions.tasks.lifecycle.faults import count_fault_declines
 from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
 from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.policy.provenance import name_approval
-from peer.extensions.tasks.repository.network_access import review_access
 from peer.extensions.tasks.settings import CUSTOM_METHODS
 from peer.extensions.tasks.state_keys import (
     CAPACITY,
@@ -33,6 +32,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.approvals import signed
 from peer.trust.approvals.kinds import (
     ApprovalKind,
+    withdraw_obsolete_requests,
 )
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.governance.authorization import get_authorization
@@ -40,7 +40,6 @@ from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.effective import RUN_EFFECT
 
 _LOCAL_CONDITIONS = ""  # Their key among the names of the workers.
-_MEMBER_TOOLS = "/tools"  # Any member that approves an MCP server may take the task.
 _MAX_EARLY_FAULT_RETRIES = 3
 
 
@@ -75,7 +74,7 @@ def review_waiting_tasks(peer: LocalPeer) -> None:
             for request in peer.home[ApprovalStore].list_open():
                 if request.kind == RUN_EFFECT:
                     _review_request(peer, request)
-    review_access(peer)
+    withdraw_obsolete_requests(peer)
     _retry_declined_tasks(peer)
 
 
@@ -117,14 +116,11 @@ def _retry_declined_tasks(peer: LocalPeer) -> None:
     """End the delay of each declined task whose conditions have changed since the last tick."""
     home = peer.home
     current = {_LOCAL_CONDITIONS: _hash_conditions(peer)}
-    tools: list[str] = []
     for name, neighbour in home.neighbours.all().items():
         work = get_advertised_capacity(neighbour)
         current[name] = repr((work.revision, work.methods, work.engines, work.fault))
-        tools += work.tools or ()
     capacity = json.loads(home.state.get(CAPACITY) or b"{}")
     current[peer.name] = repr([capacity.get(key) for key in ("methods", "engines", "fault")])
-    current[_MEMBER_TOOLS] = hashlib.sha256(ascii(tools).encode()).hexdigest()
     previous = json.loads(home.state.get(WORK_CONDITIONS) or "{}")
     changed = {name for name in current if current[name] != previous.get(name)}
     if not changed:
@@ -138,11 +134,10 @@ def _retry_declined_tasks(peer: LocalPeer) -> None:
         for task in home[TaskStore].list_by_state(("waiting",)):
             is_delayed = task.is_coordinated_here and task.not_before_ms
             worker = _find_declining_worker(peer, task) if is_delayed else None
-            has_new_tools = task.reason_code == "tools_missing" and _MEMBER_TOOLS in changed
             # A worker that kept announcing repairs would make a stalled task look active.
             is_credible = count_fault_declines(peer, task)[1] <= _MAX_EARLY_FAULT_RETRIES
             has_changed = _LOCAL_CONDITIONS in changed or (worker in changed and is_credible)
-            if worker and (has_new_tools or has_changed):
+            if worker and has_changed:
                 home[TaskStore].update(task.row_id, not_before_ms=0)
         home[TaskStore].promote_due(peer.clock.wall_ms())
 

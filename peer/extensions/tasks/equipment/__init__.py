@@ -1,1 +1,1 @@
-"""The rules, skills and subagents that a task's agent gets, and the report of what it lacks."""
+"""The rules and skills that a task's agent gets, and the report of what it lacks."""

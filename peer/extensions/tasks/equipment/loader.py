@@ -1,6 +1,6 @@
-"""Read rules, skills and subagents from a source, in the layouts of all agent programs.
+"""Read rules and skills from a source, in the layouts of all agent programs.
 
-Only text and a skill's files are taken: no hook, tool list, model or other setting (EQUIP-2). An
+Only text and a skill's files are taken: no hook, tool list, model or other setting. An
 item that is left out for any reason, including a limit, is recorded as a `Lack` (EQUIP-4).
 """
 
@@ -8,16 +8,11 @@ from __future__ import annotations
 
 import posixpath
 import re
-import tomllib
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from dataclasses import field
 from typing import NamedTuple
 
-from peer.extensions.engines.base.engine import Subagent
 from peer.extensions.engines.catalog import list_equipment_paths
-from peer.extensions.engines.json_editor import JsonError, parse_json
-from peer.extensions.engines.json_fields import Json, list_objects, read_object
 from peer.extensions.engines.references import (
     MAX_REFERENCE_DEPTH,
     is_file_name,
@@ -46,8 +41,6 @@ MAX_DIRECTORY_ENTRIES = 1_000  # Per skill or directory of rules, including subd
 MAX_PROMPT_RULE_CHARS = 48_000  # Per source.
 _MAX_VISITED_PATHS = 50_000
 _SESSION_SKILL = "peer"  # `peer connect` installs it. It describes tools that a task does not have.
-_OWN_HOOK = re.compile(r"peer\b.{0,500}[ ']hook\b")
-_IGNORED_FIELDS = ("hooks", "tools", "disallowedTools", "mcpServers", "mcp_servers", "model")
 
 
 class Rule(NamedTuple):
@@ -85,7 +78,7 @@ class BundledSkill(NamedTuple):
 
 @record(frozen=False)
 class Equipment:
-    """Rules, skills and subagents.
+    """Rules and skills.
 
     Attributes:
         lacks: The items that were left out.
@@ -94,7 +87,6 @@ class Equipment:
 
     rules: list[Rule] = field(default_factory=list)
     skills: dict[str, BundledSkill] = field(default_factory=dict)
-    subagents: dict[str, Subagent] = field(default_factory=dict)
     lacks: list[Lack] = field(default_factory=list)
     files: list[SourceFile] = field(default_factory=list)
 
@@ -140,8 +132,6 @@ class _Loader:
         for scope in scopes:
             for path, file in self._list_documents("rules", scope):
                 self._add_rule(path, file, scope)
-        for path, file in self._list_documents("subagents"):
-            self._add_subagent(path, file)
         folders: dict[str, BundledSkill] = {}
         for scope in scopes:
             for directory in self._list_paths("skills", scope):
@@ -150,20 +140,12 @@ class _Loader:
             self._add_skill(posixpath.basename(path).removesuffix(".md"), path, file)
         for folder, skill in folders.items():  # Large files must not displace any instructions.
             self._add_skill_files(folder, skill)
-        for path in self._list_paths("settings"):
-            self._report_settings(path)
         return self._equipment
 
     def _report(self, kind: str, name: str, reason: str) -> None:
         lack = make_lack(kind, name, reason)
         if len(self._equipment.lacks) < MAX_TEXT_FILES and lack not in self._equipment.lacks:
             self._equipment.lacks.append(lack)
-
-    def _reject(self, path: str, file: SourceFile, reason: str) -> None:
-        """Report an invalid file, and keep it from being sent: it may be a link to a secret."""
-        self._report("invalid", path, reason)
-        if path.endswith(".toml"):  # A rule may import a Markdown file.
-            self._equipment.files = [other for other in self._equipment.files if other != file]
 
     def _list_paths(self, kind: str, scope: str = "") -> list[str]:
         return [scope + path for path in list_equipment_paths(kind, personal=self._is_personal)]
@@ -202,9 +184,8 @@ class _Loader:
                 paths.extend(f"{path}/{name}" for name in self._source.list_directory(path))
 
     def _list_documents(self, kind: str, scope: str = "") -> list[tuple[str, SourceFile]]:
-        suffixes = (".md", ".toml") if kind == "subagents" else (".md",)
         entries = (entry for top in self._list_paths(kind, scope) for entry in self._walk(top))
-        return [(path, file) for path, file in entries if path.endswith(suffixes)]
+        return [(path, file) for path, file in entries if path.endswith(".md")]
 
     def _read_text(self, file: SourceFile) -> str:
         """Return a file's text, or "" after reporting why it cannot be used."""
@@ -313,8 +294,6 @@ class _Loader:
             if other.document.body != document.body:
                 self._report("invalid", path, "another skill has its name")
             return None
-        if "\nhooks" in text and "hooks" in parse_front_matter(text)[0]:
-            self._report("hooks", f"hooks in {path}", "tasks run no hooks")
         skill = BundledSkill(path, document, self._source, {SKILL_FILE: file})
         self._equipment.skills[name] = skill
         return skill
@@ -332,58 +311,3 @@ class _Loader:
                 self._remaining_bytes -= file.size_bytes
                 skill.files[name] = file
                 self._equipment.files.append(file)
-
-    def _add_subagent(self, path: str, file: SourceFile) -> None:
-        stem, suffix = posixpath.splitext(posixpath.basename(path))
-        if stem == "README" or not (text := self._read_text(file)):
-            return
-        try:
-            fields, body = (
-                (tomllib.loads(text), "") if suffix == ".toml" else parse_front_matter(text)
-            )
-        except (SkillError, ValueError, RecursionError):
-            self._reject(path, file, "its fields cannot be parsed")
-            return
-        # YAML aliases can make a list enormous, and escapes can produce lone surrogates.
-        texts = {
-            key: value.encode(errors="replace").decode()
-            for key, value in fields.items()
-            if isinstance(value, str)
-        }
-        name = _normalize_name(texts.get("name", stem))
-        description = one_line(texts.get("description", ""), 2_000)
-        subagent = Subagent(name, description, body or texts.get("developer_instructions", ""))
-        if not all(subagent):
-            self._reject(path, file, "a subagent needs a name, a description and a prompt")
-        elif self._equipment.subagents.setdefault(name, subagent).prompt != subagent.prompt:
-            self._report("invalid", path, "another subagent has its name")
-        elif any(fields.get(key, "inherit") != "inherit" for key in _IGNORED_FIELDS):
-            reason = "a subagent has its task's tools and model, and no hooks"
-            self._report("settings", f"settings in {path}", reason)
-
-    def _report_settings(self, path: str) -> None:
-        """Report a file of settings. It may hold secrets, so it is never among the `files`."""
-        file = self._source.find_file(path)
-        if file is None:
-            return
-        if not self._is_personal:
-            self._report("settings", path, "tasks ignore a repository's settings")
-        if file.size_bytes > 10 * MAX_SKILL_BYTES:
-            return
-        with suppress(JsonError, ValueError, RecursionError):  # Its program reports a damaged file.
-            text = decode_text(self._source.read_files([file])[0])
-            settings = read_object(
-                tomllib.loads(text) if path.endswith(".toml") else parse_json(text)
-            )
-            if any(not _OWN_HOOK.search(str(hook)) for hook in _list_hooks(settings)):
-                self._report("hooks", f"hooks in {path}", "tasks run no hooks")
-            plugins = read_object(settings, "enabledPlugins") | read_object(settings, "plugins")
-            for name, state in plugins.items():
-                if read_object(state).get("enabled", state) and not name.startswith("peer@"):
-                    self._report("plugin", name, "tasks load no plugins")
-
-
-def _list_hooks(settings: Json) -> Iterator[Json]:
-    for event in read_object(settings, "hooks"):
-        for group in list_objects(settings, "hooks", event):
-            yield from list_objects(group, "hooks")

@@ -13,7 +13,6 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from peer.extensions.engines.base.engine import Engine
 from peer.extensions.engines.git.command import GitError
 from peer.extensions.tasks.archives import pack_archive, unpack_archive
 from peer.extensions.tasks.equipment.loader import Equipment, load_equipment
@@ -60,20 +59,23 @@ def load_task_equipment(peer: LocalPeer, task: Task) -> Equipment:
             repository.lacks.append(Lack("invalid", "the repository's rules and skills", reason))
     personal = Equipment()
     if task.origin.forbids(Action.USE_PRIVATE_FILES):
-        tools = queue.state.config.tools if queue and not task.is_auxiliary else None
-        reason = "a task with text from a forge gets no MCP servers"
-        repository.lacks += [Lack("server", name, reason) for name in tools or ()]
-    elif task.is_foreign:
+        return repository
+    if task.is_foreign:
         personal = load_equipment(ArchiveSource(unpack_archive(pack_personal_files(peer, task))))
     elif _is_for_user(peer, task):
         personal = load_equipment(_open_home(peer, task))
         if personal.files and not may_use_personal_files(peer, task):
             personal = Equipment()
             repository.lacks.append(NOT_SENT)
+    if task.is_foreign and not task.options.send_copies:
+        repository.lacks.append(NOT_SENT)
+    repository.lacks += [
+        Lack(lack.kind, "a personal rule or skill", "it is unusable or too large")
+        for lack in personal.lacks
+    ]
     return Equipment(
         rules=[*personal.rules, *repository.rules],
         skills=personal.skills | repository.skills,
-        subagents=personal.subagents | repository.subagents,
         lacks=repository.lacks,
     )
 
@@ -119,18 +121,6 @@ def store_personal_files(peer: LocalPeer, task: Task, archive: bytes) -> None:
         write_private(os.path.join(get_task_dir(peer, task.id), _ARCHIVE), archive)
 
 
-def list_engine_lacks(
-    name: str, engine: Engine, *, has_subagents: bool, uses_owner_settings: bool
-) -> list[Lack]:
-    """Return the part of a task's equipment, and of its program's own, that an engine lacks."""
-    lacks = []
-    if has_subagents and not engine.runs_subagents:
-        lacks.append(Lack("engine", "subagents", f"{name} gets only their instructions"))
-    if engine.unconfined_tools and not uses_owner_settings:
-        lacks.append(Lack("engine", engine.unconfined_tools, "they reach outside the sandbox"))
-    return lacks
-
-
 def may_use_personal_files(peer: LocalPeer, task: Task) -> bool:
     """Return whether a task's agent may see the personal files on this machine."""
     if not _is_for_user(peer, task):
@@ -149,3 +139,9 @@ def _open_home(peer: LocalPeer, task: Task) -> HomeSource:
     account = task.origin.account
     variables = load_account(peer, account).variables
     return HomeSource(variables if account else {**os.environ, **variables})
+
+
+def list_unsent_personal_files() -> list[str]:
+    """Return a warning for each personal rule or skill that cannot travel with a task."""
+    lacks = load_equipment(HomeSource(os.environ), MAX_SENT_BYTES).lacks
+    return [f"the agent lacks {lack.name}: {lack.reason}" for lack in lacks]

@@ -8,7 +8,6 @@ from textwrap import wrap
 from typing import TYPE_CHECKING, Any
 
 from peer.extensions.engines.omissions import format_omissions
-from peer.extensions.tasks.formatting.equipment import describe_lacks, describe_model
 from peer.extensions.tasks.hooks import can_open_pull_requests
 from peer.extensions.tasks.lifecycle.evidence import (
     describe_evidence,
@@ -48,7 +47,6 @@ _COMMANDS = {
     "tell": "tell {} TEXT",
     "answer": "answer {} TEXT",
     "reject": "reject {} WHY",
-    "repair": "retry {} --repair",
     "start": "retry {} --start-anyway",
     "publish": "merge {} --pr",
 }
@@ -322,10 +320,8 @@ def _format_facts(task: TaskSummary) -> Iterator[str]:
     if (request := task.pull_request) and request.branch:
         yield f"  PR         {sanitize_line(request.url or request.branch)} ({request.state})"
     yield f"  method     {sanitize_line(', '.join(settings))}"
-    if task.model or task.worker_models:
-        yield f"  model      {describe_model(task)}"
-    for line in describe_lacks([task]):
-        yield from _wrap_fact("lacks", line)
+    for lack in task.lacks:
+        yield from _wrap_fact("lacks", f"{lack['name']}: {lack['reason']}")
     yield f"  added      {format_minute(task.added_at)} UTC"
     if not task.is_own or task.submitted_by != task.submitter:
         yield f"  for        {sanitize_line(task.submitted_by)}"

@@ -7,7 +7,6 @@ heartbeat is a push, so only coordinators make it there.
 
 from __future__ import annotations
 
-from peer.extensions.tasks.state_keys import IS_READING_REPLIES
 from peer.extensions.tasks.storage.statistics import list_task_roles
 from peer.kernel.base.effective_documents import load_lease_list
 from peer.kernel.base.local_peer import LocalPeer
@@ -22,7 +21,6 @@ def is_ticking_often(peer: LocalPeer) -> bool:
     """Return whether this process ticks at least every `BUSY_TICK_INTERVAL_MS`."""
     return peer.is_resident and bool(
         list_task_roles(peer.home.db)
-        or peer.home.state.get(IS_READING_REPLIES)
         or peer.home.problems.list_open("machine_fault")  # Only a tick notices the repair.
         or _has_leases_to_renew(peer)
     )

@@ -4,8 +4,6 @@ A merge queue has one *integration branch*, which starts at the user's commit (`
 `tip`. The database defines that branch: a commit has landed once `record_landing` has stored it.
 
 - Before any agent starts, the *baseline* runs the repository's commands on `root`.
-- If the check fails there, a *repair* may run. The other tasks wait until it has landed; if it ends
-  otherwise, the baseline runs again.
 - Every attempt starts at the tip, and its result waits in the state `merging`.
 - To remove a commit or to change the root, the tip is moved back and all later commits are
   *withdrawn*: their tasks land again, in their former order. So does the rest of its batch.
@@ -22,7 +20,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, Unpack
 
-from peer.extensions.tasks.lifecycle.baselines import find_active_repair, has_check_failed
 from peer.extensions.tasks.lifecycle.credit import credit_verified_result
 from peer.extensions.tasks.storage.events import EventStore
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
@@ -107,12 +104,7 @@ def admit_task(peer: LocalPeer, task: Task, *, skip_baseline: bool = False) -> N
         return
     skip_baseline = skip_baseline or bool(queue.state.snapshot)
     baseline = queue.state.baseline
-    if task.origin.is_repair and baseline == "failed" and not skip_baseline:
-        paused = filter(is_paused_by_baseline, peer.home[TaskStore].list_by_queue(queue.id))
-        if any(_start_repair(peer, queue, other.result_metadata.check) for other in paused):
-            return
-    is_restarted = skip_baseline or task.origin.is_repair
-    if baseline == "failed" or (is_restarted and baseline in ("pending", "repairing")):
+    if baseline == "failed" or (skip_baseline and baseline == "pending"):
         queue = _update_queue(peer, queue, baseline="skipped" if skip_baseline else "pending")
         _resume_paused_tasks(peer, queue)
     elif is_paused:
@@ -135,14 +127,12 @@ def is_paused_by_baseline(task: Task) -> bool:
     return task.state == "needs_input" and task.code.needs_baseline
 
 
-def is_baseline_due(queue: MergeQueue, task: Task | None = None) -> bool:
-    """Return whether a queue's baseline has yet to pass before a task, or any task, continues.
+def is_baseline_due(queue: MergeQueue) -> bool:
+    """Return whether a queue's baseline has yet to pass before its tasks continue.
 
     Another peer's queue has a baseline even without commands, to confirm that its commits are here.
     """
     state = queue.state
-    if state.baseline == "repairing":
-        return not (task and task.origin.is_repair)
     has_baseline = bool(state.config.setup or state.config.check or queue.submitter)
     return has_baseline and state.baseline in ("pending", "failed")
 
@@ -242,8 +232,6 @@ def withdraw_commits(peer: LocalPeer, task: Task) -> None:
     queue = _update_queue(peer, queue, tip=first.code.parent)
     for other in withdrawn:
         _withdraw_task(peer, other)
-    if queue.state.baseline == "repaired" and any(other.origin.is_repair for other in withdrawn):
-        _hold_for_baseline(peer, _update_queue(peer, queue, baseline="pending"))
 
 
 def rebase_queue(peer: LocalPeer, state: MergeQueueState) -> None:
@@ -339,13 +327,11 @@ def list_due_tasks(peer: LocalPeer) -> list[Task]:
 
 
 def _list_queued_tasks(peer: LocalPeer) -> list[Task]:
-    """Return the tasks that need a step of their merge queue, and do not wait for a repair."""
+    """Return the tasks that need a step of their merge queue."""
     store = peer.home[TaskStore]
     queued = store.list_awaiting_merge_queue()
     for queue in peer.home[MergeQueueStore].list_unsettled():
-        if queue.state.baseline == "repairing" and (repair := find_active_repair(peer, queue.id)):
-            queued = [task for task in queued if task.code.queue != queue.id or task == repair]
-        elif is_baseline_due(queue) and all(task.code.queue != queue.id for task in queued):
+        if is_baseline_due(queue) and all(task.code.queue != queue.id for task in queued):
             # The submitter waits for the baseline, so it must not wait for a running predecessor.
             members = store.list_by_queue(queue.id)
             waiting = [task for task in members if task.state == "waiting"]
@@ -369,8 +355,7 @@ def record_baseline(
 ) -> bool:
     """Record the result of the repository's setup and check on the user's commit.
 
-    After a failure, every task that was ready for the merge queue needs the user, unless the queue
-    has a repair.
+    After a failure, every task that was ready for the merge queue needs the user.
 
     Args:
         peer: The local peer.
@@ -383,8 +368,6 @@ def record_baseline(
         return False
     if not _has_same_baseline_inputs(current.state, queue.state):
         return False
-    if failure and _start_repair(peer, current, check):
-        return True
     queued = [task for task in _list_queued_tasks(peer) if task.code.queue == queue.id]
     current = _update_queue(peer, current, baseline="failed" if failure else "passed")
     if failure:
@@ -394,24 +377,6 @@ def record_baseline(
     _resume_paused_tasks(peer, current)
     for task in queued[:1]:  # The submitter learns of the queue only through a task's record.
         peer.home[TaskStore].update(task.row_id, reason="")
-    repair = find_active_repair(peer, queue.id)
-    if repair is not None and repair.state == "waiting":
-        _apply_event(peer, repair, "cancelled", reason="the check passes without a repair")
-    return True
-
-
-def _start_repair(peer: LocalPeer, queue: MergeQueue, check: CheckSummary | None) -> bool:
-    """Give a failed check to a queue's repair, and return False if no repair can handle it."""
-    repair = find_active_repair(peer, queue.id)
-    if repair is None or not has_check_failed(check):
-        return False
-    _resume_paused_tasks(peer, _update_queue(peer, queue, baseline="repairing"))
-    repair = _update_code(peer, peer.home[TaskStore].get(repair.id), needs_baseline=False)
-    metadata = repair.result_metadata
-    if repair.state in ("waiting", "open"):
-        metadata = replace(metadata, check=check)
-    peer.home[TaskStore].update(repair.row_id, result_metadata=metadata)
-    peer.home[TaskStore].promote_due(peer.clock.wall_ms())
     return True
 
 
@@ -488,9 +453,6 @@ def record_landing(
         changes |= {"landed": (*code.landed, commit), "last_revision": revision}
         if not (code.landed and code.first_revision):
             changes |= {"first_revision": revision, "parent": queue.state.tip}
-    if queue is not None and queue.state.baseline == "repairing":
-        baseline = "passed" if commit is None else "repaired"
-        _update_queue(peer, peer.home[MergeQueueStore].get(queue.id), baseline=baseline)
     current = _update_code(peer, current, **changes)
     is_done = _apply_event(peer, current, "done" if commit is None else "landed", **columns)
     credit_verified_result(peer, current)

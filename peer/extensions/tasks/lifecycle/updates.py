@@ -107,7 +107,7 @@ def is_routine_start(peer: LocalPeer, task: Task, worker: str) -> bool:
     if not (task.plan and get_batching(peer.share).is_rate_limited):
         return False
     queue = peer.home[MergeQueueStore].find(task.code.queue)
-    if queue is None or queue.state.config.tools:
+    if queue is None:
         return False
     return any(
         (attempt.worker or peer.address) == worker and attempt.outcome in ("landed", "done")

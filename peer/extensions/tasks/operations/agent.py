@@ -7,7 +7,6 @@ from typing import Annotated, Any
 
 from peer.extensions.engines.selection.login_exposure import format_opt_in
 from peer.extensions.tasks.task_paths import get_skills_dir
-from peer.extensions.tasks.terminal.tmux import describe_tmux
 from peer.extensions.tasks.views.engines import (
     clear_cooldowns,
     describe_engines,
@@ -59,7 +58,6 @@ def show_engines(
     value: Json = {"engines": describe_engines(peer), "levels": select_engines_by_level(peer)}
     account = load_account(peer, "")
     value["account"] = {"variables": account.variables, "secrets": sorted(account.secrets)}
-    value["terminal"] = describe_tmux()
     value["skills"] = describe_skills(peer)
     restricted = [
         row["name"] for row in value["engines"] if row["installed"] and row["own_tasks_only"]
@@ -91,12 +89,6 @@ def _format_engines(summary: Json, opt_in: str) -> Iterator[str]:
     if opt_in:
         yield "to accept that risk for other peers' tasks:"
         yield f"  `{opt_in}`"
-    yield ""
-    tmux = summary["terminal"]
-    if tmux["installed"]:
-        yield f"terminal  tmux {output.sanitize_line(tmux['version'])}, for `peer do --terminal`"
-    else:
-        yield f"terminal  tmux is not installed: {tmux['install']}"
     if variables := summary["account"]["variables"]:
         yield ""
         yield "scheduled work and other peers' tasks run with"

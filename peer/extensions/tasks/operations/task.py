@@ -151,8 +151,7 @@ def read_log(
     """Print the last lines of a task's log, or follow it live.
 
     With --follow, another peer sends its output while you watch. Each line that you type at a
-    terminal is sent to the agent as a note, and Ctrl-C leaves the task running. For a task from
-    `peer do --terminal`, you join its tmux session instead.
+    terminal is sent to the agent as a note, and Ctrl-C leaves the task running.
 
     Args:
         lines: Number of lines.
@@ -269,7 +268,7 @@ def _list_leftovers(first: Task, tasks: Sequence[TaskSummary]) -> Iterator[Note]
 @operation(
     "task retry",
     callers=("agent", "form"),
-    examples=["peer task retry k3vab2c7", "peer task retry k3va --repair"],
+    examples=["peer task retry k3vab2c7", "peer task retry k3va --start-anyway"],
 )
 def retry_task(
     peer: LocalPeer,
@@ -278,7 +277,6 @@ def retry_task(
     plan: bool = False,
     budget: Annotated[float | None, Param(metavar="DOLLARS", is_user_only=True)] = None,
     start_anyway: bool = False,
-    repair: bool = False,
 ) -> Result[list[TaskSummary]]:
     """Restart a task that failed, was cancelled or could not start.
 
@@ -288,24 +286,16 @@ def retry_task(
         plan: Apply to all tasks of this task's plan.
         budget: New budget of the task or plan, including the cost so far.
         start_anyway: Start although setup or check fail on your own commit.
-        repair: First have an agent make the check pass.
 
     Returns:
-        The restarted tasks, or the task that repairs the check.
+        The restarted tasks.
     """
     from peer.extensions.tasks.submission import commands
-    from peer.extensions.tasks.submission.repair import submit_repair
 
     if start_anyway and plan:
         raise UsageError(
             "--start-anyway already resumes all tasks of the repository; remove --plan"
         )
-    if repair and (start_anyway or plan or budget is not None):
-        raise UsageError("--repair resumes all tasks of the repository; remove the other options")
-    if repair:
-        warning = sync_tasks(peer)
-        tasks = start_worker_for(peer, [submit_repair(peer, peer.home[TaskStore].get(id))])
-        return _report(tasks, "repairs the check first")._replace(warnings=[warning])
     if plan:
         stored = commands.retry_plan(peer, id, budget)
     else:

@@ -46,10 +46,6 @@ class ResultHooks:
         """Return further details of an own result that awaits a review or a merge."""
         return {}
 
-    def draft_commands(self, peer: LocalPeer, task: Task) -> bool:
-        """At a terminal, draft `.peer.toml` for a task; return whether it was written."""
-        return False
-
     def check_deletion(self, peer: LocalPeer, task: Task) -> None:
         """Raise SomaError if an old task's directory has files that exist nowhere else."""
 

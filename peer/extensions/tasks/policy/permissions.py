@@ -183,7 +183,7 @@ def _evaluate_run_policy(
 
     A check follows the rule for `check_method`.
     """
-    methods = [options.skill, method] if options.skill else [method]
+    methods = [method]
     if uses_agent(peer, method):
         methods.append(AGENT)
     if options.check:

@@ -17,7 +17,6 @@ from peer.extensions.tasks.lifecycle.review_records import list_reviews
 from peer.extensions.tasks.progress import machines
 from peer.extensions.tasks.progress.model import Progress
 from peer.extensions.tasks.state_keys import COMMITS_MISSING
-from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.slots import list_worker_slots
 from peer.extensions.tasks.storage.standby import StandbyEntry
@@ -25,11 +24,6 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.storage.transfers import name_queue_subject
 from peer.extensions.tasks.storage.worker_files import WAITING_LOCK, name_merge_lock, slot_lock_name
-from peer.extensions.tasks.tool_servers.offers import (
-    NO_SERVERS_IN_POOLS,
-    POOL_REMEDY,
-    list_needed_keys,
-)
 from peer.extensions.tasks.wire.tasks import ReasonCode
 from peer.kernel.base import lock
 from peer.kernel.base.clock import read_clock
@@ -38,7 +32,6 @@ from peer.kernel.base.text import format_duration
 from peer.kernel.delivery.cluster_budgets import find_exhausted_reason
 from peer.kernel.delivery.heartbeat_age import estimate_silence_ms
 from peer.kernel.storage import state_keys
-from peer.trust.governance.squads import is_pool_worker
 from soma_protocol.records import replace
 
 _MIN_REPLY_MS = 10 * 60_000  # A submission can include a large repository.
@@ -50,7 +43,6 @@ _BLOCKING_REASONS: dict[ReasonCode, str] = {
     "engines_paused": "every suitable agent is paused",
     "login_missing": "a login is missing",
     "engine_missing": "the engine is not available",
-    "tools_missing": "an MCP server is not available",
     "cluster_budget": "a budget is used up",
     "daily_budget": "a budget is used up",
 }
@@ -127,17 +119,12 @@ def _select_worst(candidates: Sequence[Progress]) -> Progress:
 
 
 def _list_awaited_tasks(peer: LocalPeer, task: Task) -> list[Task]:
-    """Return the unfinished predecessors, reviews and repairs for which a task waits."""
+    """Return the unfinished predecessors and reviews for which a task waits."""
     others: list[Task] = []
     if task.state == "reviewing":
         others += list_reviews(peer, task)
     elif task.state in ("waiting", "merging"):
         others += peer.home[TaskStore].list_dependencies(task)
-        queue = (
-            peer.home[MergeQueueStore].find(task.code.queue) if task.code.needs_baseline else None
-        )
-        if queue and queue.state.baseline == "repairing":
-            others += filter(None, [baselines.find_active_repair(peer, queue.id)])
     return [other for other in others if not other.is_finished and other.id != task.id]
 
 
@@ -369,9 +356,6 @@ def _find_missing_worker(peer: LocalPeer, task: Task) -> Progress | None:
     obstacles = []
     names = machines.list_workers(peer, task)
     pool_obstacle = machines.describe_empty_pool(peer, options)
-    if (pool_obstacle or any(map(is_pool_worker, names))) and list_needed_keys(peer, task):
-        names = [name for name in names if not is_pool_worker(name)]
-        pool_obstacle = Progress("stalled", "tools_missing", "", NO_SERVERS_IN_POOLS, POOL_REMEDY)
     for name in sorted(names, key=lambda name: name == peer.name):
         if not options.on and machines.is_departed_worker(peer, name):
             continue

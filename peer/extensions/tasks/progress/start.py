@@ -10,7 +10,6 @@ from collections.abc import Sequence
 from typing import Literal, get_args
 
 from peer.extensions.tasks.hooks import TaskHooks
-from peer.extensions.tasks.lifecycle import baselines
 from peer.extensions.tasks.lifecycle.merge_state import is_baseline_due, is_paused_by_baseline
 from peer.extensions.tasks.lifecycle.states import OPEN_STATES, is_unaccepted
 from peer.extensions.tasks.progress.assess import (
@@ -28,7 +27,6 @@ from peer.extensions.tasks.progress.model import AbsenceCode, Progress
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.tool_servers import offers
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.extensions.tasks.workspace.hints import list_task_hints
 from peer.kernel.base.clock import read_clock
@@ -44,9 +42,7 @@ from soma_protocol.records import record, replace
 StoppedStage = Literal["baseline_failed", "failed", "blocked", "offline"]
 PendingStage = Literal["sending", "unknown", "accepting", "baseline", "assigning"]
 # Several tasks are at the first of these stages that applies to any of them.
-Stage = Literal[
-    StoppedStage, PendingStage, "local", "needs_user", "repairing", "untried", "ready", "idle"
-]
+Stage = Literal[StoppedStage, PendingStage, "local", "needs_user", "untried", "ready", "idle"]
 
 _SUMMARIES: dict[Stage, str] = {
     "baseline_failed": "the initial check failed on {}",
@@ -60,7 +56,6 @@ _SUMMARIES: dict[Stage, str] = {
     "assigning": "{} has not confirmed the start yet",
     "local": "keep this machine awake: {}",
     "needs_user": "the work on {} will need your answer or review",
-    "repairing": "{} runs the repair, and then the other tasks if the check passes",
     "untried": "{} has the work and continues on its own, but without an initial check",
     "ready": "{} has the work, so this machine may sleep",
     "idle": "no task is pending",
@@ -166,7 +161,7 @@ def _assess_home(peer: LocalPeer) -> StartStatus:
 
 
 def _combine_stages(peer: LocalPeer, tasks: Sequence[Task]) -> StartStatus:
-    # A retry, a rebase or a repair names one task, but it also resumes others.
+    # A retry or a rebase names one task, but it also resumes others.
     changing = {
         task.code.queue or task.plan
         for task in peer.home[TaskStore].list_own_replicas()
@@ -181,7 +176,7 @@ def _combine_stages(peer: LocalPeer, tasks: Sequence[Task]) -> StartStatus:
         is_outdated = (task.code.queue or task.plan) in changing and not is_unaccepted(task)
         if is_outdated or task.state == "submitted" or has_unconfirmed_command(task):
             status = _assess_delivery(peer, task, local_names, obstacle)
-        elif task.state == "done" or (task.state == "cancelled" and task.origin.is_repair):
+        elif task.state == "done":
             continue
         else:
             status = obstacle or _find_stage(peer, task, local_names)
@@ -215,12 +210,12 @@ def _add_awaited_tasks(peer: LocalPeer, tasks: Sequence[Task]) -> list[Task]:
     store = peer.home[TaskStore]
     pending = [*tasks]
     for queue in map(peer.home[MergeQueueStore].find, {task.code.queue for task in tasks}):
-        if queue is not None and queue.state.baseline in ("pending", "failed", "repairing"):
+        if queue is not None and queue.state.baseline in ("pending", "failed"):
             pending += [
                 other
                 for other in store.list_by_queue(queue.id)
                 if not other.is_finished
-                if other.origin.is_repair or other.is_blocked or is_paused_by_baseline(other)
+                if other.is_blocked or is_paused_by_baseline(other)
             ]
     visited: dict[int, Task] = {}
     for task in pending:  # The list grows.
@@ -290,9 +285,7 @@ def _find_stage(peer: LocalPeer, task: Task, local_names: set[str]) -> StartStat
     name = peer.short_name(task.coordinator or peer.address)
     queue = None if task.is_auxiliary else peer.home[MergeQueueStore].find(task.code.queue)
     baseline = queue.state.baseline if queue else "passed"
-    if queue and baseline == "repairing" and not baselines.find_active_repair(peer, queue.id):
-        baseline = "pending"
-    if queue and baseline != "repairing" and task.state != "scheduled":
+    if queue and task.state != "scheduled":
         is_due = baseline in ("pending", "failed") and (task.is_replica or is_baseline_due(queue))
         # A dependent task's own check is tried only after its predecessors.
         is_next = task.state == "waiting" and not task.open_dependencies
@@ -300,18 +293,15 @@ def _find_stage(peer: LocalPeer, task: Task, local_names: set[str]) -> StartStat
             return _make_status("baseline", name, task.reason)
     if task.state == "running" and task.reason_code == "start_unconfirmed":
         return _make_status("assigning", peer.short_name(task.assignee or peer.address))
-    if _has_untried_servers(peer, task):
-        return _make_status("assigning", name, "its MCP servers have not started")
     if role := _describe_local_role(peer, task, local_names):
         return _make_status("local", role)
     if is_overdue(peer, name):
         return _make_status("unknown", f"the heartbeat of {name} is overdue")
     if task.state in ("needs_input", "review") or task.method == PLAN:
         return _make_status("needs_user", name)
-    stages: dict[str, Stage] = {"repairing": "repairing", "skipped": "untried"}
     if task.origin.is_handoff and baseline == "skipped":  # Unfinished work has no baseline.
         return _assess_handoff(peer, name)
-    return _make_status(stages.get(baseline, "ready"), name)
+    return _make_status("untried" if baseline == "skipped" else "ready", name)
 
 
 def _assess_handoff(peer: LocalPeer, name: str) -> StartStatus:
@@ -320,23 +310,6 @@ def _assess_handoff(peer: LocalPeer, name: str) -> StartStatus:
         return _make_status("ready", name)
     detail = f"{name} has not reported a working sandbox, so the task may fail"
     return _make_status("untried", name, detail, f"run `peer doctor --fix` on {name}")
-
-
-def _has_untried_servers(peer: LocalPeer, task: Task) -> bool:
-    """Return whether a queued task's MCP servers are unapproved or about to be started."""
-    if task.state not in ("open", "waiting") or not (keys := offers.list_needed_keys(peer, task)):
-        return False
-    if task.open_dependencies and not task.options.is_remote:
-        return False
-    running = peer.home[TaskStore].list_by_state(("running",))
-    for other in running:
-        is_alike = offers.list_needed_keys(peer, other) == keys
-        if is_alike and other.options.on == task.options.on and not other.reason_code:
-            return False
-    workers = list_workers(peer, task) if task.options.is_remote else [peer.name]
-    is_delayed = task.state == "waiting" and (task.open_dependencies or task.not_before_ms)
-    is_next = not (is_delayed or running)
-    return is_next or not offers.select_equipped_members(peer, task, workers)
 
 
 def _describe_local_role(peer: LocalPeer, task: Task, local_names: set[str]) -> str:

@@ -331,7 +331,7 @@ def _record_progress(peer: LocalPeer, task: Task, run: AgentRun, event: TaskEven
     is_held = event.action == "hold"
     reason = f"{peer.short_name(run.engine)} is {one_line(event.text, 300)}" if is_held else ""
     peer.home[TaskStore].set_run_state(run.row_id, HELD if is_held else "busy")
-    has_code = event.reason_code == ("access_needed" if is_held else "start_unconfirmed")
+    has_code = is_held and event.reason_code == "access_needed"
     peer.home[TaskStore].update(
         task.row_id, reason=reason, reason_code=event.reason_code if has_code else ""
     )

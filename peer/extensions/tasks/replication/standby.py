@@ -7,7 +7,6 @@ function that writes must be called inside a transaction.
 
 from __future__ import annotations
 
-from peer.extensions.tasks.budgets.limits import awaits_relayed_answer
 from peer.extensions.tasks.budgets.spending import store_allowance_usage
 from peer.extensions.tasks.lifecycle import leases
 from peer.extensions.tasks.policy import permissions, stolen_keys
@@ -157,9 +156,6 @@ def _save_entry(peer: LocalPeer, entry: StandbyEntry) -> None:
         is_active = submission.task.state in ACTIVE_STATES or bool(actions)
         # Even a cancelled task that has moved waits until a coordinator accepts it.
         is_active |= not (entry.checkpoint or submission.commands or submission.task.code.merged)
-        is_active |= awaits_relayed_answer(
-            peer, submission.task.state, submission.task.origin.notifiers
-        )
         if submission.task.code.merged:
             entry = entry._replace(checkpoint="", own_record=b"")
     is_active = is_active and entry.succession.find_owner(entry.term) != peer.address

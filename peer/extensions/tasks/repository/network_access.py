@@ -22,14 +22,12 @@ from peer.extensions.tasks.repository.repository_data import name_repository
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.tool_servers import approvals
-from peer.extensions.tasks.tool_servers.offers import list_needed_keys
 from peer.extensions.tasks.wire.tasks import ReasonCode
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import one_line
 from peer.trust.approvals.kinds import (
     build_request,
     require_approval,
-    withdraw_obsolete_requests,
 )
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.governance.squads import is_pool_worker
@@ -81,13 +79,6 @@ def _find_pool_blocker(
 
 
 def find_attempt_blocker(peer: LocalPeer, task: Task) -> AccessBlocker | None:
-    """Return why a task may not run here yet, for lack of hosts, ports or MCP servers."""
-    tool_blocker = approvals.find_tool_blocker(peer, approvals.list_task_requests(peer, task))
-    blocker = _find_network_blocker(peer, task)
-    return blocker or (AccessBlocker(*tool_blocker) if tool_blocker else None)
-
-
-def _find_network_blocker(peer: LocalPeer, task: Task) -> AccessBlocker | None:
     """Apply `find_access_blocker` to a task's queue, unless the sandbox is turned off."""
     queue = peer.home[MergeQueueStore].find(task.code.queue)
     if queue is None or (peer.settings[WORK].sandbox == "off" and not task.origin.requires_sandbox):
@@ -104,7 +95,7 @@ def build_access_request(peer: LocalPeer, queue: MergeQueue) -> Approval:
         peer,
         "hosts",
         name_repository(queue),
-        f"tasks in {approvals.describe_repository(queue)} need network access",
+        f"tasks in {_describe_repository(queue)} need network access",
         ", ".join([*hosts, *(f"localhost:{port}" for port in ports)]),
         details={"hosts": hosts, "ports": ports},
     )
@@ -122,28 +113,22 @@ def get_approved_access(peer: LocalPeer, queue: MergeQueue) -> tuple[Sequence[st
     return (request.details["hosts"], request.details["ports"]) if is_approved else ((), ())
 
 
-def review_access(peer: LocalPeer) -> None:
-    """Stop asking for the approvals and the repairs that no task needs any more."""
-    withdraw_obsolete_requests(peer)
-    for key in sorted(peer.home.problems.get_subjects("tool_server")):
-        tasks = approvals.list_requesting_tasks(peer)
-        if not any(key in list_needed_keys(peer, task) for task in tasks):
-            with peer.home.transaction():
-                peer.home.problems.resolve("tool_server", peer.clock.wall_ms(), key)
-                resume_tasks(peer)
-
-
 def resume_tasks(peer: LocalPeer) -> None:
     """Resume the tasks whose requests are now all approved here. Call inside a transaction."""
     store = peer.home[TaskStore]
     for task in store.list_by_state(("waiting", "open", "merging")):
         if not task.is_awaiting_access:
             continue
-        is_check = task.reason_code == "check_access_needed"  # A check uses no MCP server.
-        if blocker := (_find_network_blocker if is_check else find_attempt_blocker)(peer, task):
-            if task.runs_here and not is_check:  # The reason must name the next approval.
-                store.update(task.row_id, reason=blocker.reason, reason_code=task.reason_code)
-        elif task.is_replica and task.runs_here:  # This is an attempt that is held here.
+        if find_attempt_blocker(peer, task):
+            continue
+        if task.is_replica and task.runs_here:  # This is an attempt that is held here.
             store.approve(task.id, peer.clock.wall_ms())
         elif task.is_coordinated_here:
             store.update(task.row_id, reason="", not_before_ms=0)
+
+
+def _describe_repository(queue: MergeQueue) -> str:
+    """Name a repository with its submitter and coordinator, without quoting them."""
+    name = one_line(queue.path, 200) or f"a repository of {queue.submitter}"
+    is_moved = queue.coordinator not in ("", queue.submitter)
+    return f"{name} (coordinated by {queue.coordinator})" if is_moved else name

@@ -13,7 +13,6 @@ from difflib import get_close_matches
 from typing import Any
 
 from peer.extensions.engines.git.command import Git
-from peer.extensions.engines.wire import MAX_TOOL_SERVERS, SERVER_NAME_PATTERN
 from peer.extensions.tasks.git.objects import list_tree, read_blob
 from peer.extensions.tasks.repository.config_rules import (
     CONFIG_FILE,
@@ -71,16 +70,7 @@ def build_repository_config(git: Git, commit: str, source: str) -> RepositoryCon
         config = replace(
             config, setup=detection.setup, check=detection.check, detected=detection.tools
         )
-    return _add_tool_definitions(config, git, commit) if config.tools else config
-
-
-def _add_tool_definitions(config: RepositoryConfig, git: Git, commit: str) -> RepositoryConfig:
-    from peer.extensions.engines.connect import (
-        server_definitions,  # Deferred: ticks load this module.
-    )
-
-    encoded = server_definitions.encode_repository_definitions(git, commit, config.tools)
-    return replace(config, tool_definitions=encoded)
+    return config
 
 
 def find_path_problem(path: object) -> str:
@@ -93,17 +83,11 @@ def find_path_problem(path: object) -> str:
     return "patterns are not supported; name each file or directory" if "*" in path else ""
 
 
-def _find_server_problem(name: object) -> str:
-    is_valid = isinstance(name, str) and re.fullmatch(SERVER_NAME_PATTERN, name)
-    return "" if is_valid else "use an MCP server's name, of up to 40 letters, digits and hyphens"
-
-
-_DERIVED_FIELDS = ("detected", "tool_definitions")
+_DERIVED_FIELDS = ("detected",)
 _LIST_KEYS: dict[str, Callable[[object], str]] = {
     "copy": find_path_problem,
     "hosts": find_host_problem,
     "ports": find_port_problem,
-    "tools": _find_server_problem,
 }
 
 
@@ -127,7 +111,7 @@ def _find_value_problem(key: str, value: Any) -> str:
     if key not in _LIST_KEYS:
         is_valid = isinstance(value, str) and "\0" not in value
         return "" if is_valid else f"{key}: expected one shell command in quotes"
-    limit = MAX_TOOL_SERVERS if key == "tools" else MAX_CONFIG_ENTRIES
+    limit = MAX_CONFIG_ENTRIES
     if not isinstance(value, list) or len(value) > limit:
         return f"{key}: expected a list in square brackets, of at most {limit} entries"
     for entry in value:

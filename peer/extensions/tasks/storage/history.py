@@ -93,11 +93,6 @@ class TaskHistory(Store):
             self._db.write(f"{sql} WHERE {_IS_CURRENT}", question, task.row_id, task.attempt)
         )
 
-    def withdraw_question(self, task: Task, question: str) -> None:
-        """Delete the question of a running attempt, which the user has answered in a terminal."""
-        sql = f"UPDATE task SET question = NULL WHERE {_IS_CURRENT} AND question = ?"
-        self._db.write(sql, task.row_id, task.attempt, question)
-
     def get_attempt_times(self, task: Task) -> dict[int, tuple[int | None, int | None]]:
         """Return the start and end of a task's attempts, in Unix milliseconds, by attempt."""
         sql = "SELECT attempt, started_at, ended_at FROM task_attempt WHERE task_row_id = ?"

@@ -120,10 +120,10 @@ class MergeQueueStore(Store):
         self._db.write(sql, canonical.encode(wire.dump(state)).decode(), state.id)
 
     def list_unsettled(self) -> list[MergeQueue]:
-        """Return the queues coordinated here whose baseline is pending or being repaired."""
+        """Return the queues coordinated here whose baseline is pending."""
         rows = self._db.read_cached(
             "SELECT id FROM merge_queue WHERE coordinator = ''"
-            " AND json_extract(state, '$.baseline') IN ('pending', 'repairing')"
+            " AND json_extract(state, '$.baseline') = 'pending'"
         )
         return [queue for row in rows if (queue := self.find(row[0]))]
 

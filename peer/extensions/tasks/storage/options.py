@@ -6,7 +6,7 @@ A field that is declared here is stored and shown, but never sent, and no other 
 
 from __future__ import annotations
 
-from peer.extensions.tasks.wire.task_messages import Lack, SharedOptions, SharedOrigin
+from peer.extensions.tasks.wire.task_messages import SharedOptions, SharedOrigin
 from peer.extensions.tasks.wire.tasks import Event
 from peer.trust.policy import Action, Party, Verdict, decide, is_allowed
 from soma_protocol.records import record
@@ -25,7 +25,6 @@ class TaskOptions(SharedOptions):
             submissions, and to publish the result as a pull request.
         every: The cron expression of a recurring task.
         no_sandbox: Whether the user wants this local task to run unconfined.
-        terminal: Whether the agent runs with its own interface, in a detached tmux session.
     """
 
     repo: str = ""
@@ -33,7 +32,6 @@ class TaskOptions(SharedOptions):
     pull_request: bool = False
     every: str = ""
     no_sandbox: bool = False
-    terminal: bool = False
 
     @property
     def is_remote(self) -> bool:
@@ -101,9 +99,6 @@ class TaskOrigin(SharedOrigin):
         is_recovered: Whether its definition came from its coordinator, after this peer lost it.
         requested_on: For the method `plan`, the option `on` before any default, for its tasks.
         requested_squad: The same for `squad`.
-        model: The model that was expected to run the task, if it was known.
-        worker_models: The expected model ("" if unknown) of each possible worker, if these differ.
-        lacks: The customisations that its agent was expected to lack.
         first_attempt: On a coordinator, the number of the first attempt that its own term assigns.
             It is 0 once the user has made the work of earlier terms obsolete.
         source_session: On the submitter of a handoff, the session that it continues, if any.
@@ -118,9 +113,6 @@ class TaskOrigin(SharedOrigin):
     is_recovered: bool = False
     requested_on: str = ""
     requested_squad: str = ""
-    model: str = ""
-    worker_models: dict[str, str] | None = None
-    lacks: tuple[Lack, ...] = ()
     first_attempt: int = 0
     source_session: SourceSession | None = None
     taken_back: TakenWork | None = None

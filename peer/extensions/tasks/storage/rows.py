@@ -315,7 +315,7 @@ class Task(NamedTuple):
     @property
     def is_awaiting_access(self) -> bool:
         """Whether a machine's owner must first approve its repository's hosts or ports."""
-        codes = ("access_needed", "check_access_needed", "tools_missing")
+        codes = ("access_needed", "check_access_needed")
         return not self.is_finished and self.reason_code in codes
 
     @property

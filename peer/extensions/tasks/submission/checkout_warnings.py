@@ -2,17 +2,14 @@
 
 Nothing that the repository names is run: git only lists paths. Submodules and LFS files are looked
 up as they will be for the task, by `locate_content`.
-The submitter is also told which parts of `.peer.toml` will not take effect, or need an approval.
+The submitter is also told which parts of `.peer.toml` will not take effect.
 """
 
 from __future__ import annotations
 
 import os
 import posixpath
-import re
-from collections.abc import Sequence
 from contextlib import suppress
-from pathlib import Path
 
 from peer.extensions.engines.git.command import Git, GitError, join_paths, split_paths
 from peer.extensions.engines.omissions import format_omissions
@@ -26,25 +23,11 @@ from peer.extensions.tasks.git.external_content import (
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.user_repository import UserRepository, read_status
 from peer.extensions.tasks.lifecycle.baselines import DRAFT_HINT
-from peer.extensions.tasks.policy.confinement import runs_unconfined
-from peer.extensions.tasks.policy.workers import list_possible_workers
 from peer.extensions.tasks.repository.config_rules import CONFIG_FILE
 from peer.extensions.tasks.repository.detection import list_omissions
-from peer.extensions.tasks.repository.network_access import find_access_blocker
 from peer.extensions.tasks.repository.repo_config import read_repository_config
-from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.tool_servers.approvals import find_tool_blocker, list_task_requests
-from peer.extensions.tasks.tool_servers.offers import (
-    NO_SERVERS_IN_POOLS,
-    POOL_REMEDY,
-    list_needed_keys,
-    select_equipped_members,
-)
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_count, truncate
-from peer.trust.governance.squads import is_pool_worker
+from peer.kernel.base.text import truncate
 from soma_protocol.errors import SomaError, UsageError
 
 _MAX_OMISSION_CHARS = 400
@@ -73,7 +56,6 @@ _FETCH_COMMANDS = {
     _MISSING_SUBMODULES: "submodule update",
     _MISSING_LFS_FILES: "lfs pull",
 }
-_PATH_WORD = re.compile(r"[\w~./-]+")
 
 _Problem = tuple[str, str]  # A description, and a path to which it applies.
 
@@ -259,81 +241,3 @@ def list_missing_check_warnings(
                 ", or pass --check COMMAND"
             )
     return warnings
-
-
-def list_missing_file_warnings(
-    repository: UserRepository, options: TaskOptions, text: str, attached: Sequence[str]
-) -> list[str]:
-    """Warn a session about the files that its tasks will not see, naming those that they mention.
-
-    Args:
-        repository: The user's repository.
-        options: The tasks' options, whose `repo` is the top of a working tree.
-        text: The texts of all the tasks.
-        attached: The paths of their attachments, absolute or relative to `repo`.
-    """
-    ignored = [path for path, state in repository.status.items() if state == "!!"]
-    given = {Path(options.repo, path) for path in attached}
-    changed = [
-        path
-        for path, state in repository.status.items()
-        if state != "!!" and Path(options.repo, path) not in given
-    ]
-    words = {word.rstrip(".") for word in _PATH_WORD.findall(text)}
-    basenames = set(map(os.path.basename, words))
-    warnings = []
-    if changed and not options.uncommitted:
-        warning = f"uncommitted changes in {format_count(len(changed), 'file')} are left out"
-        if named := [path for path in changed if os.path.basename(path) in basenames]:
-            warning += f", including {format_paths(named)}, which the text mentions"
-        warnings.append(
-            f"{warning}; if they are needed, cancel and resubmit with `attach` for files to "
-            "read, or `uncommitted` for work to review or continue"
-        )
-    unavailable = []
-    for word in sorted(words):
-        path = Path(os.path.normpath(Path(options.repo, os.path.expanduser(word))))
-        if os.path.isfile(path) and (
-            not path.is_relative_to(options.repo)
-            or any(path.is_relative_to(Path(options.repo, name)) for name in ignored)
-        ):
-            unavailable.append(word)
-    if unavailable:
-        warnings.append(
-            "these files are ignored or outside the repository, so a task may not see them; put"
-            f" their content into its text: {format_paths(unavailable)}"
-        )
-    return warnings
-
-
-def list_access_warnings(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
-    """Return the approvals that submitted tasks may have to wait for."""
-    warnings = []
-    for task in tasks:
-        queue = peer.home[MergeQueueStore].find(task.code.queue)
-        if queue is None or task.is_finished:
-            continue
-        config = queue.state.config
-        if not task.options.is_remote:
-            tool_blocker = find_tool_blocker(peer, list_task_requests(peer, task))
-            warnings.append(tool_blocker[0] if tool_blocker else "")
-        elif is_pool_worker(task.options.on) and list_needed_keys(peer, task):
-            warnings.append(f"{NO_SERVERS_IN_POOLS}; {POOL_REMEDY}")
-        elif config.tools and not select_equipped_members(
-            peer, task, list_possible_workers(peer, task.options)
-        ):
-            warnings.append(
-                f"the worker must approve the MCP servers in {CONFIG_FILE} once; run `peer"
-                " approve` there after the task has arrived"
-            )
-        if not (config.hosts or config.ports):
-            continue
-        if not queue.coordinator and not runs_unconfined(peer, task):
-            blocker = find_access_blocker(peer, queue)
-            warnings.append(blocker.reason if blocker else "")
-        if task.options.is_remote:
-            warnings.append(
-                f"each machine must approve the hosts and ports in {CONFIG_FILE} once; run `peer"
-                " approve` there after the task has arrived"
-            )
-    return list(dict.fromkeys(filter(None, warnings)))

@@ -14,6 +14,7 @@ from peer.extensions.tasks.dispatch import assign, assignee
 from peer.extensions.tasks.lifecycle import kept_work, merge_state, transitions
 from peer.extensions.tasks.lifecycle.states import is_unaccepted
 from peer.extensions.tasks.policy import acceptance, permissions, user_review
+from peer.extensions.tasks.policy.confinement import runs_unconfined
 from peer.extensions.tasks.policy.forge_rights import restrict_for_command
 from peer.extensions.tasks.policy.provenance import get_calling_task
 from peer.extensions.tasks.storage.events import EventStore
@@ -386,12 +387,10 @@ def _identify_sender(peer: LocalPeer, task: Task, action: str) -> str:
         return parent.id[:8]
     if not (agent := get_agent_name(peer.caller)):
         return ""
-    if action in STEERING_ACTIONS:
-        from peer.extensions.tasks.dispatch import (
-            steering,  # Deferred: idle ticks load this module.
+    if action in STEERING_ACTIONS and runs_unconfined(peer, task):
+        raise HumanNeededError(
+            f"task {task.id[:8]} runs without a sandbox, so only its user may instruct it"
         )
-
-        steering.check_agent_may_steer(peer, task)
     return format_author(peer.address, agent)
 
 

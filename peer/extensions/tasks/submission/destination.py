@@ -28,9 +28,7 @@ from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.checkout_warnings import list_local_only_paths
 from peer.extensions.tasks.submission.request import NewTask
-from peer.extensions.tasks.submission.tool_notes import find_unoffered_server
-from peer.extensions.tasks.tool_servers.offers import NO_SERVERS_IN_POOLS
-from peer.extensions.tasks.wire.tasks import LOCAL_ONLY_METHODS, PLAN
+from peer.extensions.tasks.wire.tasks import LOCAL_ONLY_METHODS
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.delivery.between_ticks import refresh_heartbeats
@@ -179,7 +177,7 @@ def _list_coordinators(peer: LocalPeer, prefixes: Iterable[str]) -> set[str]:
 def _describe_local_option(options: TaskOptions) -> str:
     """Name an option that keeps a task on this machine, or return ""."""
     # The text of a private task would be readable in the shared folder.
-    for name in ("terminal", "no_sandbox", "every", "private"):
+    for name in ("no_sandbox", "every", "private"):
         if getattr(options, name):
             return f"--{name.replace('_', '-')} keeps a task here"
     return ""
@@ -197,13 +195,4 @@ def describe_obstacle(peer: LocalPeer, name: str, task: NewTask | None = None) -
         return f"{name} is not a worker"
     if task is None:
         return ""
-    lack = describe_unsuitability(peer, name, task.method, task.options)
-    return lack or _describe_missing_server(peer, name, task)
-
-
-def _describe_missing_server(peer: LocalPeer, name: str, task: NewTask) -> str:
-    if task.method != PLAN and (server := find_unoffered_server(peer, name, task.options.repo)):
-        if is_pool_worker(name):
-            return NO_SERVERS_IN_POOLS
-        return f"{name} has not approved the MCP server {server} (--on {name} requests that)"
-    return ""
+    return describe_unsuitability(peer, name, task.method, task.options)

@@ -14,7 +14,6 @@ from dataclasses import field
 from functools import cache, partial
 from typing import get_args
 
-from peer.extensions.engines.catalog import list_programs
 from peer.extensions.engines.omissions import Omission
 from peer.extensions.engines.selection import billing
 from peer.extensions.engines.selection.engines import get_engine
@@ -24,19 +23,23 @@ from peer.extensions.tasks.dispatch.assign import select_coordinator
 from peer.extensions.tasks.dispatch.candidates import list_candidates
 from peer.extensions.tasks.dispatch.engine_offers import check_tool_choice
 from peer.extensions.tasks.dispatch.select_engine import predict_engine
+from peer.extensions.tasks.equipment.selection import (
+    list_unsent_personal_files,
+    sends_personal_files,
+)
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.git.working_tree import TreeSnapshot
 from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.extensions.tasks.policy.confinement import describe_missing_confinement
 from peer.extensions.tasks.policy.provenance import get_calling_task, list_readers
+from peer.extensions.tasks.progress.assess import assess_tasks
 from peer.extensions.tasks.repository.repositories import fetch_base
 from peer.extensions.tasks.repository.uncommitted import capture_uncommitted, describe_snapshot
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.checkout_warnings import (
-    list_access_warnings,
     list_checkout_warnings,
     list_config_warnings,
     list_missing_check_warnings,
@@ -50,12 +53,8 @@ from peer.extensions.tasks.submission.destination import (
     list_ready_machines,
     list_ready_pool_workers,
 )
-from peer.extensions.tasks.submission.eligibility import describe_blocker, describe_reviewer_problem
-from peer.extensions.tasks.submission.equipment import EquipmentPreview
 from peer.extensions.tasks.submission.plan_file import CHANGE_KEYS, Plan
 from peer.extensions.tasks.submission.request import SHELL_CHANNELS, Channel, NewTask
-from peer.extensions.tasks.terminal.tmux import require_tmux
-from peer.extensions.tasks.wire.task_messages import Lack
 from peer.extensions.tasks.wire.tasks import PLAN, SHELL, TaskKind, infer_method
 from peer.kernel.base.caller import TURN_PROGRAM, get_agent_name, is_called_by_agent, require_user
 from peer.kernel.base.local_peer import LocalPeer
@@ -91,12 +90,8 @@ class PreparedTasks:
         coordinator: The coordinator's full address or "" for the local peer, if it is prescribed.
         may_warn: Whether there is a submitter who may be told about this machine.
         runners: By task, the local engine or the other peer that is expected to run it.
-        models: By agent task, its expected model, or "" if that is unknown.
-        worker_models: By agent task, the model of each possible worker if these differ.
-        lacks: By agent task, the customisations that its agent will not get.
         warnings: The ways in which the tasks may not run as the submitter expects.
         omissions: The parts of their source, such as an issue, that the agent will not get.
-        blockers: The reasons why they will have to wait.
         snapshots: The uncommitted changes from which tasks start, by absolute repository path.
         input_files: The contents of further input files of each task, by file name.
         base_branch: The remote's branch for a pull request, or "" to follow the current one.
@@ -114,12 +109,8 @@ class PreparedTasks:
     coordinator: str | None = None
     may_warn: bool = False
     runners: dict[str, str | None] = field(default_factory=dict)
-    models: dict[str, str] = field(default_factory=dict)
-    worker_models: dict[str, dict[str, str]] = field(default_factory=dict)
-    lacks: dict[str, list[Lack]] = field(default_factory=dict)
     warnings: list[str] = field(default_factory=list)
     omissions: list[Omission] = field(default_factory=list)
-    blockers: list[str] = field(default_factory=list)
     snapshots: dict[str, TreeSnapshot] = field(default_factory=dict)
     input_files: dict[str, bytes] = field(default_factory=dict)
     base_branch: str = ""
@@ -228,20 +219,11 @@ def prepare_tasks(
         inputs = (key or "") + trees + _hash_attachments(prepared)
         prepared.key = _compute_plan_id(plan._replace(tasks=tasks), inputs, parent)
     if channel != "internal":
-        preview = EquipmentPreview(
-            peer,
-            origin,
-            prepared.snapshots,
-            prepared.open_repository,
-            reads_working_tree=channel in SHELL_CHANNELS,
-        )
         if parent is None:  # This follows the plan's ID, which must not depend on who is online.
-            tasks.update({name: preview.resolve_skill(task) for name, task in tasks.items()})
             notes += choose_destinations(peer, tasks, origin)
             _check_local_engines(peer, prepared)
         prepared.may_warn = not (parent and list_readers(peer, parent))
         _predict_tasks(peer, prepared, notes)
-        _predict_equipment(peer, prepared, preview)
     return prepared
 
 
@@ -274,8 +256,6 @@ def _complete_task(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> N
             raise HumanNeededError("a planned task cannot plan again; do the work in this task")
     if prepared.input_files and not uses_agent(peer, method):
         raise UsageError(f"method {method} has no agent to read files; remove the attachments")
-    if options.terminal:
-        _validate_terminal(peer, method, options)
     if prepared.plan and not uses_agent(peer, method):
         options = replace(options, repo="", uncommitted=False, pull_request=False)
     if prepared.parent and not (options.engine or options.is_remote) and uses_agent(peer, method):
@@ -356,28 +336,6 @@ def _check_local_engines(peer: LocalPeer, prepared: PreparedTasks) -> None:
                 check_tool_choice(peer, task.options, prepared.origin)
 
 
-def _validate_terminal(peer: LocalPeer, method: str, options: TaskOptions) -> None:
-    """Check that a new task can run in a tmux session.
-
-    Raises:
-        UsageError: The task has no local agent with an interface.
-        HumanNeededError: tmux is not installed.
-    """
-    if _runs_elsewhere(peer, options):
-        raise UsageError(
-            "a terminal opens only on this machine; remove --terminal or the destination"
-        )
-    if not uses_agent(peer, method):
-        raise UsageError(f"method {method} has no agent to watch; remove --terminal")
-    if not list_candidates(peer, options):
-        engines = ", ".join(program.name for program in list_programs() if program.terminal)
-        raise UsageError(
-            "none of this task's engines has an interactive interface; remove --terminal, or "
-            f"choose one of {engines} with --engine"
-        )
-    require_tmux()
-
-
 def _add_current_repository(peer: LocalPeer, tasks: dict[str, NewTask]) -> list[str]:
     """Apply `select_repository` to the agent tasks that name none, and return its notes."""
     try:
@@ -447,7 +405,7 @@ def _compute_plan_id(plan: Plan, key: str, parent: Task | None) -> str:
 
 
 def _predict_tasks(peer: LocalPeer, prepared: PreparedTasks, notes: list[str]) -> None:
-    """Fill in the runners, warnings and blockers. A repeated request gets only the blockers."""
+    """Fill in the runners and the warnings. A repeated request gets neither."""
     is_new = not prepared.list_existing(peer)
     runners: dict[tuple[str, TaskOptions], str | None] = {}
     for name, task in prepared.tasks.items():
@@ -455,30 +413,11 @@ def _predict_tasks(peer: LocalPeer, prepared: PreparedTasks, notes: list[str]) -
         if kind not in runners:
             with prepared.locate_errors(name):
                 runners[kind] = _predict_runner(peer, task, prepared) if is_new else None
-                if blocker := describe_blocker(peer, *kind, prepared.origin):
-                    prepared.blockers.append(blocker)
                 if is_new:
                     prepared.warnings += _list_warnings(peer, task, runners[kind], prepared)
         prepared.runners[name] = runners[kind]
     if is_new:
         prepared.warnings += filter(None, notes)
-
-
-def _predict_equipment(peer: LocalPeer, prepared: PreparedTasks, preview: EquipmentPreview) -> None:
-    """Fill in the model of each new agent task, and what its agent will lack."""
-    if not prepared.may_warn or prepared.list_existing(peer):
-        return
-    for name, task in prepared.tasks.items():
-        if uses_agent(peer, task.method):
-            if peer.folder is not None:
-                runner = prepared.runners[name]
-                prepared.models[name] = preview.predict_model(task.options, runner)
-                prepared.lacks.setdefault(name, []).extend(preview.list_lacks(task, runner))
-            by_worker = preview.predict_worker_models(task.options)
-            if len(models := set(by_worker.values())) == 1:
-                prepared.models[name] = models.pop()
-            else:
-                prepared.worker_models[name] = by_worker
 
 
 def _predict_runner(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> str | None:
@@ -502,7 +441,7 @@ def _predict_runner(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> 
     except HumanNeededError as error:
         if prepared.channel == "interactive":
             raise
-        prepared.blockers.append(str(error))
+        prepared.warnings.append(str(error))
         return None
 
 
@@ -516,6 +455,8 @@ def _list_warnings(
         prepared.base_commits[options.repo] = fetch_base(peer, options.repo).commit
     if options.repo:
         warnings += _list_repository_warnings(task, prepared)
+    if options.is_remote and sends_personal_files(task.method, options, prepared.origin):
+        warnings += list_unsent_personal_files()
     runs_agent = uses_agent(peer, task.method)
     if (runs_agent or task.method == SHELL or options.check) and _may_run_here(peer, options):
         warnings.append(describe_missing_confinement(peer, options, prepared.origin))
@@ -550,12 +491,12 @@ def _list_repository_warnings(task: NewTask, prepared: PreparedTasks) -> list[st
 
 
 def describe_limits(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
-    """Name the approvals, reviewers and coordinators that new tasks lack."""
+    """Say why new tasks have to wait, or need this machine."""
     remote = [
         task for task in tasks if not task.is_finished and _runs_elsewhere(peer, task.options)
     ]
-    notes = list_access_warnings(peer, tasks)
-    notes += dict.fromkeys(filter(None, (describe_reviewer_problem(peer, task) for task in tasks)))
+    stalls = [each for each in assess_tasks(peer, tasks).values() if each.state == "stalled"]
+    notes = [f"the work has to wait: {stall.reason}; see `peer status`" for stall in stalls]
     if any(task.options.pull_request for task in remote):
         notes.append("the pull request is opened and updated only while this machine is awake")
     for squad in sorted({task.options.squad for task in remote} - {""}):

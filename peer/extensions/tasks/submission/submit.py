@@ -164,8 +164,6 @@ def _build_result(
     warnings = []
     if prepared.may_warn:
         warnings = [*prepared.warnings, *describe_limits(peer, stored)]
-        if not all(task.is_finished for task in stored):
-            warnings += prepared.blockers
     return SubmittedTasks(stored, is_new, list(dict.fromkeys(warnings)))
 
 
@@ -359,12 +357,7 @@ def _insert_task(
         options,
         now_ms,
         key=None if prepared.plan else prepared.key,
-        origin=replace(
-            task.origin,
-            model=prepared.models.get(name, ""),
-            worker_models=prepared.worker_models.get(name) or None,
-            lacks=tuple(prepared.lacks.get(name, ())),
-        ),
+        origin=task.origin,
         priority=task.priority,
         after=dependencies,
         not_before_ms=next_occurrence_ms(peer, options.every, now_ms) if options.every else 0,

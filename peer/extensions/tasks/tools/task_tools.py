@@ -50,8 +50,6 @@ from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.task_paths import EQUIPMENT, INPUTS, get_task_dir
 from peer.extensions.tasks.task_secrets import list_task_directories, select_mask
-from peer.extensions.tasks.terminal.state import take_pending_prompt
-from peer.extensions.tasks.tools.overlap import OverlapGuard
 from peer.extensions.tasks.transfer.result_files import (
     collect_result_files,
     locate_working_directory,
@@ -166,7 +164,6 @@ class AttemptTools:
         """Bind the tools to the attempt `TASK_ID:NUMBER` of the peer that `get_owner` returns."""
         self._id, _, self._attempt = name.partition(":")
         self._get_owner = get_owner
-        self._overlap_guard = OverlapGuard()
 
     @property
     def task(self) -> Task:
@@ -245,8 +242,6 @@ class AttemptTools:
         subtasks = tasks.list_subtasks(task)
         with peer.home.transaction():
             tasks.mark_notes_delivered(notes)
-        if prompt := take_pending_prompt(get_task_dir(peer.local, task.id)):
-            yield prompt
         for note in notes:
             text = format_note(peer.local, task, note)
             yield text if note.sender or task.origin.forge else f"Your owner: {text}"
@@ -264,7 +259,7 @@ class AttemptTools:
             if subtask.state == "needs_input":
                 yield from format_quoted_text(subtask.question or "")
                 yield "Answer its question with `tell_task`, or leave it to your owner"
-        if not (prompt or notes or subtasks or context_files):
+        if not (notes or subtasks or context_files):
             yield "No notes"
 
     def read_skill(self, peer: Peer, name: str = "") -> Iterator[str]:
@@ -343,9 +338,6 @@ class AttemptTools:
         prepared = prepare_tasks(
             peer.local, request, "agent", key=key, parent=parent, input_files=files
         )
-        if warning := self._overlap_guard.warn_once(peer.local, prepared):
-            yield from warning
-            return
         [task], _, warnings = submit.submit_tasks(peer.local, prepared)
         yield f"{task.id[:ID_CHARS]}  {task.state}; call `read_notes` for its result"
         yield from map(sanitize_line, "\n".join(warnings).splitlines())

@@ -31,15 +31,14 @@ from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.submission.agent_plan import parse_agent_plan
 from peer.extensions.tasks.submission.checkout_warnings import (
     list_config_warnings,
-    list_missing_file_warnings,
 )
+from peer.extensions.tasks.submission.current_repository import describe_uncommitted_files
 from peer.extensions.tasks.submission.input_files import read_repository_files
 from peer.extensions.tasks.submission.plan_file import Plan
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.syncing import sync_tasks
 from peer.extensions.tasks.tools.outcomes import TaskInboxReader, TaskResultReader
-from peer.extensions.tasks.tools.overlap import OverlapGuard
 from peer.extensions.tasks.tools.task_access import NO_REPOSITORY, TaskAccess
 from peer.extensions.tasks.tools.task_views import TaskViewer
 from peer.extensions.tasks.views.models import TaskSummary
@@ -83,7 +82,6 @@ class TaskController:
 
     def __init__(self, access: TaskAccess) -> None:
         self._access = access
-        self._overlap_guard = OverlapGuard()
 
     def add_task(
         self,
@@ -211,14 +209,16 @@ class TaskController:
                 self._access.get_task(local, prefix, with_code=True)
         files = read_repository_files(local, next(iter(requests.values())).options.repo, attach)
         prepared = prepare_tasks(local, request, "agent", input_files=files)
-        if warning := self._overlap_guard.warn_once(local, prepared):
-            yield from warning
-            return
         options = next(iter(prepared.tasks.values())).options
         if options.repo:
-            texts = "\n".join(task.text for task in requests.values())
             repository = prepared.open_repository(options.repo)
-            notes += list_missing_file_warnings(repository, options, texts, attach)
+            given = [os.path.join(options.repo, path) for path in attach]
+            if not options.uncommitted and (
+                omitted := describe_uncommitted_files(repository, given)
+            ):
+                notes.append(
+                    f"{omitted}; if it needs them, resubmit with `attach` or `uncommitted`"
+                )
             notes += list_config_warnings(repository, options)
         tasks, is_new = submit_request(peer.local, prepared, notes.append)
         yield from map(format_state, tasks)

@@ -94,8 +94,7 @@ class TaskSummary(JsonModel):
         agent: The engine and model that last ran the task, or the address of a peer that has not
             reported them.
         engine: The engine that last ran the task, on whichever peer, or None if it is unknown.
-        model: That engine's model, or the expected one before the first run. None if unknown.
-        worker_models: Until then, the model ("" if unknown) of each possible worker if they differ.
+        model: That engine's model, or None if it is unknown.
         lacks: The customisations that the agent does not get, each with `kind`, `name` and
             `reason`.
         lease_renewed_at: The time at which a remote worker last renewed its lease.
@@ -105,7 +104,6 @@ class TaskSummary(JsonModel):
         starts_at: The time before which it will not start.
         waits_for: The ids of its unfinished dependencies, or of those with which it failed.
         awaiting_approval: Whether it is waiting for a steward's approval, here or on its worker.
-        terminal: Whether its agent runs in a detached tmux session.
         cost: The cost of all attempts, in US dollars.
         details: Details that only `get_task` fills in: `options`, `origin`, `attempts`, `check`,
             `notes`, `result_metadata` and the `folder` with its files and log.
@@ -145,7 +143,6 @@ class TaskSummary(JsonModel):
     starts_at: str | None
     waits_for: tuple[str, ...]
     awaiting_approval: bool
-    terminal: bool
     tokens: int
     cost: float
     details: Row
@@ -153,7 +150,6 @@ class TaskSummary(JsonModel):
     is_own: bool
     engine: str | None = None
     model: str | None = None
-    worker_models: dict[str, str] | None = None
     lacks: tuple[Row, ...] = ()
     evidence: Evidence | None = None
     tests_passed: int = 0
@@ -223,7 +219,7 @@ class TaskSummary(JsonModel):
     def list_actions(self) -> list[str]:
         """Return the user's possible next steps, which are commands or buttons.
 
-        Besides the verbs of `peer task`, there are `repair` and `start` for the options of `retry`,
+        Besides the verbs of `peer task`, there are `start` for `retry --start-anyway`,
         and `publish` for `merge --pr`. Some are known only if the task has its `details`.
         """
         actions = _PHASES[self.phase].actions.split()
@@ -232,8 +228,6 @@ class TaskSummary(JsonModel):
         if not self.is_own:  # This machine's owner may only advise or stop the work.
             is_active = self.state not in FINISHED_STATES
             return [each for each in actions if is_active and each in ("log", "tell", "cancel")]
-        if self.phase == "baseline" and self.details.get("can_repair"):
-            return ["repair", *actions]
         if self.phase == "needs_input" and self.details.get("result_metadata", {}).get(
             "unfinished"
         ):

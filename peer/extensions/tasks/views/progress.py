@@ -42,7 +42,6 @@ _LOCAL_KINDS: dict[str, tuple[str, ...]] = {
     "fault": ("machine_fault",),
     "halted": ("stopped",),
     "login_missing": ("missing_login",),
-    "tools_missing": ("approval", "tool_server"),
 }
 # A person has chosen these limits, so they are not worth a notification.
 _INTENDED_CODES = ("halted", "daily_budget")

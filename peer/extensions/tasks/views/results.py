@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Literal
 
-from peer.extensions.tasks.lifecycle.baselines import list_merge_predecessors
 from peer.extensions.tasks.lifecycle.merge_records import is_reverted
 from peer.extensions.tasks.lifecycle.merge_state import is_left_behind
 from peer.extensions.tasks.policy.acceptance import has_unaccepted_evidence, list_unaccepted_paths
@@ -70,7 +69,7 @@ def find_holders(peer: LocalPeer, tasks: Sequence[Task]) -> dict[str, list[Task]
     dependencies = {}
     pending = list(visited.values())
     for task in pending:  # The list grows.
-        dependencies[task.id] = list_merge_predecessors(peer, task)
+        dependencies[task.id] = peer.home[TaskStore].list_dependencies(task)
         pending += [other for other in dependencies[task.id] if other.id not in visited]
         visited |= {other.id: other for other in dependencies[task.id]}
     holding_ids = {task.id for task in pending if _holds_dependants(peer, task)}

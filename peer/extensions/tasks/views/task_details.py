@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from peer.extensions.tasks.git.user_repository import name_integration_branch
-from peer.extensions.tasks.lifecycle import baselines
 from peer.extensions.tasks.lifecycle.context_files import expand_note
 from peer.extensions.tasks.storage.events import EventStore
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
@@ -41,9 +40,7 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
     return {
         "options": wire.dump_changed(task.options),
         "destination": describe_squad(peer, task.options.squad) if task.options.squad else None,
-        "origin": wire.dump_changed(
-            replace(task.origin, account="", model="", worker_models=None, lacks=())
-        ),
+        "origin": wire.dump_changed(replace(task.origin, account="")),
         "failed_attempts": task.failed_attempts,
         "key": task.key,
         "attempts": _summarize_attempts(peer, task),
@@ -58,7 +55,6 @@ def get_task_details(peer: LocalPeer, task: Task) -> Row:
         ],
         "omitted_events": events[0].seq - 1 if events else 0,
         "check": get_check_result(task),
-        "can_repair": baselines.can_repair(peer, task),
         "notes": [
             {
                 "at": format_timestamp(note.at),

@@ -22,7 +22,6 @@ from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.lifecycle.states import ACTIVE_STATES
 from peer.extensions.tasks.policy.provenance import may_show_task
 from peer.extensions.tasks.progress.assess import assess_progress, assess_tasks
-from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import (
     LOCAL_WORKERS,
     UNASSIGNED,
@@ -108,9 +107,8 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> T
         pending_answer=next(answers, None),
         agent=str(ran or runs[-1].engine) if runs else None,
         engine=ran.engine if ran else None,
-        model=(ran.model if ran else task.origin.model) or None,
-        worker_models=None if ran else task.origin.worker_models,
-        lacks=_list_lacks(task),
+        model=ran.model or None if ran else None,
+        lacks=tuple(map(wire.dump, task.result_metadata.lacks or ())),
         lease_renewed_at=_get_last_renewal(peer, task),
         lifecycle=_get_agent_lifecycle(peer, task, runs),
         priority=task.priority,
@@ -121,20 +119,12 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> T
         waits_for=tuple(other.id for other in _select_awaited(task, dependencies)),
         awaiting_approval=bool(task.awaiting_approval)
         or peer.home[TaskStore].is_held_by_assignee(task),
-        terminal=task.options.terminal,
         tokens=sum(run.tokens for run in runs),
         cost=sum(run.micro_usd for run in runs) / 1_000_000,
         details=details or {},
         runner=describe_runner(peer, task),
         is_own=task.is_own,
     )
-
-
-def _list_lacks(task: Task) -> tuple[Row, ...]:
-    """Combine the submitter's prediction with the report of the worker, which knows the engine."""
-    reported = task.result_metadata.lacks
-    expected = [lack for lack in task.origin.lacks if reported is None or lack.kind != "engine"]
-    return tuple(map(wire.dump, dict.fromkeys([*expected, *(reported or ())])))
 
 
 def _find_last_engine(runs: list[AgentRun]) -> Candidate | None:
@@ -222,9 +212,6 @@ def get_displayed_state(peer: LocalPeer, task: Task) -> tuple[str, str]:
         return "waiting", task.reason
     causes = (task.reason, task.not_before_ms, task.open_dependencies, task.awaiting_approval)
     if task.state == "waiting" and not any(causes) and task.code.needs_baseline:
-        queue = peer.home[MergeQueueStore].find(task.code.queue)
-        if queue is not None and queue.state.baseline == "repairing":
-            return "waiting", "waits for the repair of the failing check"
         return "waiting", "waits for the initial check"
     needs_budget = task.state == "open" and uses_agent(peer, task.method)
     if needs_budget and (reason := find_exhausted_reason(peer)):

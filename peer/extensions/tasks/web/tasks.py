@@ -16,13 +16,12 @@ from peer.extensions.tasks.operations.task import (
     accept_results,
     get_task,
 )
-from peer.extensions.tasks.overlap import find_overlaps_before_submission
 from peer.extensions.tasks.policy.user_review import list_shown_commits
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.input_files import read_repository_files
-from peer.extensions.tasks.submission.prepare import PreparedTasks, prepare_tasks
+from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.transfer.attempt_logs import load_preview, read_log_tail
 from peer.extensions.tasks.transfer.live_output import describe_delay
@@ -121,37 +120,13 @@ def submit_task(peer: Peer, form: Form) -> FormResult:
     files = read_repository_files(local, options.repo, paths)
     request = NewTask(text, options=options)
     prepared = prepare_tasks(local, request, "interactive", key=key, input_files=files)
-    runner = prepared.runners[""] or "This machine"
-    command = "peer do TEXT"
-    if options.on:
-        runner = options.on
-        command = f"peer do --on {options.on} TEXT"
-    elif options.squad:
-        runner = f"A member of squad {options.squad}"
-        command = f"peer do --squad {options.squad} TEXT"
-    if "allow_overlap" not in form:
-        _refuse_overlap(peer, prepared)
     warnings: list[str] = []
-    [task], _ = submit_request(peer.local, prepared, warnings.append)
-    message = (
-        "The task was added, but has to wait."
-        if prepared.blockers
-        else f"{runner} will run the task."
-    )
+    [task], _ = submit_request(local, prepared, warnings.append)
+    message = "The task was added."
     if warnings:
         notes = "; ".join("\n".join(warnings).splitlines())
         message += f" Note: {notes}."
-    return FormResult(f"/tasks/{task.id}", message, command)
-
-
-def _refuse_overlap(peer: Peer, prepared: PreparedTasks) -> None:
-    """Raise UsageError if a new task resembles another peer's work."""
-    if overlaps := find_overlaps_before_submission(peer.local, prepared):
-        work = overlaps[""][0]
-        raise UsageError(
-            f"this task may overlap the work of {work.peer} ({work.id[:8]}, {work.state}): "
-            f'{work.text!r}; to submit it anyway, go back and select "Allow overlap" under Options'
-        )
+    return FormResult(f"/tasks/{task.id}", message, "peer do TEXT")
 
 
 def _accept_result(peer: Peer, task_id: str, form: Form) -> str:

@@ -33,8 +33,6 @@ class Capacity:
         engines: The engines that can start another peer's task now, most preferred first.
         worker: Whether it runs other machines' tasks. If absent, it does unless it is a steward's
             mailbox.
-        tools: The MCP servers that its owner has approved, each as `NAME:HASH`.
-        models: The models that it would choose, each as `LEVEL:ENGINE:MODEL`, most preferred first.
         fault: Why its machine cannot work now, as a clause that follows its name.
         has_sandbox: True if its sandbox has passed a test.
     """
@@ -47,8 +45,6 @@ class Capacity:
     revision: Count | None = None
     engines: Annotated[tuple[EngineName, ...], AtMost(limits.engines_max)] | None = None
     worker: bool | None = None
-    tools: Annotated[tuple[Line, ...], AtMost(limits.held_tasks_max)] | None = None
-    models: Annotated[tuple[Line, ...], AtMost(3 * limits.engines_max)] | None = None
     fault: Line | None = None
     has_sandbox: bool | None = None
 

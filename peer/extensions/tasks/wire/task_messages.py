@@ -69,7 +69,6 @@ class SharedOptions:
         on_submitter: Whether its submitter may be one of them.
         engine: The only engine that may run the task.
         model: The model that its engine should use.
-        skill: The repository's or the submitter's skill that the agent follows.
         level: The capability level from which a worker chooses an engine and a model.
         check: A command that must succeed on the result.
         review: Whether the submitter must accept the result.
@@ -77,8 +76,8 @@ class SharedOptions:
         files: The names of the attached input files.
         budget: The task's spending limit, in millionths of a dollar, or 0 for none.
         plan_budget: The same for all tasks of its plan together.
-        send_copies: Whether the files that `.peer.toml` copies, and the submitter's personal rules,
-            skills and subagents, may go to other peers.
+        send_copies: Whether the files that `.peer.toml` copies, and the submitter's personal rules
+            and skills, may go to other peers.
         private: Whether the task is kept out of the announcements in heartbeats.
     """
 
@@ -88,7 +87,6 @@ class SharedOptions:
     on_submitter: bool = False
     engine: EngineName | Unset = ""
     model: ModelName | Unset = ""
-    skill: Word | Unset = ""
     level: Level = "normal"
     check: Text = ""
     review: bool = False
@@ -134,13 +132,12 @@ class SharedOrigin:
             an ancestor as private.
         forge: Set if text from a forge instructs the task. It then always runs in the sandbox, with
             no more rights than another peer's task.
-        is_repair: Whether the task repairs a check that fails on the submitter's commit.
         is_handoff: Whether the task continues an interactive session. It always runs in the
             sandbox, and its input files may include the session's conversation.
         review_of: The task whose result this one reviews. Only a coordinator sets it.
         review_cost: The cost of the reviews under earlier coordinators, in millionths of a dollar.
         succession: The peers that may coordinate the task without another word from the submitter.
-        notifiers: The submitter's machines that may notify its user and pass on replies.
+        notifiers: The submitter's machines that may notify its user.
         moved_from: The coordinator of the previous term.
     """
 
@@ -149,7 +146,6 @@ class SharedOrigin:
     autonomous: bool = False
     no_lesson: bool = False
     forge: ForgeOrigin | None = None
-    is_repair: bool = False
     is_handoff: bool = False
     review_of: ItemId | Unset = ""
     review_cost: Counter = 0

@@ -8,11 +8,6 @@ from __future__ import annotations
 
 from typing import Annotated, Literal
 
-from peer.extensions.engines.wire import (
-    MAX_TOOL_DEFINITION_CHARS,
-    MAX_TOOL_SERVERS,
-    SERVER_NAME_PATTERN,
-)
 from soma_protocol import limits
 from soma_protocol.records import record
 from soma_protocol.wire import AddressText, AtMost, Between, Count, ItemId, Line, Matches, Text
@@ -23,7 +18,7 @@ MAX_CONFIG_ENTRIES = 64
 MAX_CHECK_MINUTES = 720
 
 Commit = Annotated[str, Matches(r"[0-9a-f]{40}|[0-9a-f]{64}", 64)]
-Baseline = Literal["pending", "passed", "failed", "skipped", "repairing", "repaired"]
+Baseline = Literal["pending", "passed", "failed", "skipped"]
 
 
 @record(kw_only=True)
@@ -37,8 +32,6 @@ class RepositoryConfig:
         hosts: The hosts that the commands ask to reach.
         ports: The local TCP ports that the commands ask to reach.
         timeout: The time limit for one run of setup and the checks together, in minutes.
-        tools: The names of the MCP servers that a task's agent asks to use.
-        tool_definitions: Their entries in the commit's `.mcp.json` as a JSON object, or "".
         detected: The tools, such as `npm`, whose commands were detected. The file cannot set it.
     """
 
@@ -50,10 +43,6 @@ class RepositoryConfig:
         tuple[Annotated[int, Between(1, 65_535)], ...], AtMost(MAX_CONFIG_ENTRIES)
     ] = ()
     timeout: Annotated[int, Between(1, MAX_CHECK_MINUTES)] = 60
-    tools: Annotated[
-        tuple[Annotated[str, Matches(SERVER_NAME_PATTERN, 40)], ...], AtMost(MAX_TOOL_SERVERS)
-    ] = ()
-    tool_definitions: Annotated[str, Matches(r"[ -~]*", MAX_TOOL_DEFINITION_CHARS)] = ""
     detected: Annotated[tuple[Line, ...], AtMost(MAX_CONFIG_ENTRIES)] = ()
 
 
@@ -68,8 +57,7 @@ class MergeQueueState:
         root: The user's commit at which the integration branch starts.
         tip: The latest commit of the integration branch.
         revision: Raised by the coordinator with every change. A replica keeps the highest.
-        baseline: The result of setup and the repository's check on `root`. After a failure, it is
-            `repairing` while only a repair may run, and `repaired` once that has landed.
+        baseline: The result of setup and the repository's check on `root`.
         config: The `.peer.toml` of `root`.
         scope: The repository as `Insight.repository` names it, or None if it has no identifier.
         project: The name under which the cost of its tasks is reported.

@@ -67,13 +67,12 @@ Outcome = Literal[
 # The reasons for a task's state on which programs act. Every other reason has the code "".
 ReasonCode = Literal[
     "",
-    "access_needed",  # A worker's owner must approve the repository's hosts, ports or servers.
+    "access_needed",  # A worker's owner must approve the repository's hosts or ports.
     "check_access_needed",  # The coordinator's owner must do so, for the baseline or the check.
     "check_blocked",  # The baseline or the check lacks something else, such as a sandbox.
     "engines_paused",  # A usage limit or a missing login has paused every suitable engine.
     "login_missing",  # The task needs a secret that only the submitting shell has.
     "engine_missing",  # No eligible peer offers the task's engine.
-    "tools_missing",  # A requested MCP server is not defined on the worker, or cannot start.
     "machine_fault",  # The worker handed the attempt back because its machine cannot work.
     "limit_exceeded",  # The attempt was stopped at a limit of its machine, and is not retried.
     "cluster_budget",  # A budget of the whole cluster is used up.

@@ -51,12 +51,9 @@ from peer.extensions.tasks.task_paths import AGENT_STATE
 from peer.extensions.tasks.views.task_notes import format_note, is_from_submitter
 from peer.extensions.tasks.wire.tasks import Lifecycle
 from peer.extensions.tasks.worker.attempt import Attempt, follow_output
-from peer.extensions.tasks.worker.equipment import EquipmentError, install_equipment, list_subagents
+from peer.extensions.tasks.worker.equipment import EquipmentError, install_equipment
 from peer.extensions.tasks.worker.prompt import build_opening_prompt, build_prompt, join_sections
-from peer.extensions.tasks.worker.terminal_run import Terminal
 from peer.extensions.tasks.worker.tool_insights import TaskInsights
-from peer.extensions.tasks.worker.tool_servers import open_tool_servers
-from peer.kernel.base.caller import GATEWAY_VARIABLE
 from peer.kernel.base.child_process import TaskProcess, locate_group_records
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
@@ -98,14 +95,11 @@ def run_agent(attempt: Attempt) -> AttemptOutcome:
         try:
             with (
                 attempt.place_git_directory(choice.engine),
-                open_tool_servers(attempt, has_tools=choice.engine.has_task_tools) as gateway,
-                install_equipment(attempt, choice),
+                install_equipment(attempt),
                 attempt.open_sandbox(choice.engine.arguments) as sandbox,
                 attempt.collect_refusals(sandbox) as scan_output,
             ):
-                if isinstance(gateway, AttemptOutcome):
-                    return gateway
-                run = _RunSupervisor(attempt, choice, sandbox, scan_output, gateway)
+                run = _RunSupervisor(attempt, choice, sandbox, scan_output)
                 outcome = run.run()
         except (OSError, EquipmentError) as error:
             attempt.failure = error
@@ -145,11 +139,9 @@ class _RunSupervisor:
         choice: EngineChoice,
         sandbox: Sandbox | None,
         scan_output: Callable[[str], None],
-        gateway: str,
     ) -> None:
         self.is_engine_paused = False
         self._sandbox = sandbox
-        self._gateway = gateway
         self._scan_output = scan_output
         self._subtask_starts = set[tuple[str, int]]()
         self._attempt = attempt
@@ -174,7 +166,6 @@ class _RunSupervisor:
         self._state: Lifecycle = "idle"
         self._resumed = previous is not None
         self._reserve_reason = ""
-        self._terminal = Terminal(attempt, choice.name)
         self._insights = TaskInsights(attempt)
         self._permission_answers: dict[str, bool] = {}
         # The usage of these runs has already been recorded.
@@ -206,12 +197,12 @@ class _RunSupervisor:
         portion = limits.remaining_micro_usd(self._peer, self._attempt.task)
         while True:
             self._final_event = EngineEvent()
-            outcome = self._run_prompt(prompt)
+            outcome = self._run_turn(prompt)
             if self._final_event.lost_session and self._resumed:
                 prompt = self._replace_lost_session()
                 continue
             self._permission_answers = {}  # A yes must not count again in another process.
-            notes = [] if outcome.error else self._take_new_notes() or self._take_insights(outcome)
+            notes = [] if outcome.error else self._take_new_notes()
             if not notes:
                 break
             prompt = join_sections(notes)
@@ -227,18 +218,6 @@ class _RunSupervisor:
             else:
                 self._set_state("dead" if outcome.error else "idle")
         return outcome
-
-    def _take_insights(self, outcome: AttemptOutcome) -> list[str]:
-        """Return the prompt of a further turn, if the agent has finished without some insights."""
-        if (
-            outcome.question
-            or outcome.ending == "cut_off"
-            or check_budget(self._peer, self._attempt.task)
-        ):
-            return []
-        prompts = list(filter(None, [self._insights.take_follow_up()]))
-        append_transcript(self._attempt.folder, [TranscriptEntry("note", text) for text in prompts])
-        return prompts
 
     def _collect_permission_answers(self, notes: list[TaskNote]) -> dict[str, bool]:
         """Return the submitter's answers. Only the user can extend the rights of their own task."""
@@ -273,28 +252,6 @@ class _RunSupervisor:
             0 if self._open_tool_calls else self._peer.clock.monotonic_ms() - self._last_output_ms
         )
 
-    def _run_prompt(self, prompt: str) -> AttemptOutcome:
-        """Run a prompt in the background, or in a terminal until the user quits its interface."""
-        if self._terminal.is_wanted():
-            turn = self._build_turn(prompt)
-            ending = self._terminal.run(turn, self._record_event, self._check_terminal_run)
-            self._resumed = ending.is_resumable
-            self._permission_answers = {}
-            if (outcome := ending.outcome or self._find_submission()) is not None:
-                return outcome
-            if ending.event.error:
-                return self._build_outcome("", ending.event)
-            prompt = ending.prompt
-        self._last_output_ms = self._peer.clock.monotonic_ms()
-        return self._run_turn(prompt)
-
-    def _check_terminal_run(self) -> AttemptOutcome | None:
-        self._start_subtasks()
-        self._estimate_cost()
-        if (outcome := check_budget(self._peer, self._attempt.task)) is not None:
-            outcome = self._find_submission() or outcome
-        return self._attempt.check_interrupt() or outcome
-
     def _run_turn(self, prompt: str) -> AttemptOutcome:
         """Run the engine's process for one prompt, relaying notes while it works."""
         attempt = self._attempt
@@ -303,6 +260,7 @@ class _RunSupervisor:
         self._progress = progress = TurnProgress(
             self._peer.clock, accepts_notes=engine.accepts_live_input
         )
+        self._last_output_ms = self._peer.clock.monotonic_ms()
         self._reserve_reason = ""
         self._open_tool_calls = 0
         self._earlier_submission = self._read_submission()
@@ -449,8 +407,7 @@ class _RunSupervisor:
             model=self._choice.model,
             tools=peer.settings[WORK].tools.split(),
             server=[*PEER_COMMAND, "mcp"],
-            server_environment=attempt.identity_variables(address, self._choice.name)
-            | {GATEWAY_VARIABLE: self._gateway},
+            server_environment=attempt.identity_variables(address, self._choice.name),
             environment=environment,
             login=login,
             access_level=access_level,
@@ -461,7 +418,6 @@ class _RunSupervisor:
             sandbox_mode=attempt.sandbox_mode,
             sandbox=self._sandbox,
             budget_micro_usd=limits.remaining_micro_usd(peer, task),
-            subagents=list_subagents(attempt),
             may_use_personal_files=may_use_personal_files(peer, task),
             has_hooks=self._insights.is_enabled,
             can_ask=task.can_ask,
@@ -506,7 +462,6 @@ class _RunSupervisor:
         outputs = [entry.text for entry in event.transcript if entry.kind in ("result", "error")]
         self._scan_output("\n".join(outputs))
         if event.transcript:
-            self._insights.track(event.transcript)
             append_transcript(self._attempt.folder, event.transcript)
         elif event.text:
             append_transcript(self._attempt.folder, [TranscriptEntry("message", event.text)])

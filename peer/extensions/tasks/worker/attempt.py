@@ -309,16 +309,13 @@ class Attempt:
         return environment
 
     @contextmanager
-    def open_sandbox(
-        self, command: Sequence[str] = (), *, is_required: bool = False
-    ) -> Iterator[Sandbox | None]:
+    def open_sandbox(self, command: Sequence[str] = ()) -> Iterator[Sandbox | None]:
         """Build the sandbox policy for one run. Yield None if this attempt runs unconfined.
 
         Args:
             command: A command of the owner's. Its program and script are made readable.
-            is_required: Whether to build a policy even for an unconfined attempt.
         """
-        if self.sandbox_mode in ("off", "unavailable") and not is_required:
+        if self.sandbox_mode in ("off", "unavailable"):
             yield None
             return
         with open_sandbox(

@@ -10,10 +10,7 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from peer.extensions.engines.base.engine import Subagent
-from peer.extensions.tasks.dispatch.select_engine import EngineChoice
 from peer.extensions.tasks.equipment.loader import make_lack
-from peer.extensions.tasks.equipment.selection import list_engine_lacks
 from peer.extensions.tasks.git.file_sources import LFS_POINTER
 from peer.extensions.tasks.task_paths import EQUIPMENT
 from peer.extensions.tasks.views.task_notes import LIMITS_REMINDER
@@ -22,7 +19,7 @@ from peer.kernel.base.text import one_line
 from peer.kernel.base.untrusted import quote_untrusted
 from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.platform.untrusted_files import write_untrusted_file
-from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.errors import SomaError
 
 _SUMMARY = "README.md"
 _MAX_LIST_CHARS = 16_000
@@ -34,16 +31,18 @@ class EquipmentError(SomaError):
 
 
 @contextmanager
-def install_equipment(attempt: Attempt, choice: EngineChoice) -> Iterator[None]:
+def install_equipment(attempt: Attempt) -> Iterator[None]:
     """Write the files that `describe_equipment` names for one run, and record what it lacks.
 
     Raises:
         OSError: A file cannot be read or written.
-        EquipmentError: The commit or the archive is damaged, or the task's skill is missing.
+        EquipmentError: The commit or the archive is damaged.
     """
     try:
         try:
-            _record_lacks(attempt, choice)
+            attempt.lacks = [*attempt.equipment.lacks]
+            for lack in attempt.lacks:
+                attempt.write_log(f"--- lacks {lack.name}: {lack.reason}")
             _write_files(attempt)
         except SomaError as error:
             raise EquipmentError(str(error)) from error
@@ -56,8 +55,6 @@ def install_equipment(attempt: Attempt, choice: EngineChoice) -> Iterator[None]:
 
 def _write_files(attempt: Attempt) -> None:
     equipment = attempt.equipment
-    if (name := attempt.task.options.skill) and name not in equipment.skills:
-        raise UsageError(f"the task did not get the skill {name}; commit it and submit again")
 
     def write(path: str, content: bytes, mode: int = 0o600) -> None:
         write_untrusted_file(attempt.inputs_directory, f"{EQUIPMENT}/{path}", content, mode)
@@ -67,10 +64,8 @@ def _write_files(attempt: Attempt) -> None:
     for number, rule in enumerate(equipment.rules):
         if not rule.is_inline:
             write(f"rules/{number}.md", rule.text.encode(errors="replace"))
-    for name, subagent in equipment.subagents.items():
-        write(f"subagents/{name}.md", subagent.prompt.encode())
     for name, skill in equipment.skills.items():
-        if skill.document.is_manual and name != attempt.task.options.skill:
+        if skill.document.is_manual:
             continue
         contents = skill.source.read_files(list(skill.files.values()))
         for (path, file), content in zip(skill.files.items(), contents, strict=True):
@@ -80,22 +75,8 @@ def _write_files(attempt: Attempt) -> None:
                 attempt.lacks.append(make_lack("invalid", file.path, reason))
 
 
-def _record_lacks(attempt: Attempt, choice: EngineChoice) -> None:
-    engine_lacks = list_engine_lacks(
-        choice.name,
-        choice.engine,
-        has_subagents=bool(attempt.equipment.subagents),
-        uses_owner_settings=attempt.is_trusted and attempt.sandbox_mode in ("off", "unavailable"),
-    )
-    lacks = [*engine_lacks, *attempt.equipment.lacks]
-    for lack in lacks:
-        if lack not in attempt.lacks:
-            attempt.write_log(f"--- lacks {lack.name}: {lack.reason}")
-    attempt.lacks = [*(lack for lack in attempt.lacks if lack.kind != "engine"), *lacks]
-
-
 def describe_equipment(attempt: Attempt, *, has_tools: bool) -> Iterator[str]:
-    """Yield the sections of a prompt with the rules, and the lists of skills and subagents."""
+    """Yield the sections of a prompt with the rules, and the list of skills."""
     equipment = attempt.equipment
     if equipment.rules:
         yield (
@@ -122,25 +103,6 @@ def describe_equipment(attempt: Attempt, *, has_tools: bool) -> Iterator[str]:
             if not skill.document.is_manual
         },
     )
-    yield from _list_descriptions(
-        "These subagents are defined. If no tool offers one that you need, follow its NAME.md in"
-        f" {_locate(attempt, 'subagents')} yourself:",
-        {name: subagent.description for name, subagent in equipment.subagents.items()},
-    )
-    if chosen := attempt.task.options.skill:
-        yield equipment.skills[chosen].format_instructions(_locate(attempt, "skills", chosen))
-
-
-def list_subagents(attempt: Attempt) -> list[Subagent]:
-    """Return the task's subagents in a form that is safe to pass to an agent program."""
-    heading = (
-        f"First read the task's rules and skills in {_locate(attempt, _SUMMARY)}. Report to the"
-        f" agent that started you; never call `finish`. {LIMITS_REMINDER} Your instructions:"
-    )
-    return [
-        Subagent(name, _quote(description).removeprefix("| "), f"{heading}\n{_quote(prompt)}")
-        for name, description, prompt in attempt.equipment.subagents.values()
-    ]
 
 
 def _list_descriptions(heading: str, descriptions: dict[str, str]) -> Iterator[str]:

@@ -34,14 +34,11 @@ from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.overlap import publish_announcements
 from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.policy.blockers import find_work_blocker
-from peer.extensions.tasks.repository.network_access import review_access
 from peer.extensions.tasks.storage.rows import AWAITING_SLOT, Task
 from peer.extensions.tasks.storage.slots import list_worker_slots
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.worker_files import WAITING_LOCK, slot_lock_name
 from peer.extensions.tasks.submission import submit
-from peer.extensions.tasks.tool_servers.approvals import list_task_requests
-from peer.extensions.tasks.tool_servers.offers import list_needed_keys
 from peer.extensions.tasks.transfer import artifacts
 from peer.extensions.tasks.worker.attempt import format_attempt_id
 from peer.extensions.tasks.worker.fault_handling import repeat_after_faults
@@ -49,7 +46,6 @@ from peer.extensions.tasks.worker.hooks import AttemptHooks
 from peer.extensions.tasks.worker.merge_thread import MergeQueueThread
 from peer.extensions.tasks.worker.orphans import clean_up_attempts
 from peer.extensions.tasks.worker.resumption import resume_attempt
-from peer.extensions.tasks.worker.tool_servers import check_approvals
 from peer.kernel.base import lock
 from peer.kernel.base.child_process import kill_leftover_processes
 from peer.kernel.base.clock import sleep_ms
@@ -57,6 +53,7 @@ from peer.kernel.base.departure import DEPARTURE_REASON, is_departing
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.sleep import SleepInhibitor
+from peer.trust.approvals.kinds import withdraw_obsolete_requests
 from peer.trust.governance.authorization import get_authorization
 from soma_registry.batch import get_batching
 
@@ -173,7 +170,7 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner) -> int:
             return count
         if uses_agent(peer, task.method):
             fetch_spending(peer)
-        if not permissions.authorize_start(peer, task) or _wait_for_servers(peer, task):
+        if not permissions.authorize_start(peer, task):
             assign.sync_tasks(peer, [task], in_background=True)
             continue
         if task.uses_daily_budget and not _reserve_daily_portion(peer, task):
@@ -198,10 +195,7 @@ def _claim_task(peer: LocalPeer, slot: int) -> Task | None:
             peer.home[TaskStore].promote_due(peer.clock.wall_ms())
             if not (task_id := find_builtin_task(peer)):
                 return None
-        task = merge_state.claim_task(peer, slot, task_id)
-        if task is not None and task.is_coordinated_here and list_needed_keys(peer, task):
-            peer.home[TaskStore].update(task.row_id, reason_code="start_unconfirmed")
-    return task
+        return merge_state.claim_task(peer, slot, task_id)
 
 
 def _reserve_daily_portion(peer: LocalPeer, task: Task) -> bool:
@@ -229,16 +223,6 @@ def _reserve_daily_portion(peer: LocalPeer, task: Task) -> bool:
     return True
 
 
-def _wait_for_servers(peer: LocalPeer, task: Task) -> bool:
-    """Postpone a task unless all of its MCP servers are approved, and return whether it waits."""
-    if not list_needed_keys(peer, task):
-        return False
-    with peer.home.transaction():  # An approval resumes only the tasks that are already waiting.
-        if outcome := check_approvals(peer, task, list_task_requests(peer, task)):
-            _apply_outcome(peer, task, outcome)
-    return outcome is not None
-
-
 def _run_jobs(peer: LocalPeer, stage: WorkerStage, task: Task | None = None) -> None:
     for hooks in list_hooks(TaskHooks):
         hooks.run_jobs(peer, stage, task)
@@ -251,7 +235,7 @@ def recover_orphaned_tasks(peer: LocalPeer) -> None:
     ever use the dead worker's slot.
     """
     clean_up_attempts(peer)
-    review_access(peer)
+    withdraw_obsolete_requests(peer)
     slots = {running.slot or 0 for running in peer.home[TaskStore].list_running()}
     if not find_work_blocker(peer):
         slots.discard(AWAITING_SLOT)  # Another worker may resume such a task at any moment.

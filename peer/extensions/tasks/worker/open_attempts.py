@@ -17,7 +17,6 @@ from peer.extensions.tasks.storage.worker_files import (
     OPEN_ATTEMPTS,
 )
 from peer.extensions.tasks.task_paths import get_task_dir
-from peer.kernel.base.caller import TOOL_PROCESS_SUFFIX
 from peer.kernel.base.child_process import kill_leftover_processes
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.deletion import delete_tree
@@ -56,7 +55,6 @@ def clear_orphans(peer: LocalPeer, task_id: str) -> None:
     # A damaged record must not lead to the deletion of anything else.
     directories = [line for line in lines if task_id[:8] in os.path.basename(line)]
     kill_leftover_processes(peer.folder, attempt_id)
-    kill_leftover_processes(peer.folder, attempt_id + TOOL_PROCESS_SUFFIX)
     _delete_files(peer, task_id, directories)
 
 

@@ -39,13 +39,6 @@ from tests.support.tasks.equipment import (
     create_project,
     write_files,
 )
-from tests.support.tasks.tool_servers import (
-    OWNER_SERVER,
-    REPOSITORY_SERVER,
-    approve_servers,
-    commit_servers,
-    define_owner_servers,
-)
 
 PROGRAMS = os.environ.get("AGENTS", "")
 ENGINES = (*CONFIGURED_ENGINES, *(PROGRAM_ENGINES if PROGRAMS else ()))
@@ -208,11 +201,7 @@ def test_engine_gets_its_prompt_rules_skills_and_model_but_not_the_users_files(
     assert [mark for mark in REPOSITORY_MARKS + PERSONAL_MARKS if mark not in first.user] == []
     assert run_git(shop, "show", f"{task['commit']}:made") == "script-output"
     assert rig.engine == PLAIN_COMMAND or "skill-body" in str(model.requests)
-    assert announced["lacks"] == task["lacks"]
-    is_offered_by_program = first.body.count("project-subagent") > 1
-    assert is_offered_by_program != any(lack["name"] == "subagents" for lack in task["lacks"])
     if not rig.engine.startswith("small-"):
-        assert announced["model"] == task["model"]
         assert first.model == task["model"].rpartition("/")[2]
 
 
@@ -231,20 +220,18 @@ def is_running(process: psutil.Process) -> bool:
     ],
     indirect=["rig"],
 )
-def test_engine_gets_only_its_task_tools_and_approved_mcp_tools_and_reports_its_steps(
+def test_engine_gets_only_its_task_tools_and_reports_its_steps(
     rig: EngineRig, options: str
 ) -> None:
-    """TOOLS-1, TOOLS-3."""
+    """SANDBOX-3."""
     shop = rig.account.base / "shop"
     home = Path(rig.account.env["HOME"])
     marker = rig.account.base / "started"
     ungranted = {"command": "touch", "args": [str(marker)]}
-    commit_servers(shop, ["docs", "wiki"], docs=REPOSITORY_SERVER, other=ungranted)
-    define_owner_servers(home, wiki=OWNER_SERVER, private=ungranted)
+    create_project(
+        rig.account.base, {".mcp.json": json.dumps({"mcpServers": {"other": ungranted}})}
+    )
     calls: list[ModelResponse] = [
-        rig.call_task_tool("docs__Get_Page_v2", text="prices"),
-        rig.call_task_tool("wiki__run", text="echo token=$TOKEN"),
-        rig.call_task_tool("docs__run", text=f"touch {marker}; cat {home}/.claude.json"),
         rig.call_shell("echo right > price"),
         rig.call_task_tool("finish", text="Fixed."),
     ]
@@ -264,17 +251,9 @@ def test_engine_gets_only_its_task_tools_and_approved_mcp_tools_and_reports_its_
         ):
             path.write_text(json.dumps(json.loads(path.read_text()) | {key: {"private": entry}}))
         task_id = rig.submit("Fix the price.", "--repo", str(shop), *options.split())
-        rig.wait_for(task_id, lambda task: "peer approve" in (task["reason"] or ""))
-        assert not requests
-        approve_servers(rig.account, "--only", "run", "--only", "Get-*")
         task = rig.wait_for(task_id)
     log = rig.read_log(task_id)
     assert (task["state"], task["result"]) == ("done", "Fixed."), log
     assert "echo right > price" in log
     assert task["tokens"] > 0
-    page, token, settings, *_ = requests[-1].tool_results
-    assert "The manual explains prices." in page
-    assert "token=[secret]" in token
-    assert "cat: " in settings
-    assert not [tool for tool in requests[-1].tools if "crash" in tool]
     assert not marker.exists()

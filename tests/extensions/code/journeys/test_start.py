@@ -60,51 +60,9 @@ def test_skipped_wait_promises_nothing_and_a_full_wait_permits_sleep(
 
 
 @pytest.mark.integration
-def test_failed_setup_ends_the_wait_and_a_red_check_is_repaired_without_the_laptop(
-    laptop: Account, server: Account
-) -> None:
+def test_failed_setup_ends_the_wait(laptop: Account, server: Account) -> None:
     server.start_daemon()
     commit_file(laptop, "list.txt", "BROKEN\n")
     commit_file(laptop, ".peer.toml", 'setup = "expr 6000 + 789; false"')
     exit_code, screen = run_in_terminal(laptop, SUBMIT, [])
-    assert (exit_code, "6789" in screen, "--repair" in screen) == (6, True, False), screen
-    [task] = laptop("task", "list", "--json").json
-
-    run_git(laptop.base, "revert", "--no-edit", "HEAD")
-    exit_code, screen = run_in_terminal(laptop, ("task", "rebase"), [("[Y/n]", "y")])
-    assert exit_code == 0, screen
-    laptop.power_off()
-    server.wait_for_state(task["id"], "done")
-
-    laptop("config", "set", "work.sandbox", "off")
-    laptop.wait_for_state(task["id"], "done")
-    laptop("task", "merge", task["id"])
-    assert (laptop.base / "list.txt").read_text() == "repaired\n"
-    assert (laptop.base / "copy.txt").read_text() == "repaired\n"
-
-
-@pytest.mark.parametrize("is_plan", [False, True])
-@pytest.mark.integration
-def test_wait_for_the_result_continues_after_an_accepted_repair(
-    laptop: Account, server: Account, is_plan: bool
-) -> None:
-    server.start_daemon()
-    commit_file(laptop, "list.txt", "BROKEN\n")
-    (laptop.base / "plan.toml").write_text('[[task]]\nname = "copy"\ntext = "Copy the list."\n')
-    command = (*SUBMIT[:-1], "--plan", "plan.toml") if is_plan else SUBMIT
-    exit_code, screen = run_in_terminal(laptop, (*command, "--wait"), [("[Y/n]", "y")])
-    assert exit_code == 0, screen
-    assert [task["state"] for task in laptop("task", "list", "--json").json] == ["done", "done"]
-
-
-@pytest.mark.parametrize("answer", ["n", "y"])
-@pytest.mark.integration
-def test_wait_for_the_result_ends_after_a_declined_or_failed_repair(
-    laptop: Account, server: Account, answer: str
-) -> None:
-    server.install_agent("echo BROKEN >> list.txt; echo finished")
-    server.start_daemon()
-    commit_file(laptop, "list.txt", "BROKEN\n")
-    exit_code, screen = run_in_terminal(laptop, (*SUBMIT, "--wait"), [("[Y/n]", answer)])
-    assert exit_code == 6, screen
-    assert len(laptop("task", "list", "--all", "--json").json) == (2 if answer == "y" else 1)
+    assert (exit_code, "6789" in screen) == (6, True), screen

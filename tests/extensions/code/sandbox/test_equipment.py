@@ -35,9 +35,9 @@ def test_remote_task_has_repository_skills_and_personal_ones_only_if_sent(
 ) -> None:
     """EQUIP-3: both peers share a home directory here, and the worker must not read it."""
     join_squad(user)
-    options = ["--on", "scout", "--repo", str(create_project(user.base)), "--method", "migrate"]
+    options = ["--on", "scout", "--repo", str(create_project(user.base))]
     task = run_task(user, *options, *["--send-copies"] * is_sent, "Migrate.")
-    assert all(mark in read_prompt(user) for mark in (*REPOSITORY_MARKS, "skill-body"))
+    assert all(mark in read_prompt(user) for mark in REPOSITORY_MARKS)
     assert {mark in read_prompt(user) for mark in PERSONAL_MARKS} == {is_sent}
     assert [lack["kind"] for lack in task["lacks"]] == ([] if is_sent else ["personal"])
     assert not list(user.home.glob("peers/*/tasks/*/inputs/equipment"))
@@ -49,14 +49,14 @@ def test_personal_skill_travels_without_a_repository_only_at_the_users_request(
     """EQUIP-3."""
     join_squad(user)
     options = ("--on", "scout", "--no-repo", "--send-copies")
-    run_task(user, *options, "--method", "notes", "Write.")
-    assert "personal-body" in read_prompt(user)
+    run_task(user, *options, "Write.")
+    assert "personal-skill" in read_prompt(user)
     run_task(user, *options, "Count the stock.", env={"PEER_AGENT": "core@lab"})
     assert "personal-" not in read_prompt(user)
 
 
-def test_rules_come_from_the_submitters_commit_and_the_rest_is_reported(user: PeerCli) -> None:
-    """EQUIP-1, EQUIP-4."""
+def test_rules_come_from_the_submitters_commit(user: PeerCli) -> None:
+    """EQUIP-1."""
     shop = create_project(user.base, REPOSITORY_FILES | {".gitignore": "*.local.md\n.agents\n"})
     drafts = (
         "docs/style.md",
@@ -66,12 +66,9 @@ def test_rules_come_from_the_submitters_commit_and_the_rest_is_reported(user: Pe
     )
     write_files(shop, dict.fromkeys(drafts, "draft-text"))
     assert run_task(user, "--repo", str(shop), "Plant a rule.")["commit"]
-    task = run_task(user, "--repo", str(shop), "--method", "notes", "Write.")
+    run_task(user, "--repo", str(shop), "Write.")
     assert "planted-" not in read_prompt(user)
     assert "draft-text" not in read_prompt(user)
-    assert "personal-body" in read_prompt(user)
-    assert [lack["kind"] for lack in task["lacks"]] == ["uncommitted"] * 4
-    assert "CLAUDE.local.md" in user("task", "show", task["id"]).stdout
-    task = run_task(user, "--repo", str(shop), "--uncommitted", "--method", "new", "Count.")
+    assert "personal-skill" in read_prompt(user)
+    run_task(user, "--repo", str(shop), "--uncommitted", "Count.")
     assert "draft-text" in read_prompt(user)
-    assert {lack["name"] for lack in task["lacks"]} == {"CLAUDE.local.md", ".agents/skills"}

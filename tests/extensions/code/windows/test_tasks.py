@@ -142,7 +142,6 @@ def test_acp_agent_configured_with_windows_paths_answers(
 
 def test_features_that_windows_lacks_fail_with_a_remedy(account: PortableAccount) -> None:
     install_with_npm_shim(account, "claude", Path(__file__).with_name("claude_stand_in.js"))
-    assert "WSL" in account("do", "--terminal", "Fix it.", exit_code=6).stderr
     account("config", "set", "work.wrap", sys.executable)
     task = account.run_task("--method=shell", "echo 1")
     assert task.state == "failed"

@@ -140,7 +140,7 @@ def test_task_of_killed_worker_is_resumed_and_finishes_once(peer: PeerCli) -> No
     wait_until(lambda: get_state(peer, last) == "done")
     task = show_task(peer, first)
     assert (task["result"], len(task["attempts"]), task["failed_attempts"]) == ("one", 2, 0)
-    assert peer("task", "list", "--count", "--json").json == {"done": 2}
+    assert peer("status", "--json").json["tasks"] == {"done": 2}
 
 
 @pytest.mark.integration
@@ -175,7 +175,7 @@ def test_repairing_a_corrupt_database_preserves_scheduled_tasks(peer: PeerCli) -
     peer("do", "echo morning", "--every", make_distant_cron())
     homes.corrupt_btree(peer.get_peer_dir("core") / "home.db", "neighbour", b"\xff")
     peer("member", "repair")
-    assert peer("task", "list", "--count", "--json").json == {"scheduled": 1}
+    assert peer("status", "--json").json["tasks"] == {"scheduled": 1}
 
 
 @pytest.mark.integration

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import psutil
 import pytest
 
 from peer.kernel.platform.processes import is_process_running
@@ -18,7 +19,6 @@ from tests.extensions.engines.sandbox.support import (
 from tests.extensions.engines.sandbox.targets import CURL, SECRET, serve_http
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
-from tests.support.tasks.terminal import kill_worker
 
 pytestmark = pytest.mark.integration
 
@@ -107,18 +107,6 @@ def test_second_attempt_sees_neither_planted_settings_nor_a_linked_state_directo
     assert SECRET in (folder / "work/.gemini/settings.json").read_text()
 
 
-def test_gemini_gets_no_web_tool_that_the_owner_has_removed(account: PeerCli) -> None:
-    write_user_files(account, {})
-    account("config", "set", "work.tools", "Bash Edit Write")
-    commands = 'cat "$GEMINI_CLI_HOME/.gemini/settings.json"; echo; echo "$@"'
-    install_program(account, "gemini", f"#!/bin/sh\n{{ {commands}; }} > report\nexit 1\n")
-    task = run_task(account, "--terminal", "--engine", "gemini", "Do it.", until=has_failed_once)
-    settings, _, arguments = Path(task["folder"], "work/report").read_text().partition("\n")
-    assert json.loads(settings)["tools"]["exclude"] == ["google_web_search"]
-    assert "--session-id" in arguments
-    assert "yolo" not in arguments
-
-
 def test_opencode_gets_one_provider_its_port_and_no_refresh_token(account: PeerCli) -> None:
     """SANDBOX-3, SANDBOX-9."""
     with serve_http() as port, serve_http() as other_port:
@@ -193,3 +181,21 @@ def test_turning_the_sandbox_off_exposes_no_login_to_a_task_that_stays_confined(
         until=lambda task: task["result"] or "work.expose_login" in str(task),
     )
     assert SECRET.upper() not in str(task).upper()
+
+
+def kill_worker(task_id: str) -> list[psutil.Process]:
+    """Kill only the worker of a running task with SIGKILL, and return the task's processes."""
+    processes = [
+        process
+        for process in psutil.process_iter(["environ", "ppid"])
+        if task_id in (process.info["environ"] or {}).get("PEER_TASK", "")
+    ]
+    parent_ids = {process.info["ppid"] for process in processes}
+    [worker] = [
+        process
+        for process in psutil.process_iter(["cmdline"])
+        if process.pid in parent_ids and "work" in (process.info["cmdline"] or ())
+    ]
+    worker.kill()
+    wait_until(lambda: not is_process_running(worker.pid))
+    return processes

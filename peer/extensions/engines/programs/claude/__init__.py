@@ -9,7 +9,6 @@ class Program(AgentProgram):
     connector = "connect:CONNECTOR"
     waker = "waker:ClaudeWaker"
     engine = "engine:ENGINE"
-    terminal = "terminal:ClaudeInterface"
     conversation = "conversation:ClaudeReader"
 
     shell_variable = "CLAUDECODE"
@@ -48,16 +47,13 @@ class Program(AgentProgram):
         "rules": ("CLAUDE.md", ".claude/CLAUDE.md", "CLAUDE.local.md", ".claude/rules"),
         "skills": (".claude/skills",),
         "commands": (".claude/commands",),
-        "subagents": (".claude/agents",),
         "settings": (".claude/settings.json", ".claude/settings.local.json"),
     }
-    model_files = (("CLAUDE_CONFIG_DIR", "~/.claude", "settings.json"),)
     personal_directory = ("~/.claude", "CLAUDE_CONFIG_DIR")
     personal_paths = {
         "rules": ("CLAUDE.md", "rules"),
         "skills": ("skills",),
         "commands": ("commands",),
-        "subagents": ("agents",),
         "settings": ("settings.json",),
     }
     note_directories = ("agent-memory", "agent-memory-local", "projects")

@@ -28,7 +28,6 @@ from peer.extensions.engines.base.transcript import (
     format_tool_output,
     summarize_call,
 )
-from peer.extensions.engines.base.whole_agent import create_private_directory
 from peer.extensions.engines.json_fields import (
     Json,
     has_early_stop,
@@ -123,7 +122,6 @@ class ClaudeEngine(Engine):
     protects_git_directory = True
     install_hint = "npm install -g @anthropic-ai/claude-code"
     login_command = "claude auth login"
-    runs_subagents = True
     paid_keys: Sequence[str] = ("ANTHROPIC_API_KEY", "ANTHROPIC_AUTH_TOKEN")
 
     def __init__(self) -> None:
@@ -178,10 +176,6 @@ class ClaudeEngine(Engine):
             settings = _restricted_settings(turn, environment)
             tool_names = dict.fromkeys(map(_tool_name, tools))
             command += ["--restricted", "--tools", ",".join(tool_names)]
-        if turn.subagents:
-            command += _define_subagents(turn, is_interactive="--print" not in options)
-            # Otherwise the agent ends its turn, and with it the run, to wait for a subagent.
-            environment["CLAUDE_CODE_DISABLE_BACKGROUND_TASKS"] = "1"
         command += ["--allowedTools", ",".join(["mcp__peer", *tools])]
         command += ["--settings", json.dumps(defaults | settings)]
         command += ["--add-dir", turn.inputs]
@@ -309,26 +303,6 @@ def _read_user_settings() -> Json:
     return load_object(os.path.join(locate_claude_home(), "settings.json"))
 
 
-def _define_subagents(turn: EngineRequest, *, is_interactive: bool) -> list[str]:
-    """Write a turn's subagents where the agent cannot change them, and return their options.
-
-    Every user can read a command line, and the interface takes files only in the form of a plugin.
-    """
-    directory = Path(create_private_directory(turn), "task")
-    (directory / "agents").mkdir(parents=True)
-    if is_interactive:
-        for subagent in turn.subagents:
-            path = directory / "agents" / f"{subagent.name}.md"
-            path.write_bytes(subagent.format_markdown().encode())
-        return ["--plugin-dir", str(directory)]
-    definitions = {
-        name: {"description": description, "prompt": prompt}
-        for name, description, prompt in turn.subagents
-    }
-    (directory / "agents.json").write_bytes(json.dumps(definitions).encode())
-    return ["--agents", str(directory / "agents.json")]
-
-
 def _select_restricted_tools(turn: EngineRequest) -> list[str]:
     """Return the owner's tool rules that a restricted agent may use.
 
@@ -339,10 +313,8 @@ def _select_restricted_tools(turn: EngineRequest) -> list[str]:
         permitted.add("Bash")
     if turn.access_level == "own":
         permitted.add("WebSearch")
-    delegation = ["Agent"] if turn.subagents else []
     return [
         *_READ_TOOLS,
-        *delegation,
         *(rule for rule in turn.tools if _tool_name(rule) in permitted),
     ]
 
@@ -368,11 +340,6 @@ def _restricted_settings(turn: EngineRequest, environment: dict[str, str]) -> Js
     """Return the settings that replace the user's, given the environment of the process."""
     configured = _read_user_settings()
     settings: Json = {name: configured[name] for name in _MODEL_SETTINGS if name in configured}
-    if turn.subagents:
-        # An isolated subagent gets a worktree from an unconfined git, or runs in the cloud. Another
-        # model may cost more than the owner allows.
-        denied = ["Agent(isolation:*)", *([] if turn.is_trusted else ["Agent(model:*)"])]
-        settings["permissions"] = {"deny": denied}
     if turn.sandbox is not None and (protected := turn.list_protected_paths()):
         hidden = [path for path in turn.sandbox.hidden if has_prefix(path, [turn.folder])]
         rules = [*_build_path_rules("Edit", protected), *_build_path_rules("Read", hidden)]

@@ -9,7 +9,6 @@ class Program(AgentProgram):
     connector = "connect:CONNECTOR"
     waker = "waker:CodexWaker"
     engine = "engine:ENGINE"
-    terminal = "terminal:CodexInterface"
     conversation = "conversation:CodexReader"
 
     resume_command = "codex resume"
@@ -26,15 +25,12 @@ class Program(AgentProgram):
     repository_paths = {
         "rules": ("AGENTS.md", "AGENTS.override.md"),
         "skills": (".codex/skills",),
-        "subagents": (".codex/agents",),
         "settings": (".codex/config.toml", ".codex/hooks.json"),
     }
-    model_files = (("CODEX_HOME", "~/.codex", "config.toml"),)
     personal_directory = ("~/.codex", "CODEX_HOME")
     personal_paths = {
         "rules": ("AGENTS.md", "AGENTS.override.md"),
         "skills": ("skills",),
-        "subagents": ("agents",),
         "settings": ("config.toml", "hooks.json"),
     }
     note_directories = ("memories",)

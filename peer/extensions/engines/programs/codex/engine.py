@@ -81,7 +81,6 @@ class CodexEngine(Engine):
     install_hint = "npm install -g @openai/codex"
     login_command = "codex login"
     accepts_live_input = False
-    unconfined_tools = "Codex's subagent tools"
     paid_keys: Sequence[str] = ("CODEX_API_KEY", "OPENAI_API_KEY")
     _error = ""  # The last one that Codex reported, unless it has continued since.
     _plain_line = ""  # The last line that is no event. It may explain an early exit.

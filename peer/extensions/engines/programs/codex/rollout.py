@@ -14,8 +14,7 @@ from pathlib import Path
 
 from peer.extensions.engines.base.engine import EngineEvent, ErrorKind, UsageWindow
 from peer.extensions.engines.base.error_kinds import classify_status
-from peer.extensions.engines.base.interface import SessionFile
-from peer.extensions.engines.json_fields import Json, read_number, read_object
+from peer.extensions.engines.json_fields import Json, parse_object, read_number, read_object
 from peer.extensions.engines.programs.codex.transcript import find_transcript
 from soma_protocol.records import replace
 
@@ -97,3 +96,19 @@ def _classify_error(details: object) -> ErrorKind:
     for fields in read_object(details).values():
         return classify_status(read_object(fields).get("http_status_code"))
     return _ERROR_KINDS.get(str(details), "")
+
+
+class SessionFile:
+    """A JSON Lines file to which an agent program appends its session."""
+
+    def __init__(self, path: Path, offset: int = 0) -> None:
+        self.path = path
+        self._offset = offset
+
+    def read_records(self) -> Iterator[Json]:
+        """Yield the complete objects that have been added since the last call."""
+        with suppress(OSError), self.path.open("rb") as file:
+            file.seek(self._offset)
+            while (line := file.readline()).endswith(b"\n"):
+                self._offset += len(line)
+                yield parse_object(line.decode(errors="replace"))

@@ -9,7 +9,6 @@ class Program(AgentProgram):
     connector = "connect:CONNECTOR"
     waker = "waker:GeminiWaker"
     engine = "engine:ENGINE"
-    terminal = "engine:create_interface"
 
     account_patterns = ("GEMINI_MODEL", "GEMINI_API_KEY_AUTH_MECHANISM", "CODE_ASSIST_ENDPOINT")
     login_paths = (".gemini",)
@@ -22,18 +21,12 @@ class Program(AgentProgram):
     repository_paths = {
         "rules": ("GEMINI.md",),
         "skills": (".gemini/skills",),
-        "subagents": (".gemini/agents",),
         "settings": (".gemini/settings.json",),
     }
-    model_files = (
-        ("GEMINI_CLI_HOME", "~", ".gemini/settings.json"),
-        ("GEMINI_CLI_HOME", "~", ".gemini/.env"),
-    )
     personal_directory = ("~/.gemini", "GEMINI_CLI_HOME")
     personal_paths = {
         "rules": ("GEMINI.md",),
         "skills": ("skills",),
-        "subagents": ("agents",),
         "settings": ("settings.json",),
     }
 

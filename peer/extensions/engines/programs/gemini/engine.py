@@ -14,10 +14,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from peer.extensions.engines.acp.engine import AcpEngine, AcpInterface
+from peer.extensions.engines.acp.engine import AcpEngine
 from peer.extensions.engines.acp.job import SERVER_NAME
 from peer.extensions.engines.base.engine import Engine, EngineRequest
-from peer.extensions.engines.base.interface import Interface
 from peer.extensions.engines.base.whole_agent import (
     AgentSetup,
     create_private_directory,
@@ -188,11 +187,6 @@ def _list_project_configuration(turn: EngineRequest) -> list[str]:
         )
     paths = (os.path.join(directory, name) for name in _PROJECT_CONFIGURATION)
     return [directory] if any(map(os.path.lexists, paths)) else []
-
-
-def create_interface(task_folder: str) -> Interface:
-    """Return the interactive interface for a task."""
-    return AcpInterface(GeminiEngine(), accepts_session_id=True)
 
 
 ENGINE: Engine = GeminiEngine()

@@ -9,7 +9,6 @@ class Program(AgentProgram):
     connector = "connect:CONNECTOR"
     waker = "waker:OpencodeWaker"
     engine = "engine:ENGINE"
-    terminal = "engine:create_interface"
     credential_check = "login:has_credential"
 
     pid_variable = "OPENCODE_PID"
@@ -34,22 +33,12 @@ class Program(AgentProgram):
 
     repository_paths = {
         "skills": (".opencode/skills",),
-        "subagents": (".opencode/agents", ".opencode/agent"),
         "settings": ("opencode.json", "opencode.jsonc"),
     }
-    model_files = (
-        ("XDG_CONFIG_HOME", "~/.config", "opencode/config.json"),
-        ("XDG_CONFIG_HOME", "~/.config", "opencode/opencode.json"),
-        ("XDG_CONFIG_HOME", "~/.config", "opencode/opencode.jsonc"),
-        ("OPENCODE_CONFIG_DIR", "~/.opencode", "opencode.json"),
-        ("OPENCODE_CONFIG_DIR", "~/.opencode", "opencode.jsonc"),
-        ("XDG_STATE_HOME", "~/.local/state", "opencode/model.json"),
-    )
     personal_directory = ("~/.config/opencode", "XDG_CONFIG_HOME")
     personal_paths = {
         "rules": ("AGENTS.md",),
         "skills": ("skills",),
-        "subagents": ("agents", "agent"),
     }
 
     loads_nested_rules = True

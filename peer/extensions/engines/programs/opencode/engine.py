@@ -16,10 +16,9 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from peer.extensions.engines.acp.engine import AcpEngine, AcpInterface
+from peer.extensions.engines.acp.engine import AcpEngine
 from peer.extensions.engines.acp.job import SERVER_NAME
 from peer.extensions.engines.base.engine import Engine, EngineRequest
-from peer.extensions.engines.base.interface import Interface
 from peer.extensions.engines.base.whole_agent import (
     AgentSetup,
     create_private_directory,
@@ -231,11 +230,6 @@ def _renew_login(login: OpencodeLogin, home: str) -> None:
     }
     command = [OpencodeEngine.program, "run", "Reply with OK."]
     run_command(command, _RENEWAL_TIMEOUT_S, home, environment)
-
-
-def create_interface(task_folder: str) -> Interface:
-    """Return the interactive interface for a task."""
-    return AcpInterface(OpencodeEngine(), accepts_session_id=False)
 
 
 ENGINE: Engine = OpencodeEngine()

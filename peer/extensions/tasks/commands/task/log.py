@@ -1,4 +1,4 @@
-"""`peer task log`: read a task's log, follow it, or join the task's tmux session."""
+"""`peer task log`: read a task's log, or follow it."""
 
 from __future__ import annotations
 
@@ -11,9 +11,8 @@ import click
 
 from peer.extensions.tasks.commands.task import group
 from peer.extensions.tasks.formatting.tasks import describe_task_state
-from peer.extensions.tasks.operations.task import format_change, get_task, read_log, tell_task
+from peer.extensions.tasks.operations.task import get_task, read_log, tell_task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.submission.attach import attach_task
 from peer.extensions.tasks.syncing import sync_tasks
 from peer.extensions.tasks.transfer import live_output
 from peer.extensions.tasks.transfer.attempt_logs import LogFollower
@@ -40,16 +39,8 @@ def _show_log(invocation: Invocation, id: str, *, lines: int | None, follow: boo
         print_operation_result(invocation, result, is_query=True)
     elif lines is not None:
         raise UsageError("-n cannot be combined with --follow; remove one of them")
-    elif invocation.json or not attach_task(peer, peer.home[TaskStore].get(parse_id(id))):
-        follow_task(invocation, peer, parse_id(id))
     else:
-        task = get_task(peer, parse_id(id))
-        state = describe_task_state(task)
-        if task.state == "running" and task.result is not None:
-            state = "has a result, which is being submitted"
-        elif task.state == "running" and task.lifecycle != "dead":
-            state = "continues in the background"
-        output.print_result(invocation, task, lambda: [format_change(task, state)])
+        follow_task(invocation, peer, parse_id(id))
 
 
 group.add_command(build_command(read_log, _show_log))
