@@ -41,18 +41,6 @@ def make_queries(count: int, seed: int) -> list[str]:
     return queries
 
 
-def load_summary_pairs() -> list[tuple[str, str]]:
-    """Return (summary, rest) pairs of docstrings, for use as queries and relevant documents."""
-    summaries = {}
-    for text in load_docstrings():
-        first, _, rest = text.partition("\n\n")
-        summary = " ".join(first.split())
-        words = rest.split()[:80]
-        if 5 <= len(summary.split()) <= 25 and len(words) >= 12:
-            summaries[" ".join(words)] = summary
-    return [(summary, rest) for rest, summary in summaries.items()]
-
-
 def _iter_docstrings() -> Iterator[str]:
     library = Path(sysconfig.get_path("stdlib"))
     for file in sorted(library.rglob("*.py")):

@@ -9,8 +9,7 @@ from contextlib import ExitStack, contextmanager
 from statistics import median
 
 from benchmarks.baselines import Baseline, MissingBaselineError, redis_streams
-from benchmarks.baselines.databases import LiteQueue, PersistQueue
-from benchmarks.baselines.files import Dirq, Maildir, RawFiles
+from benchmarks.baselines.files import Maildir, RawFiles
 from benchmarks.measure import Target, Trial, compare, format_seconds, measure
 from benchmarks.network import KIBIBYTE, deliver, make_notes, receive, temporary_network
 
@@ -80,9 +79,6 @@ def _list_baselines(stack: ExitStack, folder: str) -> dict[str, Callable[[], Bas
         REDIS: lambda: redis(redis_streams.OneByOne),
         f"Redis Streams, pipelined {redis_streams.BATCH}": lambda: redis(redis_streams.Pipelined),
         MAILDIR: lambda: Maildir(make_path("maildir")),
-        "dirq, file and folder synced": lambda: Dirq(make_path("dirq")),
-        "persist-queue, SQLiteAckQueue": lambda: PersistQueue(make_path("persist-queue")),
-        "litequeue, synchronous FULL": lambda: LiteQueue(make_path("litequeue")),
         "raw files, one fsync each": lambda: RawFiles(make_path("floor")),
     }
 

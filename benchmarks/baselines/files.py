@@ -1,12 +1,10 @@
-"""Baselines that store one file per message: raw files, `mailbox.Maildir` and dirq."""
+"""Baselines that store one file per message: raw files and `mailbox.Maildir`."""
 
 from __future__ import annotations
 
 import mailbox
 import os
 from collections.abc import Sequence
-
-from benchmarks.baselines import MissingBaselineError
 
 
 def sync_folder(path: str) -> None:
@@ -81,33 +79,3 @@ class Maildir:
 
     def close(self) -> None:
         self._maildir.close()
-
-
-class Dirq:
-    """dirq's QueueSimple, with an added fsync of each file and its directory."""
-
-    def __init__(self, folder: str) -> None:
-        try:
-            from dirq.QueueSimple import QueueSimple
-        except ImportError as error:
-            raise MissingBaselineError("pip install dirq") from error
-        self._folder = folder
-        self._queue = QueueSimple(folder)
-
-    def send(self, bodies: Sequence[bytes]) -> None:
-        for body in bodies:
-            path = os.path.join(self._folder, self._queue.add(body))
-            sync_file(path)
-            sync_folder(os.path.dirname(path))
-
-    def receive(self, count: int) -> None:
-        for name in list(self._queue):
-            if self._queue.lock(name):
-                self._queue.get(name)
-                self._queue.remove(name)
-                count -= 1
-        if count:
-            raise RuntimeError(f"{count} elements of the dirq are missing")
-
-    def close(self) -> None:
-        pass

@@ -5,8 +5,8 @@ is worse than none. With the embedding model, closeness in meaning takes the pla
 *Background* for a prompt or a task only has to be about the same subject, so several insights can
 pass.
 
-The thresholds were chosen on the Python FAQ, the Perl FAQ and half of the team insights in
-`benchmarks/relevance.py`, which also reports them on data that played no part in the choice.
+The thresholds were chosen on the Python FAQ, the Perl FAQ and half of a set of team insights, with
+the benchmark `retrieval` of version 0.4.0.
 """
 
 from __future__ import annotations
