@@ -103,7 +103,7 @@ PLANTED = [
     ("peer.kernel.delivery.remote_epochs", "peer.kernel.mail.send", "Layers of the core"),
     ("peer.kernel.storage.key_value", "peer.trust.governance.charter_rules", "Layers of the core"),
     (
-        "peer.extensions.tasks.budgets.daily",
+        "peer.extensions.tasks.budgets.limits",
         "peer.extensions.tasks.dispatch.assign",
         "Layers of tasks",
     ),

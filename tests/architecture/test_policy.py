@@ -24,7 +24,6 @@ ALLOWED_MODULES = {
         "tasks/policy/notifiers",
         "tasks/policy/permissions",
         "tasks/policy/provenance",
-        "tasks/replication/lost_tasks",
         "tasks/replication/replica",
         "tasks/replication/standby",
         "tasks/replication/takeover",

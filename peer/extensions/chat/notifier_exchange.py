@@ -33,7 +33,6 @@ from peer.extensions.tasks.policy.notifiers import is_own_machine, is_steward, i
 from peer.extensions.tasks.replication.receive import receive_task_message
 from peer.extensions.tasks.state_keys import (
     NOTIFIER_STATE,
-    SENT_NOTIFICATION_TARGETS,
 )
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.config.settings import Settings, load_settings
@@ -223,8 +222,6 @@ def _send_state(peer: LocalPeer, state: NotifierState, address: str) -> bool:
     message = TaskNotifier(ciphertext=_encrypt_state(peer, state, address, key))
     updates.send_update(peer, address, message)
     peer.home.state.put(NOTIFIER_STAMP[address], stamp)
-    if state.urls or state.bot:
-        peer.home.state.put(SENT_NOTIFICATION_TARGETS[address], 1)
     return True
 
 

@@ -93,7 +93,7 @@ def _list_finished_work(peer: LocalPeer) -> Iterator[Notification]:
     """Yield one notification for each plan on each coordinator, and for each other remote task."""
     store = peer.home[TaskStore]
     groups = {
-        (task.plan or task.id, task.allowance_holder): task
+        (task.plan or task.id, task.first_coordinator): task
         for task in store.list_recent(peer.clock.wall_ms() - DAY_MS)
         if task.state == "done" and not task.is_merged and task.method != PLAN
         if task.plan or task.options.is_remote or task.origin.is_handoff
@@ -114,12 +114,12 @@ def _list_plan_members(peer: LocalPeer, task: Task) -> list[Task | TaskRecord]:
     members: dict[str, Task | TaskRecord] = {}
     # A standby does not take over the tasks that need no more work.
     for entry in peer.home[StandbyStore].list_all() if task.has_failed_over else ():
-        if entry.submission and entry.succession.ranks[0].address == task.allowance_holder:
+        if entry.submission and entry.succession.ranks[0].address == task.first_coordinator:
             record = standby.combine_messages(peer, entry).task
             if derive_plan_id(record, entry.submitter) == task.plan:
                 members[record.id] = record
     for other in peer.home[TaskStore].list_by_plan(task.plan or ""):
-        if other.allowance_holder == task.allowance_holder and not other.origin.review_of:
+        if other.first_coordinator == task.first_coordinator and not other.origin.review_of:
             members[other.id] = other
     return [*members.values()]
 

@@ -13,7 +13,6 @@ from peer.extensions.tasks.state_keys import (
     COMMIT_RESENDS,
     PRESUMED_SILENT_AT,
     RECORDS_SENT_AT,
-    SENT_REPOSITORIES,
     TASK_SIGNER,
 )
 from peer.kernel.storage import Home, state_keys
@@ -41,7 +40,6 @@ _KEY_FAMILIES = (
     state_keys.CONFIRMED_ORDERS,
     PRESUMED_SILENT_AT,
     RECORDS_SENT_AT,
-    SENT_REPOSITORIES,
     TASK_SIGNER,
     COMMIT_REQUEST_AGE_MS,
     COMMIT_RESENDS,

@@ -10,7 +10,6 @@ from peer.kernel.manifest import Manifest
 # The kinds of action items that are about one task, whose short ID is their subject.
 TASK_KINDS = (
     "draft",
-    "expired_lease",
     "failed_baseline",
     "failed_task",
     "review",

@@ -44,9 +44,8 @@ def _sync_tasks(tick: Tick) -> None:
     if in_squad or has_offer or has_fault or has_any_task(peer.home.db):
         from peer.extensions.tasks.dispatch import announcements, assign, assignee, holds
         from peer.extensions.tasks.lifecycle.lease_expiry import expire_leases
-        from peer.extensions.tasks.replication import failover, lost_tasks, takeover
+        from peer.extensions.tasks.replication import failover, takeover
         from peer.extensions.tasks.storage.lessons import LessonStore
-        from peer.extensions.tasks.transfer import allowances
 
         takeover.check_own_epoch(peer)
         if authorization.may_act:
@@ -56,9 +55,6 @@ def _sync_tasks(tick: Tick) -> None:
             assignee.cancel_unauthorized_tasks(peer)
             report.problems += expire_leases(peer)
             report.problems += failover.supervise_coordinators(peer)
-            lost_tasks.notify_reset_submitters(peer)
-            lost_tasks.drop_invalid_records(peer)
-            allowances.top_up_empty_allowances(peer)
             assign.dispatch_pending(peer, may_pack=False)
             if peer.home[LessonStore].list_due():
                 from peer.extensions.tasks.learning.lessons import settle_lessons

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from peer.knowledge.hooks import KnowledgeHooks
+from peer.kernel.base.text import one_line
+from peer.knowledge.hooks import KnowledgeHooks, PrivateRecord
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -12,13 +13,13 @@ if TYPE_CHECKING:
     from peer.kernel.base.caller import Caller
     from peer.kernel.base.local_peer import LocalPeer
     from peer.kernel.storage import Home
-    from peer.knowledge.hooks import PathHistory, PrivateRecord, WorkResult
+    from peer.knowledge.hooks import PathHistory, WorkResult
 
 
 class TaskKnowledgeHooks(KnowledgeHooks):
     """The additions of tasks."""
 
-    record_kinds = ("result", "failure", "decision")  # Only version 0.4 wrote decisions.
+    record_kinds = ("result", "failure")
     result_tables = ("task_result",)
 
     def open_history(
@@ -34,11 +35,27 @@ class TaskKnowledgeHooks(KnowledgeHooks):
         return open_task_history(peer, peer.home[TaskStore].get(caller.task.id))
 
     def search_records(self, home: Home, words: Sequence[str]) -> Iterator[PrivateRecord]:
-        """Yield the matching results and failures of tasks."""
-        from peer.extensions.tasks.storage.private_records import PrivateRecordStore
+        """Yield the stored results and failures with any of the words, best and newest first."""
+        from peer.extensions.tasks.storage.store import TaskStore
+        from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
+        from peer.knowledge.insights.overlap import strip_ending
 
-        store = home[PrivateRecordStore]
-        yield from filter(None, (store.find(*match) for match in store.search(words)))
+        records = []
+        for task in home[TaskStore].list_by_state(("done", "review", "failed")):
+            kind, text = (
+                ("failure", task.reason) if task.state == "failed" else ("result", task.result)
+            )
+            content = f"{task.text} {text} {task.options.labels}".casefold()
+            matches = [word for word in words if strip_ending(word.casefold()) in content]
+            if text and task.text and task.method not in BUILTIN_METHODS and (matches or not words):
+                heading = f"Task: {one_line(task.text, 160)}\n"
+                author, labels = task.result_metadata.by or "", task.options.labels
+                records.append(
+                    PrivateRecord(
+                        task.id, kind, heading, text, author, labels, task.since_ms, matches
+                    )
+                )
+        yield from sorted(records, key=lambda record: -len(record.words))
 
     def list_results(self, home: Home) -> Sequence[WorkResult]:
         """Return the accepted and rejected results of tasks."""

@@ -25,7 +25,7 @@ from peer.extensions.tasks.state_keys import (
     MERGE_INDEX,
     MERGE_RECORD,
     MERGE_STAMP,
-    SUBMITTER_REUSE,
+    OUTPUT_REQUESTED_AT,
     UNREPORTED_WORK,
 )
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
@@ -112,9 +112,9 @@ def _delete_unused_records(peer: LocalPeer) -> None:
     ids = {name for queue in queues for name in (queue.id, queue.state.repository)}
     for family in (
         FINDINGS,
+        OUTPUT_REQUESTED_AT,
         UNREPORTED_WORK,
         KEPT_WORK,
-        SUBMITTER_REUSE,
         MERGE_INDEX,
         MERGE_RECORD,
         MERGE_STAMP,

@@ -1,6 +1,6 @@
 -- The tables of this extension. They follow the conventions of peer/kernel/storage/schema.sql.
 
--- The task queue. Up to `lease_ms`, the columns are the fields of `rows.Task`, which describes
+-- The task queue. Up to `cost_limit`, the columns are the fields of `rows.Task`, which describes
 -- them. Records are stored as JSON. The row of a task's coordinator is authoritative; every other
 -- row is a replica of the highest (`term`, `revision`) seen.
 CREATE TABLE IF NOT EXISTS task (
@@ -43,6 +43,7 @@ CREATE TABLE IF NOT EXISTS task (
     pending_commands   TEXT NOT NULL DEFAULT '[]',
     lease_ms           INTEGER NOT NULL DEFAULT 0,
     carried_term       INTEGER NOT NULL DEFAULT 0,
+    cost_limit         INTEGER NOT NULL DEFAULT 0,
     -- The home's age when the task was seen to be finished.
     finished_day       INTEGER,
     -- On the submitter, the state in which the coordinator of a `submitted` task should continue.
@@ -136,14 +137,6 @@ CREATE TABLE IF NOT EXISTS task_event (
     PRIMARY KEY (task_row_id, seq)
 ) WITHOUT ROWID;
 
--- Why the coordinator chose the worker of an attempt.
-CREATE TABLE IF NOT EXISTS task_choice (
-    task_row_id INTEGER NOT NULL,
-    attempt     INTEGER NOT NULL,
-    choice      TEXT NOT NULL,
-    PRIMARY KEY (task_row_id, attempt)
-) WITHOUT ROWID;
-
 -- The peers to which a coordinator sends a task's record, and the `revision` that each was sent
 -- last. A peer that is also a standby has a second row, for its checkpoints.
 CREATE TABLE IF NOT EXISTS task_subscriber (
@@ -211,7 +204,6 @@ CREATE TABLE IF NOT EXISTS agent_run (
     is_pool_run      INTEGER NOT NULL DEFAULT 0,
     -- Set if the engine has stated that the run costs nothing.
     is_free          INTEGER NOT NULL DEFAULT 0,
-    allowance_row_id INTEGER,
     -- A run outlives its task, so it keeps the names under which its cost is reported.
     project          TEXT NOT NULL DEFAULT '',
     labels           TEXT NOT NULL DEFAULT '',
@@ -220,31 +212,7 @@ CREATE TABLE IF NOT EXISTS agent_run (
 );
 CREATE INDEX IF NOT EXISTS agent_run_task ON agent_run (task_row_id, row_id);
 CREATE INDEX IF NOT EXISTS agent_run_start ON agent_run (started_at);
-CREATE INDEX IF NOT EXISTS agent_run_allowance ON agent_run (allowance_row_id) WHERE allowance_row_id IS NOT NULL;
 CREATE INDEX IF NOT EXISTS agent_run_last ON agent_run (coalesce(ended_at, started_at));
-
--- The spending that a submitter permits its coordinator. `terms` is an `Allowance`. Agent runs
--- refer to `row_id`, so it is never reused.
-CREATE TABLE IF NOT EXISTS task_allowance (
-    row_id      INTEGER PRIMARY KEY AUTOINCREMENT,
-    submitter   TEXT NOT NULL,
-    coordinator TEXT NOT NULL,
-    terms       TEXT NOT NULL,
-    UNIQUE (submitter, coordinator)
-);
-
--- The portion of the budgets that each attempt holds.
-CREATE TABLE IF NOT EXISTS task_reservation (
-    task_row_id      INTEGER NOT NULL,
-    term             INTEGER NOT NULL,
-    attempt          INTEGER NOT NULL,
-    worker           TEXT NOT NULL,
-    reserved_at      INTEGER NOT NULL,
-    tokens           INTEGER NOT NULL,
-    micro_usd        INTEGER NOT NULL,
-    allowance_row_id INTEGER,
-    PRIMARY KEY (task_row_id, term, attempt)
-) WITHOUT ROWID;
 
 -- The lessons of local attempts. `insight_id` and `digest` are set once a lesson is published.
 CREATE TABLE IF NOT EXISTS lesson (
@@ -258,23 +226,6 @@ CREATE TABLE IF NOT EXISTS lesson (
     needs_merge INTEGER NOT NULL DEFAULT 0,
     PRIMARY KEY (task_row_id, attempt)
 ) WITHOUT ROWID;
-
--- See `PrivateRecordStore`. `cause` is the task's cause. The index refers to `row_id`, so it is never
--- reused.
-CREATE TABLE IF NOT EXISTS private_record (
-    row_id  INTEGER PRIMARY KEY AUTOINCREMENT,
-    task_id TEXT NOT NULL,
-    kind    TEXT NOT NULL,
-    cause   TEXT,
-    worker  TEXT NOT NULL,
-    labels  TEXT NOT NULL,
-    at      INTEGER NOT NULL,
-    request TEXT NOT NULL,
-    outcome TEXT NOT NULL,
-    UNIQUE (task_id, kind)
-);
-CREATE INDEX IF NOT EXISTS private_record_kind ON private_record (kind);
-CREATE INDEX IF NOT EXISTS private_record_cause ON private_record (cause) WHERE cause IS NOT NULL;
 
 -- Accepted and rejected results, which outlive their tasks. `worker`: '' for the local peer. `key`:
 -- its newest key, if known. `labels`, `keywords`: one per line. `day`: the home's age.

@@ -9,15 +9,12 @@ from peer.kernel.storage.hooks import StorageHooks
 class TaskStorageHooks(StorageHooks):
     """The hooks of this extension."""
 
-    full_text_tables = ("private_record_fts",)
     needed_items_sql = (
         "SELECT submission FROM task_standby UNION SELECT checkpoint FROM task_standby"
     )
 
     def erase_item(self, db: Database, item_id: str) -> None:
-        from peer.extensions.tasks.storage.private_records import PrivateRecordStore
 
-        PrivateRecordStore(db).delete_caused_by(item_id)
         db.write(  # The item may have been given to an agent.
             "UPDATE task SET text = '', result = NULL, result_metadata = '{}' WHERE cause = ?",
             item_id,

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.task_paths import get_skills_dir
-from peer.interfaces.formatting import output
 from peer.interfaces.formatting.status import FACT_INDENT, format_fact
 from peer.interfaces.views.hooks import (
     Exposure,
@@ -152,20 +151,10 @@ class TaskViewHooks(ViewHooks):
         add_engines_and_work(peer, listing)
 
     def extend_exposure(self, homes: Sequence[Home], address: str, exposure: Exposure) -> None:
-        """Add the repositories, files and notification targets that came with tasks."""
-        from peer.extensions.tasks.transfer.disclosures import collect_disclosures
-        from peer.interfaces.cli.confirmation import shorten_paths
-
-        received = collect_disclosures(homes, address)
-        exposure.received.update(received._asdict())
-        lines = exposure.data_lines
-        for repository, files in received.repositories.items():
-            lines.append("  " + shorten_paths(f"the repository {repository}, with its history"))
-            if files:
-                names = output.sanitize_line(", ".join(files))
-                lines.append(f"    and copies of {names}; replace the secrets in them")
-        if received.has_notification_targets:
-            lines.append("  your notification URLs and bot token; replace them")
-        lines.append(
-            "repositories and files of other machines' tasks may be missing from this list"
-        )
+        """Add the kinds of data that come with tasks."""
+        lines = [
+            "  the repositories of any tasks for it or its squads, with their history",
+            "  any files sent with --send-copies; replace the secrets in them",
+            "  if it was your own machine, your notification URLs and bot token; replace them",
+        ]
+        exposure.data_lines.extend(lines)

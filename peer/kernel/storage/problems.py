@@ -29,7 +29,6 @@ _LIFETIME_DAYS: dict[str, int] = {
     "discarded_items": HISTORY_DAYS,
     "expired_messages": HISTORY_DAYS,
     "forbidden_item": HISTORY_DAYS,
-    "lost_tasks": 7,
     "merge_mismatch": 7,
     "message": HISTORY_DAYS,
     "new_member": 1,

@@ -12,7 +12,7 @@ from peer import Peer
 from peer.extensions.code.merging import gate
 from peer.extensions.code.views.result_items import list_result_items
 from peer.extensions.code.workspace.checks import identify_permissions
-from peer.extensions.tasks.budgets import daily, limits
+from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.dispatch.select_engine import EngineChoice, select_engine
 from peer.extensions.tasks.equipment.selection import may_use_personal_files
 from peer.extensions.tasks.git.saved_work import clean_message
@@ -243,7 +243,6 @@ def test_issues_wait_when_their_repositorys_daily_budget_is_spent(worker: str) -
         squad.tick("core", *WORKERS, minutes=2)
     assert [squad.get(task).state == "done" for task in tasks] == [True, True, False, True]
     assert squad.get(tasks[2]).reason_code == "daily_budget"
-    assert daily.sum_costs(peer, 0, "https://example.org/other") == {}
     squad.network.run_rounds(3, hours=9)
     squad.work("core", *WORKERS, minutes=5)
     assert squad.get(tasks[2]).state == "done"

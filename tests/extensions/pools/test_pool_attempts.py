@@ -115,10 +115,9 @@ def test_worker_sends_live_output_to_the_submitter(
     task = squad.submit("true", on=worker.name, repo="")
     squad.step(squad.coordinator, squad.submitter)
     run_tick(worker)
+    assert homes.claim_task(worker, 0, worker.clock.wall_ms())
     assert not live_output.request_output(squad.submitter, squad.shop.reload(task))
     run_tick(worker)
-    replica = homes.get_task(worker, task.id)
-    live_output.OutputSender(worker, replica).send_due(replica)
     run_tick(squad.submitter)
     assert live_output.is_output_current(squad.submitter, squad.shop.reload(task))
 

@@ -26,8 +26,8 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import add_task, submit_tasks
-from peer.extensions.tasks.transfer.usage import list_usage_records, receive_late_usage
-from peer.extensions.tasks.wire.task_messages import Assigner, TaskEvent, UsageRecord
+from peer.extensions.tasks.transfer.usage import list_usage_records
+from peer.extensions.tasks.wire.task_messages import Assigner, TaskEvent
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.interfaces.views.network import list_members
 from peer.interfaces.views.spending import collect_usage
@@ -148,11 +148,6 @@ def test_worker_cannot_invent_usage_after_a_failover(pool: PoolSquad) -> None:
         updates.send_update(thief, pool["first"].address, forged)
     assert pool.work(*STANDBYS, "core", thief.name, worker.name, minutes=15) == ["paint"]
     assert pool.get(task).result == "done"
-    entry = UsageRecord(worker=thief.address, attempt=1, tokens=0, micro_usd=99)
-    report = TaskEvent(task=task.id, term=1, action="usage", usage=(entry,))
-    with core.home.transaction():
-        assert receive_late_usage(core, pool.get(task), thief.address, report)
-        assert receive_late_usage(core, pool.get(task), worker.address, report) is None
     for name in ("first", "core"):
         records = list_usage_records(pool[name], pool.get(task, name))
         assert {record.worker for record in records} == {worker.address}

@@ -2,14 +2,9 @@
 
 from __future__ import annotations
 
-from pathlib import Path
-
 import pytest
 
 from peer.extensions.tasks.dispatch.team_work import find_overlapping_work, list_active_work
-from peer.extensions.tasks.overlap import (
-    publish_announcements,
-)
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import commands, submit
 from peer.kernel.base.config import settings
@@ -18,12 +13,9 @@ from peer.knowledge.insights.overlap import measure_overlap
 from soma_protocol import canonical
 from soma_protocol.governance.documents import Rule
 from soma_registry import peer_folder
-from tests.support.agents.mcp_client import connect_mcp, run_async
 from tests.support.heartbeats import read_fields
 from tests.support.homes import tasks as homes
-from tests.support.network import DAY_MS, Network
-from tests.support.peer_cli import PeerCli, make_network
-from tests.support.tasks.cli import add_script_engine, open_local_peer
+from tests.support.network import Network
 from tests.support.tasks.network import (
     STUB_ENGINE_SETTINGS,
     dispatch_task,
@@ -31,7 +23,6 @@ from tests.support.tasks.network import (
     run_ready_tasks,
     start_task,
 )
-from tests.support.web_client import WebClient
 
 MIGRATION = "Migrate the billing database to Postgres"
 
@@ -41,8 +32,8 @@ def network() -> Network:
     return make_squad_network("core", "scout", "librarian")
 
 
-def list_states(network: Network, name: str = "scout", *, finished: bool = False) -> list[str]:
-    work = list_active_work(network.peers[name], include_finished=finished)
+def list_states(network: Network, name: str = "scout") -> list[str]:
+    work = list_active_work(network.peers[name])
     return [entry.state for entry in work]
 
 
@@ -64,10 +55,6 @@ def test_task_is_announced_until_it_ends_and_leaves_no_item(network: Network) ->
     run_ready_tasks(core)
     network.run_rounds(2)
     assert list_states(network) == []
-    assert list_states(network, finished=True) == ["done"]
-    network.clock.advance(2 * DAY_MS)
-    network.run_rounds(2)
-    assert list_states(network, finished=True) == []
 
 
 def test_cancelled_task_is_withdrawn(network: Network) -> None:
@@ -75,7 +62,7 @@ def test_cancelled_task_is_withdrawn(network: Network) -> None:
     network.run_rounds(2)
     commands.submit_command(network.peers["core"], task, "cancel", "")
     network.run_rounds(2)
-    assert list_states(network, finished=True) == []
+    assert list_states(network) == []
 
 
 def test_remote_task_is_listed_once_and_not_for_its_submitter(network: Network) -> None:
@@ -145,61 +132,6 @@ def test_shared_label_alone_is_no_overlap(network: Network) -> None:
     submit.add_task(network.peers["core"], MIGRATION, options=TaskOptions(labels=("billing",)))
     network.run_rounds(2)
     assert find_overlapping_work(network.peers["scout"], "Translate the billing emails") == []
-
-
-@pytest.fixture
-def scout_and_task_id(tmp_path: Path) -> tuple[PeerCli, str]:
-    """Return scout's command line, and a task that core announced after scout's last tick."""
-    make_network(tmp_path)("tick", "--all")
-    scout = PeerCli(tmp_path, {"PEER_NAME": "scout"})
-    scout("config", "set", "work.sandbox", "off")
-    add_script_engine(scout, "parrot", 'printf "%s" "$1"')
-    with open_local_peer(scout, "core") as core:
-        task = submit.add_task(core, MIGRATION)
-        publish_announcements(core)
-    return scout, task.id[:8]
-
-
-@pytest.mark.integration
-def test_submitter_and_agent_are_told_of_overlap(scout_and_task_id: tuple[PeerCli, str]) -> None:
-    scout, task_id = scout_and_task_id
-    result = scout("do", "--no-repo", "--wait", "Move the billing database to Postgres")
-    assert task_id in result.stderr
-    assert task_id in result.stdout  # The engine returns its prompt.
-    plan = scout.base / "plan.toml"
-    plan.write_text(f'[[task]]\nname = "move"\ntext = "{MIGRATION}"\n')
-    assert task_id in scout("do", "--no-repo", "--wait", "--plan", str(plan)).stderr
-    work = {row["name"]: row["work"] for row in scout("member", "list", "--json").json}
-    assert [entry["text"] for entry in work["core"]] == [MIGRATION]
-
-
-@pytest.mark.integration
-def test_dashboard_adds_an_overlapping_task_only_if_allowed(
-    scout_and_task_id: tuple[PeerCli, str],
-) -> None:
-    scout, task_id = scout_and_task_id
-    dashboard = WebClient(scout, "scout").log_in()
-    assert task_id in dashboard.post("/do", 400, form="1", text=MIGRATION)
-    assert scout("task", "list", "--all", "--json").json == []
-    dashboard.post("/do", form="1", text=MIGRATION, allow_overlap="on")
-    [task] = scout("task", "list", "--all", "--json").json
-    scout("task", "log", "--follow", task["id"])
-
-
-@pytest.mark.integration
-def test_agent_adds_an_overlapping_task_only_by_repeating_its_call(
-    scout_and_task_id: tuple[PeerCli, str],
-) -> None:
-    scout, task_id = scout_and_task_id
-
-    async def add_twice() -> None:
-        async with connect_mcp(scout, "scout") as call:
-            assert task_id in await call("add_task", text=MIGRATION, repo="none")
-            assert scout("task", "list", "--all", "--json").json == []
-            added_id = (await call("add_task", text=MIGRATION, repo="none"))[:8]
-            scout("task", "log", "--follow", added_id)
-
-    run_async(add_twice)
 
 
 @pytest.mark.parametrize(

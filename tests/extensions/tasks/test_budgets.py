@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.tasks.budgets.funding import lacks_allowance
 from peer.extensions.tasks.budgets.limits import (
     find_exhausted_budget,
     list_charter_budgets,
@@ -20,7 +19,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import retry_plan
 from peer.extensions.tasks.transfer import records
-from peer.extensions.tasks.wire.task_messages import Allowance, TaskEvent, TaskState, UsageRecord
+from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskState, UsageRecord
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import canonical, limits
@@ -39,7 +38,6 @@ from tests.support.tasks.network import (
 )
 
 CHARTER_AMOUNT = 6_000
-SHARE = 1_000  # Three peers with two slots each.
 OTHERS = ("librarian", "scout")
 
 any_coordinator = pytest.mark.parametrize("coordinator", ["core", "librarian", "scout"])
@@ -117,7 +115,7 @@ def run_agents(peer: LocalPeer, amount: int | None = None) -> None:
     run_slot(peer, 0, run_agent)
 
 
-def get_unreserved(peer: LocalPeer) -> int:
+def get_remainder(peer: LocalPeer) -> int:
     return min(budget.remaining for budget in list_charter_budgets(peer))
 
 
@@ -135,12 +133,11 @@ def test_cost_counts_once_for_submitter_and_worker_but_not_for_the_coordinator(
     core, librarian, scout = (network.peers[name] for name in ("core", *OTHERS))
     task = send_task(network, budget=2_000)
     assert get_limit(scout, task) == 2_000
-    assert get_unreserved(core) == CHARTER_AMOUNT - 2_000
-    assert get_unreserved(librarian) == CHARTER_AMOUNT
+    assert get_remainder(librarian) == CHARTER_AMOUNT
     run_agents(scout, 4_000)
     exchange(network)
     assert homes.sum_usage(core, homes.get_task(core, task.id)) == (4_000, 4_000)
-    assert [get_unreserved(peer) for peer in (core, scout, librarian)] == [2_000, 2_000, 6_000]
+    assert [get_remainder(peer) for peer in (core, scout, librarian)] == [2_000, 2_000, 6_000]
     assert homes.sum_usage(librarian) == (0, 0)
     assert 0 < get_limit(scout, send_task(network)) <= 2_000
 
@@ -192,63 +189,9 @@ def test_task_waits_while_the_charter_budget_is_exhausted(coordinator: str) -> N
     task = send_task(network, on="librarian")
     assert get_outcome(network, task)[0] == "open"
     assert list_attempts(network.peers["librarian"]) == []
-    assert lacks_allowance(network.peers["core"], task) == (coordinator != "core")
     network.run_rounds(5)
     exchange(network)
     assert run_ready_tasks(network.peers["librarian"]) == ["fix it"]
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize(
-    ("coordinator", "resource"),
-    [("core", "money"), ("core", "tokens"), ("librarian", "money"), ("scout", "tokens")],
-)
-def test_concurrent_tasks_stay_within_the_charter_budget(coordinator: str, resource: str) -> None:
-    """TEAM-45: a remote coordinator does so while the submitter sleeps."""
-    network = make_team(coordinator, resource)
-    core = network.peers["core"]
-    for name in OTHERS * 4:
-        add_task(network, on=name)
-    awake = () if coordinator == "core" else OTHERS
-    exchange(network, *awake)
-    assert sum(len(list_attempts(network.peers[name])) for name in OTHERS) == 5
-    assert get_unreserved(core) == SHARE, "local agents can still run"
-    for _ in range(4):
-        for name in OTHERS:
-            run_agents(network.peers[name], SHARE)
-        exchange(network, *awake)
-    exchange(network)
-    expected = CHARTER_AMOUNT if coordinator == "core" else CHARTER_AMOUNT - SHARE
-    assert homes.sum_usage(core) == (expected, expected)
-
-
-@pytest.mark.integration
-@remote_worker
-@pytest.mark.parametrize("is_reported", [True, False])
-def test_portion_of_a_cancelled_task_is_freed_by_its_report_or_after_a_day(
-    coordinator: str, is_reported: bool
-) -> None:
-    """TEAM-45."""
-    network = make_team(coordinator)
-    core = network.peers["core"]
-    commands.cancel_task(core, send_task(network).id)
-    exchange(network, "core", "librarian")
-    assert get_unreserved(core) == CHARTER_AMOUNT - SHARE
-    if is_reported:
-        exchange(network)
-    else:
-        network.clock.advance(DAY_MS + 1)
-    assert get_unreserved(core) == CHARTER_AMOUNT
-
-
-@pytest.mark.integration
-def test_allowance_of_a_silent_coordinator_is_freed_a_day_after_the_cancellation() -> None:
-    network = make_team("scout")
-    core = network.peers["core"]
-    commands.cancel_task(core, send_task(network).id)
-    assert get_unreserved(core) == SHARE
-    network.clock.advance(DAY_MS + 1)
-    assert get_unreserved(core) == CHARTER_AMOUNT
 
 
 @pytest.mark.integration
@@ -256,8 +199,10 @@ def test_allowance_of_a_silent_coordinator_is_freed_a_day_after_the_cancellation
 def test_task_that_exhausts_its_portion_is_reassigned_with_a_larger_one(coordinator: str) -> None:
     network = make_team(coordinator)
     scout = network.peers["scout"]
-    task = send_task(network)
-    spend(scout, task, SHARE)
+    [task] = submit_plan(network, 'squad = "dev"\non = "scout"\nbudget = 0.004', "")
+    exchange(network)
+    share = get_limit(scout, task)
+    spend(scout, task, share)
     outcomes = iter([AttemptOutcome(error="used up", is_permanent=True)])
 
     def stop_after_one_attempt(peer: LocalPeer, task: Task) -> AttemptOutcome:
@@ -266,51 +211,8 @@ def test_task_that_exhausts_its_portion_is_reassigned_with_a_larger_one(coordina
     for _ in range(2):
         run_slot(scout, 0, stop_after_one_attempt)
         exchange(network)
-    assert get_outcome(network, task) == ("done", str(2 * SHARE))
+    assert get_outcome(network, task) == ("done", str(2 * share))
     assert homes.get_task(network.peers["core"], task.id).failed_attempts == 0
-
-
-@pytest.mark.integration
-@remote_coordinator
-def test_task_fails_when_the_allowance_is_used_up_and_retry_sends_a_new_one(
-    coordinator: str,
-) -> None:
-    """TEAM-45."""
-    network = make_team(coordinator)
-    core, scout = network.peers["core"], network.peers["scout"]
-    task = add_task(network)
-    for _ in range(7):
-        exchange(network, *OTHERS)
-        run_agents(scout)
-    exchange(network)
-    state, reason = get_outcome(network, task)
-    assert state == "failed"
-    assert f"peer task retry {task.id[:8]}" in reason
-    assert homes.sum_usage(core)[1] == CHARTER_AMOUNT - SHARE
-    commands.retry_task(core, task.id)
-    exchange(network)
-    assert 0 < get_limit(scout, task) < SHARE
-    run_agents(scout, 100)
-    exchange(network)
-    assert (get_outcome(network, task)[0], get_unreserved(core)) == ("done", SHARE - 100)
-
-
-@pytest.mark.integration
-def test_later_submissions_top_up_the_allowance_and_other_coordinators_get_their_own() -> None:
-    """TEAM-45."""
-    network = make_team("core")
-    core = network.peers["core"]
-    tasks = [add_task(network, squad="", budget=500) for _ in range(2)]
-    assert get_unreserved(core) == CHARTER_AMOUNT - 1_000
-    tasks += [add_task(network, squad="", on=name) for name in ("scout", "librarian", "scout")]
-    assert get_unreserved(core) == SHARE
-    exchange(network, *OTHERS)
-    assert get_limit(network.peers["librarian"], tasks[3]) == SHARE
-    for name in OTHERS:
-        run_agents(network.peers[name], 500)
-    exchange(network)
-    assert {get_outcome(network, task)[0] for task in tasks} == {"done"}
-    assert get_unreserved(core) == CHARTER_AMOUNT - 2_500
 
 
 @pytest.mark.integration
@@ -324,14 +226,14 @@ def test_charter_of_the_coordinator_limits_only_its_own_agents() -> None:
 
 
 @pytest.mark.integration
-def test_submitter_that_works_on_its_own_task_spends_from_the_allowance() -> None:
+def test_submitter_that_works_on_its_own_task_pays_once() -> None:
     network = make_team("librarian")
     core = network.peers["core"]
     task = send_task(network, on="core", budget=CHARTER_AMOUNT)
     assert get_limit(core, task) == CHARTER_AMOUNT
     run_agents(core, 700)
     exchange(network)
-    assert get_unreserved(core) == CHARTER_AMOUNT - 700
+    assert get_remainder(core) == CHARTER_AMOUNT - 700
 
 
 @pytest.mark.integration
@@ -340,10 +242,10 @@ def test_cost_of_subtasks_reaches_the_submitter(coordinator: str) -> None:
     """TEAM-24."""
     network = make_team(coordinator, work_trusted_squads="dev")
     scout = network.peers["scout"]
-    task = send_task(network)
+    task = send_task(network, budget=1_000)
     subtask = submit.add_task(scout, "help", parent=homes.get_task(scout, task.id))
     spend(scout, subtask, 300)
-    assert get_limit(scout, subtask) == SHARE - 300
+    assert get_limit(scout, subtask) == 700
     commands.cancel_task(scout, subtask.id)
     run_agents(scout, 200)
     exchange(network)
@@ -352,7 +254,7 @@ def test_cost_of_subtasks_reaches_the_submitter(coordinator: str) -> None:
 
 @pytest.mark.integration
 @any_coordinator
-def test_cost_of_a_review_counts_once_and_comes_out_of_the_allowance(coordinator: str) -> None:
+def test_cost_of_a_review_counts_once(coordinator: str) -> None:
     """TEAM-24."""
     network = make_team(coordinator)
     core, librarian, scout = (network.peers[name] for name in ("core", *OTHERS))
@@ -364,7 +266,7 @@ def test_cost_of_a_review_counts_once_and_comes_out_of_the_allowance(coordinator
     run_agents(librarian, 300)
     exchange(network)
     assert [homes.sum_usage(peer)[1] for peer in (core, scout, librarian)] == [800, 500, 300]
-    assert get_unreserved(core) == CHARTER_AMOUNT - 800
+    assert get_remainder(core) == CHARTER_AMOUNT - 800
 
 
 @pytest.mark.integration
@@ -380,6 +282,7 @@ def test_subtask_of_a_task_with_a_budget_is_limited_by_it_on_another_peer() -> N
 @pytest.mark.integration
 @any_coordinator
 def test_tasks_of_a_plan_are_never_promised_more_than_its_budget(coordinator: str) -> None:
+    """TEAM-45."""
     network = make_team(coordinator, "")
     submit_plan(network, 'squad = "dev"\non = "scout"\nbudget = 1', *[""] * 12)
     exchange(network)
@@ -412,7 +315,7 @@ def test_plan_fails_once_its_budget_is_spent_until_a_retry_raises_it(coordinator
     assert 0 < get_limit(scout, second) <= 3_000
     run_agents(scout, 500)
     exchange(network)
-    assert (get_outcome(network, second)[0], get_unreserved(core)) == ("done", 4_500)
+    assert (get_outcome(network, second)[0], get_remainder(core)) == ("done", 4_500)
 
 
 @pytest.mark.integration
@@ -432,10 +335,8 @@ def test_moved_plan_keeps_the_cost_of_its_finished_tasks() -> None:
 @pytest.mark.integration
 @remote_coordinator
 @pytest.mark.parametrize("is_seen", [True, False])
-def test_takeover_frees_the_allowance_and_the_stale_attempt_still_counts(
-    coordinator: str, is_seen: bool
-) -> None:
-    """TEAM-24, TEAM-45: also if the checkpoint lacks the attempt, or the coordinator is dead."""
+def test_attempt_of_an_earlier_term_still_counts(coordinator: str, is_seen: bool) -> None:
+    """TEAM-24, FAILOVER-6: also if the checkpoint lacks the attempt, or the coordinator is dead."""
     network = make_team(coordinator)
     core = network.peers["core"]
     task = add_task(network)
@@ -446,7 +347,7 @@ def test_takeover_frees_the_allowance_and_the_stale_attempt_still_counts(
     for awake in (("core", "scout"), ()):
         exchange(network, *awake)
         assert homes.sum_usage(core)[1] == 300
-        assert get_unreserved(core) == CHARTER_AMOUNT - 300
+        assert get_remainder(core) == CHARTER_AMOUNT - 300
 
 
 @pytest.mark.integration
@@ -466,20 +367,15 @@ def test_huge_reported_costs_leave_usage_totals_encodable(coordinator: str) -> N
 
 
 @pytest.mark.integration
-def test_huge_numbers_from_a_coordinator_or_submitter_overflow_nothing() -> None:
+def test_huge_numbers_from_a_coordinator_overflow_nothing() -> None:
     network = make_team("librarian")
     core, librarian = network.peers["core"], network.peers["librarian"]
     task = send_task(network)
     largest = limits.int_abs_max
-    amounts: dict[str, Any] = {"tokens": largest, "micro_usd": largest}
-    terms = Allowance(opened_at=largest, revision=largest, share_micro_usd=largest, **amounts)
-    event = TaskEvent(task=task.id, term=1, action="sync", allowance=terms)
-    queue_forged_item(core, "librarian", event)
     entries = tuple(
         UsageRecord(
             worker=f"w{index}@lab",
             attempt=index,
-            reserved_micro_usd=largest,
             tokens=largest,
             micro_usd=largest,
         )
@@ -490,22 +386,3 @@ def test_huge_numbers_from_a_coordinator_or_submitter_overflow_nothing() -> None
     queue_forged_item(librarian, "core", TaskState(task=forged, epoch=homes.get_epoch(librarian)))
     exchange(network)
     assert 0 < homes.sum_usage(core)[1] < largest // 100_000
-    assert get_outcome(network, send_task(network))[0] == "running"
-
-
-@pytest.mark.integration
-def test_only_its_submitter_can_change_an_allowance_and_outsiders_report_no_usage() -> None:
-    network = make_team("core")
-    core, librarian, scout = (network.peers[name] for name in ("core", *OTHERS))
-    task = send_task(network, squad="", review=True)
-    terms = Allowance(opened_at=1, revision=limits.int_abs_max, micro_usd=1)
-    entries = (UsageRecord(worker=scout.address, attempt=1, micro_usd=900),)
-    queue_forged_item(
-        librarian, "scout", TaskEvent(task=task.id, term=1, action="sync", allowance=terms)
-    )
-    queue_forged_item(
-        librarian, "core", TaskEvent(task=task.id, term=0, action="usage", usage=entries)
-    )
-    exchange(network)
-    assert homes.sum_usage(core) == (0, 0)
-    assert get_limit(scout, send_task(network, squad="")) == SHARE

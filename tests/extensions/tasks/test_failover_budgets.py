@@ -12,14 +12,11 @@ from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.replication import takeover
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.worker.agent_run import check_budget
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
-from soma_protocol.governance.documents import Budget
 from tests.support.homes import tasks as homes
-from tests.support.network import DAY_MS
 from tests.support.tasks.network import submit_plan_file
 from tests.support.tasks.squad import STANDBYS, WORKERS, Squad
 
@@ -27,18 +24,15 @@ TOTAL = 8_000_000
 SQUAD = 'squad = "dev"'
 
 pytestmark = pytest.mark.integration  # Loading a plan runs git.
-any_budget = pytest.mark.parametrize("kind", ["task", "plan", "charter"])
+any_budget = pytest.mark.parametrize("kind", ["task", "plan"])
 
 
 class Night(Squad):
     """Work with one kind of budget, whose agents spend all that they may and never finish."""
 
     def __init__(self, kind: str, folder: Path, targets: Sequence[str] = (SQUAD,)) -> None:
-        charter = Budget(resource="money", amount=TOTAL, window_ms=DAY_MS)
-        super().__init__((charter,) if kind == "charter" else ())
+        super().__init__()
         self.cost = 0
-        # One share of the charter's budget stays for local agents.
-        self.limit = TOTAL * 7 // 8 if kind == "charter" else TOTAL
         if kind == "plan":
             path = folder / "plan.toml"
             entries = (
@@ -95,7 +89,7 @@ class Night(Squad):
 def test_healthy_night_spends_exactly_the_budget(tmp_path: Path, kind: str) -> None:
     night = Night(kind, tmp_path)
     night.spend(*WORKERS)
-    assert (night.cost, night.get(night.task, "scout").state) == (night.limit, "failed")
+    assert (night.cost, night.get(night.task, "scout").state) == (TOTAL, "failed")
 
 
 @any_budget
@@ -117,7 +111,7 @@ def test_standby_counts_inherited_usage_once(tmp_path: Path, kind: str) -> None:
     night.end_attempts(AttemptOutcome(error="crashed"), *WORKERS)
     night.tick(*STANDBYS, minutes=10)
     night.spend(*STANDBYS)
-    assert night.cost == night.limit
+    assert night.cost == TOTAL
 
 
 @any_budget
@@ -132,30 +126,7 @@ def test_first_coordinator_counts_all_usage_once_in_a_later_term(tmp_path: Path,
     task = night.get(night.task, "scout")
     assert (task.is_coordinated_here, task.has_failed_over) == (True, True)
     night.spend("scout")
-    assert night.cost == night.limit
-
-
-def test_standby_counts_a_finished_task_against_the_allowance(tmp_path: Path) -> None:
-    """FAILOVER-5: the finished task does not move."""
-    night = Night("charter", tmp_path)
-    night.end_attempts(AttemptOutcome(result="done"), *WORKERS)
-    night.task = night.submit("sweep")
-    night.tick(*WORKERS, minutes=2)
-    night.tick(*STANDBYS, minutes=10)
-    night.spend(*STANDBYS)
-    assert night.cost == night.limit
-
-
-def test_standby_does_not_count_the_usage_of_an_earlier_allowance(tmp_path: Path) -> None:
-    """FAILOVER-5."""
-    night = Night("charter", tmp_path)
-    night.end_attempts(AttemptOutcome(question="Which colour?"), *WORKERS)
-    night.tick("core")
-    commands.submit_command(night["core"], night.get(night.task), "answer", "Red.")
-    night.tick("core", *WORKERS, minutes=2)
-    night.tick(*STANDBYS, minutes=10)
-    night.spend(*STANDBYS)
-    assert night.cost == night.limit
+    assert night.cost == TOTAL
 
 
 @any_budget
@@ -168,20 +139,17 @@ def test_portion_of_a_dead_worker_is_not_held_back(
     lost = {night.spend_unreported(), "scout" if is_coordinator_lost else ""}
     unreported = night.cost
     night.spend("core", *(name for name in WORKERS if name not in lost))
-    assert night.cost == unreported + night.limit
+    assert night.cost == unreported + TOTAL
 
 
-@pytest.mark.parametrize("kind", ["plan", "charter"])
-def test_late_usage_reaches_the_standby_while_the_submitter_sleeps(
-    tmp_path: Path, kind: str
-) -> None:
+def test_late_usage_reaches_the_standby_while_the_submitter_sleeps(tmp_path: Path) -> None:
     """FAILOVER-6."""
-    night = Night(kind, tmp_path)
+    night = Night("plan", tmp_path)
     night.end_attempts(AttemptOutcome(error="crashed"), "first")  # Only scout gets the report.
     night.tick("core", "second", minutes=12)
-    night.tick("scout", "second", minutes=3)
+    night.tick("first", "second", minutes=3)
     night.spend("second", "scout")
-    assert night.cost == night.limit
+    assert night.cost == TOTAL
 
 
 @any_budget
@@ -197,12 +165,12 @@ def test_submitter_takes_over_a_task_with_a_budget(tmp_path: Path, kind: str) ->
 def test_move_from_a_live_coordinator_keeps_the_whole_budget(
     tmp_path: Path, kind: str, destination: str
 ) -> None:
-    """FAILOVER-6: one share of the charter's budget stays for local agents."""
+    """FAILOVER-6."""
     night = Night(kind, tmp_path)
     night.spend_unreported()
     takeover.move_tasks(night["core"], "scout", destination)
     night.spend("core", *WORKERS)
-    assert TOTAL * (7 / 8 if kind == "charter" else 1) <= night.cost <= TOTAL
+    assert night.cost == TOTAL
 
 
 def test_move_from_one_worker_does_not_duplicate_a_plans_budget(tmp_path: Path) -> None:

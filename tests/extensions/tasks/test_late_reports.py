@@ -50,7 +50,7 @@ class Scene:
         options = TaskOptions(squad="dev", review=True, on_submitter=worker == "core")
         self.task = submit.add_task(self.peers["core"], "paint", options=options)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(assign, "_choose_worker", lambda *_: (worker, ""))
+            patch.setattr(assign, "select_assignee", lambda *_: worker)
             self.tick("scout", rounds=2)
         self.tick(worker)
         self.worker = self.peers[worker]
@@ -130,7 +130,7 @@ def test_attempt_survives_a_move(destination: str, is_running: bool, is_stale: b
 
 @pytest.mark.integration
 @pytest.mark.parametrize("first", SURVIVORS[1:])
-@pytest.mark.parametrize("rounds", [0, 1, 3])
+@pytest.mark.parametrize("rounds", [0, 3])
 def test_attempt_survives_two_terms(first: str, rounds: int) -> None:
     scene = Scene()
     scene.move("scout", first)

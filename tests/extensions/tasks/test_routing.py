@@ -102,8 +102,6 @@ def test_task_goes_to_the_member_that_did_not_give_up() -> None:
     assert experts == [("scout", 1, 0), ("librarian", 0, 1)]
     second = dispatch_task(network, "add a column", squad="dev", labels=("sql",))
     assert list_attempts(core, second) == [("scout", None)]
-    worker = network.peers["scout"]
-    assert homes.get_choices(worker, homes.get_task(worker, second.id))
 
 
 @pytest.mark.integration
@@ -181,4 +179,4 @@ def test_single_result_does_not_put_the_coordinator_ahead_of_an_untried_member(
         finished = submit.add_task(core, f"tune index {number}", options=options)
         homes.record_result(core, finished, core.address, "done")
     task = submit.add_task(core, "tune the next index", options=options)
-    assert choose_member(core, task, {"core": 1, "scout": 1}).name == worker
+    assert choose_member(core, task, {"core": 1, "scout": 1}) == worker

@@ -1,4 +1,4 @@
-"""Follow another machine's task in a terminal and a browser, with a real daemon and worker."""
+"""Follow another machine's task in a terminal, with a real daemon and worker."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 
 from tests.journeys.team import Account
-from tests.support.browser import NEEDS_BROWSER, open_dashboard
 from tests.support.polling import WAIT_TIMEOUT_S, wait_until
 from tests.support.repositories import run_git
 
@@ -70,16 +69,3 @@ def test_terminal_prints_each_line_once_while_the_task_runs(
     for text in (screen.read_text(), laptop("task", "log", task_id).stdout):
         steps = [line.split()[0] for line in text.splitlines() if line.endswith(" copper")]
         assert steps == ["first", "second", "third"]
-
-
-@NEEDS_BROWSER
-@pytest.mark.integration
-@pytest.mark.parametrize("backend", ["folder"])
-def test_open_page_shows_new_output(running: tuple[Account, str], tmp_path: Path) -> None:
-    laptop, task_id = running
-    with open_dashboard(laptop, "kay") as browser:
-        browser.visit(f"/tasks/{task_id}")
-        browser.wait_until(lambda: "first copper" in browser.read("#output"))
-        (tmp_path / "first").touch()
-        browser.wait_until(lambda: "second copper" in browser.read("#output"))
-        browser.check_layout("live-output")

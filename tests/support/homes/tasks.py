@@ -285,11 +285,6 @@ def delete_tasks(owner: HomeOwner, tasks: Iterable[Task]) -> None:
         home[TaskStore].delete(tasks)
 
 
-def get_choices(owner: HomeOwner, task: Task) -> dict[int, str]:
-    """Return the reasons for the choice of a task's workers, by attempt."""
-    return _get_home(owner)[TaskStore].get_choices(task)
-
-
 def list_recorded_outcomes(owner: HomeOwner, task: Task) -> list[Outcome]:
     """Return the outcomes of a task that count for or against its workers."""
     sql = "SELECT outcome FROM task_result WHERE task_id = ? ORDER BY row_id"

@@ -7,14 +7,12 @@ from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.wire.task_messages import ChangeStat, CheckSummary
 from peer.extensions.tasks.wire.task_records import TaskCode
 from peer.kernel.base.local_peer import LocalPeer
-from soma_protocol.records import replace
 from tests.support.homes import tasks as homes
 from tests.support.tasks.network import start_task
 
 CHANGED_TEST = "tests/test_price.py"
 _CHECKS = {
     "checked": CheckSummary(),
-    "recovered": CheckSummary(),
     "builds_only": CheckSummary(coverage="builds_only"),
     "flaky": CheckSummary(is_flaky=True),
     "tests_changed": CheckSummary(base_status=1, check_inputs=(CHANGED_TEST,)),
@@ -32,7 +30,6 @@ def add_result(
         stat = ChangeStat(files=1, insertions=7, deletions=3)
         metadata = ResultMetadata(changed=(path,), stat=stat, check=_CHECKS.get(evidence))
     task = start_task(peer, text)
-    origin = replace(task.origin, is_recovered=evidence == "recovered")
     return homes.update_task(
         peer,
         task,
@@ -40,5 +37,4 @@ def add_result(
         result="All is well.",
         code=code,
         result_metadata=metadata,
-        origin=origin,
     )

@@ -22,7 +22,7 @@ from peer.extensions.tasks.wire.task_messages import CheckSummary
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.records import project, replace
 
-_PASSES = ("checked", "recovered", "builds_only")
+_PASSES = ("checked", "builds_only")
 
 
 def revise_evidence(

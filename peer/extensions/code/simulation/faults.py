@@ -13,7 +13,6 @@ from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
 from soma_protocol import DAY_MS
-from soma_protocol.governance.documents import Budget
 from soma_protocol.messages import Body
 from soma_protocol.records import replace
 
@@ -22,7 +21,7 @@ DOWN_ROUNDS = 6  # Two leases.
 
 @register_fault("tight-budget")
 def inject_tight_budget(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Limit the cost of each task or plan, or of all tasks in the charter, until the quiet phase.
+    """Limit the cost of each task or plan, until the quiet phase.
 
     Args:
         world: The simulated network.
@@ -39,13 +38,8 @@ def inject_tight_budget(world: World, instance: Instance, rng: SeededRng) -> str
     if world.make_rng("task budget").roll_permille(333):
         ledger.task_budget = dollars * 200_000
         return f"each task may cost ${dollars / 5}"
-    budget = Budget(resource="money", amount=dollars * 1_000_000, window_ms=30 * DAY_MS)
-    if rng.roll_permille(500) or not world.steward.amend_charter(budgets=(budget,)):
-        ledger.plan_budget = budget.amount
-        return f"each plan may cost ${dollars}"
-    ledger.charter_budget = budget.amount
-    world.schedule_recovery(budget.window_ms, lambda: world.steward.amend_charter(budgets=()))
-    return f"the charter allows ${dollars}"
+    ledger.plan_budget = dollars * 1_000_000
+    return f"each plan may cost ${dollars}"
 
 
 @register_fault("server-down")

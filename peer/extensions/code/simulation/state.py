@@ -59,7 +59,6 @@ class TaskLedger:
         costs: The real spending by task ID, term and attempt, in millionths of a dollar.
         plan_budget: The budget that the user gives each plan, in the same unit, or 0 for none.
         task_budget: The same for each task.
-        charter_budget: The same for all of the user's tasks together.
     """
 
     predecessors: dict[str, tuple[str, ...]] = field(default_factory=dict)
@@ -68,9 +67,8 @@ class TaskLedger:
     costs: Counter[tuple[str, int, int]] = field(default_factory=Counter)
     plan_budget: int = 0
     task_budget: int = 0
-    charter_budget: int = 0
 
     @property
     def budget(self) -> int:
         """The amount of the one budget that is set, or 0."""
-        return self.task_budget or self.plan_budget or self.charter_budget
+        return self.task_budget or self.plan_budget

@@ -7,7 +7,6 @@ from contextlib import closing
 
 import click
 
-from peer.extensions.tasks.dispatch.idle_workers import wait_for_reuse
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
@@ -20,13 +19,11 @@ from peer.interfaces.formatting import output
 from peer.kernel.base.departure import begin_process_departure
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import format_count
-from peer.kernel.storage.paths import Identity, read_identity
 from peer.service.environment import use_user_environment
 
 
 @click.command(cls=PeerCommand, callers=("agent",), examples=["peer work", "peer work --as core"])
-@click.option("--idle-marker", default="", hidden=True)
-def command(invocation: Invocation, idle_marker: str) -> None:
+def command(invocation: Invocation) -> None:
     """Run pending tasks until none is left.
 
     You rarely need this command: `peer do` and every tick start a worker automatically.
@@ -37,19 +34,12 @@ def command(invocation: Invocation, idle_marker: str) -> None:
     click.get_current_context().call_on_close(
         lambda: signal.signal(signal.SIGTERM, previous_handler)
     )
-    task_count = _run_tasks(folder, identity)
-    while idle_marker and wait_for_reuse(folder, idle_marker):
-        task_count += _run_tasks(folder, read_identity(folder))
+    peer = open_peer(folder, identity)
+    with closing(peer.home), log_crash(peer, "worker"), use_user_environment(peer, None):
+        task_count = run_worker(peer, _make_account_runner)
     output.print_result(
         invocation, {"done": task_count}, lambda: [f"ran {format_count(task_count, 'task')}"]
     )
-
-
-def _run_tasks(folder: str, identity: Identity) -> int:
-    """Open the peer with its current settings and keys, and run tasks until none is left."""
-    peer = open_peer(folder, identity)
-    with closing(peer.home), log_crash(peer, "worker"), use_user_environment(peer, None):
-        return run_worker(peer, _make_account_runner)
 
 
 def _make_account_runner(slot: int) -> TaskRunner:

@@ -23,10 +23,8 @@ from peer.extensions.tasks.wire.heartbeat import AnnouncedTask
 from peer.kernel.base.local_peer import LocalPeer
 from peer.knowledge.insights.team_work import extract_title
 from peer.trust.governance.authorization import get_authorization
-from soma_protocol import DAY_MS, limits
+from soma_protocol import limits
 from soma_protocol.relay import cluster_of
-
-FINISHED_WINDOW_MS = DAY_MS  # A completed task is listed as `done` for this long.
 
 
 def digest_repository(identifier: str | None) -> str | None:
@@ -63,8 +61,8 @@ def _is_announceable(peer: LocalPeer, task: Task) -> bool:
 
 
 def record_announcements(peer: LocalPeer) -> None:
-    """Select the tasks for the next heartbeat: running ones first, then queued, then completed."""
-    recent = peer.home[TaskStore].list_announceable(peer.clock.wall_ms() - FINISHED_WINDOW_MS)
+    """Select the tasks for the next heartbeat: running ones first, then queued."""
+    recent = peer.home[TaskStore].list_announceable()
     selected = [task for task in recent if _is_announceable(peer, task)]
     if selected and not (get_authorization(peer).may_act and announced_tasks.is_announcing(peer)):
         selected = []
@@ -73,7 +71,7 @@ def record_announcements(peer: LocalPeer) -> None:
         AnnouncedTask(
             id=task.id,
             title=extract_title(task.text, detector.mask),
-            state=_summarize_state(task),
+            state="queued" if task.state in ("submitted", "waiting", "open") else "running",
             labels=tuple(label for label in task.options.labels if not detector.find(label)),
             repository=_digest_task_repository(peer, task),
             submitter=task.submitter or None,
@@ -81,9 +79,3 @@ def record_announcements(peer: LocalPeer) -> None:
         for task in selected[: limits.announced_tasks_max]
     ]
     announced_tasks.store_own_tasks(peer, announcements)
-
-
-def _summarize_state(task: Task) -> str:
-    if task.state == "done":
-        return "done"
-    return "queued" if task.state in ("submitted", "waiting", "open") else "running"

@@ -13,15 +13,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from peer.extensions.engines.selection.status import list_engine_programs
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.budgets.limits import (
-    compute_portion,
     find_exhausted_budget,
+    is_charter_exhausted,
     is_fully_reserved,
-    list_charter_budgets,
+    reserve_portion,
 )
-from peer.extensions.tasks.budgets.portions import reserve_portion, set_local_portion
 from peer.extensions.tasks.dispatch import assignee, engine_offers, late_reports
 from peer.extensions.tasks.dispatch.capacity import get_local_capacity
 from peer.extensions.tasks.dispatch.eligibility import can_assign_to, is_eligible_worker, is_halted
@@ -83,9 +81,10 @@ _CONTINUED_OUTCOMES = ("question", "conflict", "check_failed", "rejected", "land
 def select_coordinator(peer: LocalPeer, options: TaskOptions) -> str:
     """Return the full address of the peer that should own a new task, or "" for the local peer.
 
-    That is the squad's coordinator, or else the peer of `--on`. A recurring task stays here.
+    That is the squad's coordinator, or else the peer of `--on`. A recurring task stays here, and so
+    does a task that has to wait for this peer's budget in the charter.
     """
-    if options.every:
+    if options.every or is_charter_exhausted(peer):
         return ""
     if options.squad:
         address = find_acting_coordinator(peer, options.squad)
@@ -93,7 +92,6 @@ def select_coordinator(peer: LocalPeer, options: TaskOptions) -> str:
         address = peer.full_address(options.on) if options.on else ""
     is_usable = address not in ("", peer.address) and accepts_tasks(peer, address)
     is_usable = is_usable and not is_pool_worker(address)
-    is_usable = is_usable and engine_offers.can_coordinate(peer, address, options)
     return address if is_usable and can_assign_to(peer, address) else ""
 
 
@@ -162,23 +160,13 @@ def _check_candidates(peer: LocalPeer, candidates: Sequence[str]) -> None:
     for name in candidates:
         if peer.full_address(name) != peer.address:
             decision = evaluate_policy(
-                peer, TaskSubmission.kind, _resolve_worker(peer, name), by_user=by_user
+                peer,
+                TaskSubmission.kind,
+                resolve_recipient(peer, get_authorization(peer), name),
+                by_user=by_user,
             )
             if decision.verdict in ("approve", "forbidden"):
                 raise HumanNeededError(f"{decision.rule}; only a steward can change that")
-
-
-def _resolve_worker(peer: LocalPeer, name: str) -> str:
-    """Return a peer's full address, or raise NotFoundError, which explains a confused option."""
-    try:
-        return resolve_recipient(peer, get_authorization(peer), name)
-    except NotFoundError as error:
-        if name not in list_engine_programs(peer):
-            raise
-        raise NotFoundError(
-            f"no peer named {name}; --on selects a peer, so to use that program, pass --engine "
-            f"{name}"
-        ) from error
 
 
 def dispatch_pending(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
@@ -206,11 +194,9 @@ def dispatch_pending(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
         # Choose again under the write lock, because other processes fill the same slots.
         with peer.home.transaction():
             task = peer.home[TaskStore].get_by_row_id(pending.row_id)
-            chosen = _choose_worker(peer, task) if task == pending else None
-            if chosen is None:
+            name = select_assignee(peer, task) if task == pending else None
+            if name is None:
                 continue
-            name, choice = chosen
-            peer.home[TaskStore].set_choice(task, task.attempt + 1, choice)
             if name == peer.name:
                 _assign_locally(peer, task)
             else:
@@ -314,21 +300,14 @@ def select_assignee(peer: LocalPeer, task: Task) -> str | None:
         The peer's short name, or None if the task has to wait. The name is the local peer's if a
         budget is permanently exhausted, so that the task fails locally and the user is told why.
     """
-    chosen = _choose_worker(peer, task)
-    return None if chosen is None else chosen[0]
-
-
-def _choose_worker(peer: LocalPeer, task: Task) -> tuple[str, str] | None:
-    """Return the result of `select_assignee` and the reason for it, which may be empty."""
     if late_reports.has_pending_report(peer, task):
         return None
     if uses_agent(peer, task.method) and (budget := find_exhausted_budget(peer, task)):
-        return None if budget.refills else (peer.name, "")
+        return None if budget.refills else peer.name
     if uses_agent(peer, task.method) and is_fully_reserved(peer, task):
         return None
     if task.options.on:
-        name = _select_pinned_worker(peer, task)
-        return None if name is None else (name, "")
+        return _select_pinned_worker(peer, task)
     if not (free_slots := _find_available_members(peer, task)):
         return None
     from peer.extensions.tasks.dispatch.routing import (
@@ -448,8 +427,8 @@ def _count_free_slots(
     if not _supports_method(capacity, task.method) or not accepts_labels(capacity.labels, labels):
         return None
     if name == peer.name:
-        charter = list_charter_budgets(peer) if uses_agent(peer, task.method) else ()
-        return capacity.free_slots if all(budget.remaining > 0 for budget in charter) else 0
+        is_exhausted = uses_agent(peer, task.method) and is_charter_exhausted(peer)
+        return 0 if is_exhausted else capacity.free_slots
     if neighbour is not None and neighbour.is_work_unknown:
         return 0
     held_ids = [lease_id.partition(":")[0] for lease_id in capacity.leases]
@@ -458,13 +437,11 @@ def _count_free_slots(
 
 
 def _assign_locally(peer: LocalPeer, task: Task) -> None:
-    """Pass an open task to the local workers, with a portion if another peer pays for it."""
-    if task.is_foreign and uses_agent(peer, task.method):
-        # Without a portion, the worker finds the exhausted budget and fails the task.
-        is_exhausted = find_exhausted_budget(peer, task) is not None
-        portion = (0, 0) if is_exhausted else compute_portion(peer, task)
-        set_local_portion(peer, task, portion)
+    """Pass an open task to the local workers, with its portion of the budgets."""
     peer.home[TaskStore].set_assignee(task)
+    # Without a portion, the worker finds the exhausted budget and fails the task.
+    if uses_agent(peer, task.method) and not find_exhausted_budget(peer, task):
+        reserve_portion(peer, task)
 
 
 def assign_task(peer: LocalPeer, task: Task, worker: str) -> bool:
@@ -489,8 +466,7 @@ def assign_task(peer: LocalPeer, task: Task, worker: str) -> bool:
     if needs_access and not updates.is_routine_start(peer, task, worker):
         store.update(task.row_id, reason_code="start_unconfirmed")
     if uses_agent(peer, task.method):
-        portion = compute_portion(peer, task)
-        reserve_portion(peer, task, worker, task.attempt, portion)
+        reserve_portion(peer, task)
     run_id = store.start_run(task, worker, "", leases.find_epoch(peer, worker), now_ms)
     if is_pool_worker(worker):
         peer.home[SpendingStore].mark_pool_run(run_id)

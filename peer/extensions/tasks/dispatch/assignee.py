@@ -7,7 +7,7 @@ the replica then waits for the coordinator's next record.
 
 from __future__ import annotations
 
-from peer.extensions.tasks.budgets.portions import has_local_portion, set_local_portion
+from peer.extensions.tasks.budgets.limits import set_portion
 from peer.extensions.tasks.dispatch.capacity import get_local_capacity
 from peer.extensions.tasks.lifecycle import faults, kept_work, transitions
 from peer.extensions.tasks.lifecycle.leases import MIN_OFFLINE_WORK_MS, is_lost_epoch
@@ -122,7 +122,7 @@ def _apply_terms(peer: LocalPeer, task: Task, assignment: Assignment) -> None:
         ),
         context_files=assignment.context_files,
     )
-    set_local_portion(peer, task, (assignment.tokens, assignment.micro_usd))
+    set_portion(peer, task, assignment.micro_usd)
 
 
 def send_decline(peer: LocalPeer, coordinator: str, record: TaskRecord, text: str) -> None:
@@ -147,14 +147,8 @@ def stop_assignment(peer: LocalPeer, task: Task, reason: str) -> None:
 
 
 def report_stopped_attempt(peer: LocalPeer, task: Task) -> None:
-    """Report the usage of a local attempt that its coordinator has ended, in a transaction.
-
-    This frees the rest of the attempt's portion of the budgets.
-    """
-    has_portion = has_local_portion(peer, task)
-    if holds_attempt(peer, task) and (
-        has_portion or any(peer.home[TaskStore].sum_local_usage(task))
-    ):
+    """Report the usage of a local attempt that its coordinator has ended, in a transaction."""
+    if holds_attempt(peer, task) and any(peer.home[TaskStore].sum_local_usage(task)):
         report_to_coordinator(peer, task, "decline")
 
 

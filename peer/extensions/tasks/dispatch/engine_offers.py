@@ -1,8 +1,4 @@
-"""Match the engine and model that a remote task names with those that peers advertise.
-
-A peer with an older task protocol would ignore both names, so it never gets such a task, either as
-its worker or as its coordinator. A member whose heartbeat is unknown may only coordinate it.
-"""
+"""Match the engine and model that a remote task names with those that peers advertise."""
 
 from __future__ import annotations
 
@@ -34,18 +30,6 @@ def list_peer_engines(peer: LocalPeer, name: str, *, is_own_task: bool = False) 
         return ranking.list_offered_engines(peer, is_own_task=is_own_task)
     capacity = get_advertised_capacity(peer.home.neighbours.all().get(name))
     return list(capacity.engines or ()) if capacity.version >= WORK_VERSION else None
-
-
-def can_coordinate(peer: LocalPeer, address: str, options: TaskOptions) -> bool:
-    """Return whether a peer would keep a task's engine and model as its coordinator.
-
-    A member that has just been admitted has no heartbeat yet, and is assumed to do so.
-    """
-    if not (options.engine or options.model):
-        return True
-    name = peer.short_name(address)
-    is_new = "@" not in name and name not in peer.home.neighbours.all()
-    return is_new or list_peer_engines(peer, name) is not None
 
 
 def offers_engine(peer: LocalPeer, name: str, options: TaskOptions, submitter: str) -> bool:

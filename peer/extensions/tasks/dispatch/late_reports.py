@@ -15,8 +15,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 
-from peer.extensions.tasks.budgets.limits import compute_portion
-from peer.extensions.tasks.budgets.portions import reserve_portion
+from peer.extensions.tasks.budgets.limits import reserve_portion
 from peer.extensions.tasks.dispatch.eligibility import is_eligible_worker
 from peer.extensions.tasks.git import bundles
 from peer.extensions.tasks.git.saved_work import detach_saved_work
@@ -37,11 +36,11 @@ from peer.extensions.tasks.state_keys import (
     LATE_REPORT,
     UNREPORTED_WORK,
 )
-from peer.extensions.tasks.storage.allowances import AllowanceStore, Amounts, Reservation
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import (
     LOCAL_PEER,
     LOCAL_WORKERS,
+    NO_METADATA,
     ResultMetadata,
     Task,
     TaskAttempt,
@@ -65,7 +64,6 @@ from peer.extensions.tasks.wire.task_messages import (
     MAX_RECORD_ATTEMPTS,
     Assigner,
     TaskEvent,
-    UsageRecord,
 )
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.item_kinds import load_stored_item
@@ -87,13 +85,12 @@ _MAX_REPORTS = 1_000  # Per worker.
 _UNDECIDED_STATES = ("waiting", "open", "running")
 
 
-def continue_attempt(peer: LocalPeer, before: Task, limit: Amounts) -> None:
+def continue_attempt(peer: LocalPeer, before: Task) -> None:
     """Leave a task whose term has just begun here with the worker that has it, in a transaction.
 
     Args:
         peer: The local peer.
         before: The result of `kept_work.prepare_for_term`.
-        limit: The limit that a local attempt had before the term began.
     """
     store = peer.home[TaskStore]
     task = store.get_by_row_id(before.row_id)
@@ -102,7 +99,7 @@ def continue_attempt(peer: LocalPeer, before: Task, limit: Amounts) -> None:
     store.update(task.row_id, origin=replace(task.origin, first_attempt=task.attempt + 1))
     task = store.get_by_row_id(task.row_id)
     if before.carried_term and _may_continue(peer, task, peer.address, before.attempt):
-        _continue_local_attempt(peer, task, before, limit)
+        _continue_local_attempt(peer, task, before)
         return
     for number, worker in sorted(_iter_running_attempts(peer, task), reverse=True):
         if _may_continue(peer, task, worker, number):
@@ -140,7 +137,13 @@ def _is_latest_attempt(peer: LocalPeer, task: Task, worker: str, number: int) ->
 
 
 def _may_report(peer: LocalPeer, task: Task, worker: str) -> bool:
-    return is_eligible_worker(peer, task, worker) and usage.may_report_work(peer, task, worker)
+    """Return whether to believe that the peer with this full address has worked on a task.
+
+    A stale record may lack an attempt, so a permanent member is believed. Any holder of a token can
+    become a pool worker, which therefore needs a recorded attempt (POOL-52).
+    """
+    is_recorded = any(each.worker == worker for each in peer.home[TaskStore].list_attempts(task))
+    return is_eligible_worker(peer, task, worker) and (is_recorded or not is_pool_worker(worker))
 
 
 def _claim_attempt(peer: LocalPeer, task: Task, worker: str, number: int) -> Task:
@@ -165,10 +168,10 @@ def _claim_attempt(peer: LocalPeer, task: Task, worker: str, number: int) -> Tas
 def _continue_remote_attempt(peer: LocalPeer, task: Task, worker: str, number: int) -> None:
     peer.home[TaskStore].update(task.row_id, origin=replace(task.origin, first_attempt=number + 1))
     task = _claim_attempt(peer, task, worker, number)
-    reserve_portion(peer, task, worker, number, compute_portion(peer, task))
+    reserve_portion(peer, task)
 
 
-def _continue_local_attempt(peer: LocalPeer, task: Task, before: Task, limit: Amounts) -> None:
+def _continue_local_attempt(peer: LocalPeer, task: Task, before: Task) -> None:
     """Give a task back the columns of the attempt that is still running here."""
     work = kept_work.load_kept_work(peer, before)
     if work is None or not _is_genuine(peer, task, work.assigner):
@@ -183,10 +186,8 @@ def _continue_local_attempt(peer: LocalPeer, task: Task, before: Task, limit: Am
         result=before.result,
         result_metadata=before.result_metadata,
         question=before.question,
+        cost_limit=before.cost_limit,
     )
-    if any(limit):
-        reservation = Reservation(task.row_id, 0, 0, LOCAL_PEER, peer.clock.wall_ms(), *limit, None)
-        peer.home[AllowanceStore].reserve(reservation)
 
 
 def _is_genuine(peer: LocalPeer, task: Task, assigner: Assigner) -> bool:
@@ -228,7 +229,7 @@ def store_report(peer: LocalPeer, item: Item, report: TaskEvent) -> str | None:
         peer.short_name(worker) in list_squad_workers(peer, squad)
         for squad in list_own_squads(peer)
     )
-    is_valid = report.action in ("start", "result") or (
+    is_valid = report.action in ("start", "result", "usage") or (
         report.action == "question" and report.text.strip()
     )
     if not (is_expected and is_valid) or count >= _MAX_REPORTS:
@@ -309,9 +310,10 @@ def exchange_reports(peer: LocalPeer, *, may_pack: bool) -> list[str]:
 
 
 def _report_work(peer: LocalPeer, task: Task) -> bool:
-    """Give a task's coordinator the kept work, and return whether a message was queued."""
+    """Give a task's coordinator the kept work or its cost; return whether a message was queued."""
     work = kept_work.load_kept_work(peer, task)
-    report = None
+    report = updates.build_report(peer, task, "usage", "", NO_METADATA)
+    report = replace(report, assigner=Assigner(peer.address, task.term), engine=None)
     files: tuple[Attachment, ...] = ()
     if work is not None and (task.revision < 0 or task.state in _UNDECIDED_STATES):
         attempt = task._replace(
@@ -336,7 +338,7 @@ def _report_work(peer: LocalPeer, task: Task) -> bool:
         if not (is_unchanged and peer.home.state.get(UNREPORTED_WORK[task.id])):
             return False
         peer.home.state.delete(UNREPORTED_WORK[task.id])
-        if report is None or task.is_coordinated_here:
+        if task.is_coordinated_here:
             return False
         updates.send_update(peer, task.coordinator, report, files=files)
     return True
@@ -363,7 +365,7 @@ def _receive_report(peer: LocalPeer, task: Task, item: Item) -> None:
     """Apply another worker's report, charge its cost, and send that worker the task's record."""
     report, worker = item.body, item.head.author
     assert isinstance(report, TaskEvent)
-    if report.action != "start":
+    if report.action in ("result", "question"):
         metadata = extract_metadata(peer, task, item, report)
         _apply_result(peer, task, report, metadata, partial(_read_bundle, peer, item), item)
     with peer.home.transaction():
@@ -387,17 +389,8 @@ def _receive_report(peer: LocalPeer, task: Task, item: Item) -> None:
         elif task.term > 1:  # The record stops an attempt that is not wanted.
             peer.home[TaskSyncStore].subscribe(task.row_id, worker)
         if task.term > 1 or is_known:
-            total = UsageRecord(
-                worker=worker,
-                attempt=task.attempt,
-                tokens=report.tokens,
-                micro_usd=report.micro_usd,
-            )
-            usage.charge_late_entry(peer, task, total)
-            usage.record_engine(peer, task, worker, report)
+            usage.charge_worker(peer, task, worker, report)
             receive_incidents(peer, task, worker, report.incidents)
-        if report.action != "start":
-            usage.release_portions(peer, task, worker, task.term, report.attempt)
 
 
 def _apply_result(

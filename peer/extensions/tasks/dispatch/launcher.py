@@ -1,7 +1,7 @@
 """Start a worker as a detached process that outlives its parent.
 
 This is attempted whenever a task is added and at the end of every tick, but only if there is work.
-A worker that finds no free slot or no task exits, unless its daemon reuses it (`idle_workers`).
+A worker that finds no free slot or no task exits.
 
 Workers also keep the machine from sleeping on idle. While all tasks are on other peers or delayed,
 one stays alive only for that, because a sleeping machine would not assign, check or retry anything.
@@ -14,7 +14,6 @@ import subprocess
 from contextlib import suppress
 
 from peer.extensions.engines.settings import WORK
-from peer.extensions.tasks.dispatch.idle_workers import remove_marker
 from peer.extensions.tasks.dispatch.shell_logins import is_login_needed
 from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle import faults
@@ -52,8 +51,8 @@ from soma_protocol.errors import HomeError
 
 MAX_IDLE_WAIT_MS = HOUR_MS  # A later tick starts a worker for tasks that are due after this.
 _WORKER_REQUEST = "worker.request"  # In the identity's directory.
-# A daemon may run for weeks, so it must reap its children. Each has its marker's path, or "".
-_started_workers: list[tuple[subprocess.Popen[bytes], str]] = []
+# A daemon may run for weeks, so it must reap its children.
+_started_workers: list[subprocess.Popen[bytes]] = []
 # The last worker that was started for a free slot, and the time, by the peer's directory and slot.
 _workers_by_slot: dict[tuple[str | None, int], tuple[subprocess.Popen[bytes], int]] = {}
 _MAX_START_MS = 5_000
@@ -62,8 +61,6 @@ _RETRY_INTERVAL_MS = HOUR_MS
 
 def start_worker(peer: LocalPeer) -> bool:
     """Start a worker if a task can start soon or needs the machine awake, or a job is due.
-
-    A daemon wakes one of its idle workers instead, if it has any.
 
     Returns:
         False if no worker is needed or the process cannot be created.
@@ -78,49 +75,15 @@ def start_worker(peer: LocalPeer) -> bool:
         with suppress(OSError):
             write_private(os.path.join(peer.folder, _WORKER_REQUEST), b"")
         return False
-    _reap_workers()
-    options = list[str]()
-    marker = ""
-    if peer.is_resident:
-        prefix = os.path.join(peer.folder, "idle-worker-")
-        if _wake_idle_worker(prefix):
-            return True
-        marker = prefix + peer.entropy.random_bytes(8).hex()
-        options = ["--idle-marker", marker]
+    _started_workers[:] = [worker for worker in _started_workers if worker.poll() is None]
     home = get_home_root(peer.folder)
-    command = [
-        *PEER_COMMAND,
-        "work",
-        "--home",
-        home,
-        "--as",
-        peer.address,
-        "--network",
-        peer.identity.share,
-        *options,
-    ]
+    options = ("--home", home, "--as", peer.address, "--network", peer.identity.share)
     try:
-        process = start_user_process(home, command, peer.folder)
+        process = start_user_process(home, [*PEER_COMMAND, "work", *options], peer.folder)
     except OSError:
         return False  # The next tick tries again.
-    _started_workers.append((process, marker))
+    _started_workers.append(process)
     return True
-
-
-def _wake_idle_worker(marker_prefix: str) -> bool:
-    """Wake the oldest idle worker, so that surplus ones exit. Return False if none is idle."""
-    markers = [marker for _, marker in _started_workers if marker.startswith(marker_prefix)]
-    return any(remove_marker(marker) for marker in markers)
-
-
-def _reap_workers() -> None:
-    running = []
-    for worker, marker in _started_workers:
-        if worker.poll() is None:
-            running.append((worker, marker))
-        elif marker:
-            remove_marker(marker)  # The worker may have been killed while idle.
-    _started_workers[:] = running
 
 
 def start_requested_worker(peer: LocalPeer) -> None:
@@ -145,7 +108,7 @@ def start_parallel_worker(peer: LocalPeer) -> None:
         worker, started_ms = _workers_by_slot.get((peer.folder, slot), (None, 0))
         is_starting = worker and worker.poll() is None and now_ms - started_ms < _MAX_START_MS
         if not is_starting and start_worker(peer):
-            _workers_by_slot[peer.folder, slot] = _started_workers[-1][0], now_ms
+            _workers_by_slot[peer.folder, slot] = _started_workers[-1], now_ms
         return
 
 

@@ -1,10 +1,9 @@
-"""Choose among the squad members that are free to run a task, and explain the choice (ROUTE-1)."""
+"""Choose among the squad members that are free to run a task (ROUTE-1)."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping
-from typing import NamedTuple
 
 from peer.extensions.tasks.lifecycle.topics import derive_task_topics
 from peer.extensions.tasks.storage.results import TaskResultStore
@@ -13,19 +12,7 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.knowledge.questions.track_record import rank_by_record
 
 
-class WorkerChoice(NamedTuple):
-    """The peer that should run a task next.
-
-    Attributes:
-        name: Its short name.
-        reason: Why it was preferred to other members, or "" if their records played no part.
-    """
-
-    name: str
-    reason: str = ""
-
-
-def choose_member(peer: LocalPeer, task: Task, free_slots: Mapping[str, int]) -> WorkerChoice:
+def choose_member(peer: LocalPeer, task: Task, free_slots: Mapping[str, int]) -> str:
     """Return the member with the best record on a task's topics.
 
     Ties go to the member with the fewest accepted results, who has had the fewest chances to
@@ -37,7 +24,7 @@ def choose_member(peer: LocalPeer, task: Task, free_slots: Mapping[str, int]) ->
         free_slots: The number of free slots of each candidate, by short name. It is not empty.
     """
     if len(free_slots) == 1:
-        return WorkerChoice(next(iter(free_slots)))
+        return next(iter(free_slots))
     results = peer.home[TaskResultStore].list_all()
     workers = (result.worker or peer.address for result in results if result.is_accepted)
     accepted = Counter(map(peer.short_name, workers))
@@ -53,12 +40,5 @@ def choose_member(peer: LocalPeer, task: Task, free_slots: Mapping[str, int]) ->
         best.address == peer.address and 0 < best.good <= 1 and not best.is_exploration
     )
     if is_barely_ahead and others[0].good + others[0].bad == 0:
-        return WorkerChoice(peer.short_name(others[0].address))
-    reason = ""
-    if best.is_exploration:
-        reason = "the least experience with such tasks, so it gets a chance"
-    elif best.score > others[-1].score:
-        reason = f"the best record on such tasks ({best.good:.1f} good, {best.bad:.1f} bad)"
-        if round(best.good + best.bad, 1) == 0:
-            reason = "not yet tried on such tasks, on which others have failed"
-    return WorkerChoice(peer.short_name(best.address), reason)
+        return peer.short_name(others[0].address)
+    return peer.short_name(best.address)

@@ -18,35 +18,26 @@ from peer.knowledge.insights.team_work import (
 )
 from peer.trust.policy import Action, allows
 
-_STATE_ORDER = ("queued", "running", "done")
+_STATE_ORDER = ("queued", "running")
 
 
-def list_active_work(peer: LocalPeer, *, include_finished: bool = False) -> list[AnnouncedWork]:
+def list_active_work(peer: LocalPeer) -> list[AnnouncedWork]:
     """Return the current announcements of trusted peers, without the local peer's own tasks.
 
     The result must not be shown to a reader in another cluster.
-
-    Args:
-        peer: The local peer.
-        include_finished: Also return the tasks that were completed within the last day.
     """
-    tasks = list_announced_tasks(peer, include_finished=include_finished)
+    tasks = list_announced_tasks(peer)
     return [*tasks, *list_announced_items(peer)]
 
 
-def list_announced_tasks(peer: LocalPeer, *, include_finished: bool = False) -> list[AnnouncedWork]:
+def list_announced_tasks(peer: LocalPeer) -> list[AnnouncedWork]:
     """Return the tasks among the result of `list_active_work`."""
     work_by_id = {work.id: work for work in sorted(_list_tasks(peer), key=_rank_announcement)}
-    tasks = sorted(work_by_id.values(), key=lambda work: (work.state == "done", work.peer))
-    return [work for work in tasks if include_finished or work.state != "done"]
+    return sorted(work_by_id.values(), key=lambda work: work.peer)
 
 
 def find_overlapping_work(
-    peer: LocalPeer,
-    text: str,
-    *,
-    repository: str | None = None,
-    include_finished: bool = False,
+    peer: LocalPeer, text: str, *, repository: str | None = None
 ) -> list[AnnouncedWork]:
     """Return up to three announcements of other peers that overlap a task, the closest first.
 
@@ -54,10 +45,9 @@ def find_overlapping_work(
         peer: The local peer.
         text: The task description.
         repository: The identifier of its repository. Work in another repository never overlaps.
-        include_finished: Also consider the tasks that were completed within the last day.
     """
     digest = digest_repository(repository)
-    works = list_active_work(peer, include_finished=include_finished)
+    works = list_active_work(peer)
     return select_overlapping_work(
         text, (work for work in works if digest is None or work.repository in (None, digest))
     )

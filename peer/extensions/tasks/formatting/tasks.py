@@ -338,8 +338,6 @@ def _format_facts(task: TaskSummary) -> Iterator[str]:
         yield f"  file       {sanitize_line(name)}"
     for attempt in details["attempts"]:
         yield _format_attempt(attempt)
-        if attempt["choice"]:
-            yield f"             {sanitize_line(attempt['choice'])}"
     yield from _format_events(details)
     for note in details["notes"]:
         delivery = " (not delivered yet)" if note["delivered"] is False else ""

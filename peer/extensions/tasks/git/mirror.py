@@ -70,14 +70,6 @@ class TaskMirror:
                 os.rename(f"{self.path}.tmp", self.path)
         self.git.facts = get_shared_facts(self.path)
 
-    def copy_from(self, other: TaskMirror) -> None:
-        """Create the repository as a copy of another, if only that one exists."""
-        if other.exists and not self.exists:
-            with other._lock(), self._lock():
-                delete_tree(f"{self.path}.tmp")
-                shutil.copytree(other.path, f"{self.path}.tmp")
-                os.rename(f"{self.path}.tmp", self.path)
-
     def read_rules(self) -> GitRules:
         """Return the submitter's git rules that no commit contains."""
         try:

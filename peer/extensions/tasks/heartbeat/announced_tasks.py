@@ -39,7 +39,7 @@ def store_own_tasks(peer: LocalPeer, tasks: Sequence[AnnouncedTask]) -> None:
     previous = load_tasks(peer, peer.name)
     if previous == list(tasks):
         return
-    own_ids = {task.id for task in tasks if task.submitter is None and task.state != "done"}
+    own_ids = {task.id for task in tasks if task.submitter is None}
     has_new_task = not own_ids <= {task.id for task in previous}
     with peer.home.transaction(durable=False):
         store_tasks(peer, peer.name, tasks)

@@ -14,9 +14,7 @@ from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.storage.rows import Task
 from peer.kernel.base.text import format_count
 
-Evidence = Literal[
-    "checked", "builds_only", "unchecked", "flaky", "tests_changed", "no_change", "recovered"
-]
+Evidence = Literal["checked", "builds_only", "unchecked", "flaky", "tests_changed", "no_change"]
 
 _DESCRIPTIONS: dict[Evidence, str] = {
     "checked": "checked",
@@ -25,7 +23,6 @@ _DESCRIPTIONS: dict[Evidence, str] = {
     "flaky": "passed only on repeat",
     "tests_changed": "passed only with its own changes to the tests",
     "no_change": "made no change",
-    "recovered": "recovered from another machine",
 }
 
 
@@ -54,8 +51,7 @@ def derive_evidence(task: Task) -> Evidence | None:
         return "tests_changed"
     if check.is_flaky:
         return "flaky"
-    is_recovered = task.origin.is_recovered and check.coverage == "checked"
-    return "recovered" if is_recovered else check.coverage
+    return check.coverage
 
 
 def describe_evidence(evidence: Evidence) -> str:

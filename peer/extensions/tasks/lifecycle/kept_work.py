@@ -159,7 +159,7 @@ def release_attempt(peer: LocalPeer, task: Task) -> None:
 
 
 def prepare_for_term(peer: LocalPeer, task: Task) -> Task:
-    """Flag this peer's work as unreported, just before a task's term changes.
+    """Flag this peer's work and usage as unreported, just before a task's term changes.
 
     Returns:
         The task, with `carried_term` set if its attempt can continue. The row is unchanged.
@@ -171,7 +171,7 @@ def prepare_for_term(peer: LocalPeer, task: Task) -> Task:
         work = _describe_attempt(peer, task)
         _store_work(peer, task, work)
         task = task._replace(carried_term=work.assigner.term)
-    if load_kept_work(peer, task):
+    if load_kept_work(peer, task) or any(store.sum_local_usage(task)):
         peer.home.state.put(UNREPORTED_WORK[task.id], 1)
     return task
 

@@ -56,7 +56,6 @@ def expire_leases(peer: LocalPeer) -> list[str]:
             record_incident(peer, task, "silence", "stopped reporting, and lost its lease", name)
             if transitions.interrupt_attempt(peer, task, reason):
                 store.end_run(store.list_runs(task)[-1].row_id, reason, peer.clock.wall_ms())
-                store.mark_lease_expired(task)
                 reports.append(f"task {task.id[:8]} will be reassigned: {reason}")
     return reports
 

@@ -20,7 +20,6 @@ from peer.extensions.tasks.lifecycle.credit import credit_verified_result
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence
 from peer.extensions.tasks.lifecycle.updates import MAX_LESSON_CHARS, report_to_coordinator
 from peer.extensions.tasks.storage.lessons import LessonStore
-from peer.extensions.tasks.storage.private_records import PrivateRecordStore
 from peer.extensions.tasks.storage.rows import (
     LOCAL_WORKERS,
     NO_METADATA,
@@ -257,7 +256,7 @@ def fail_budgeted_attempt(peer: LocalPeer, task: Task, reason: str, *, is_spent:
     Returns:
         False if the attempt is no longer current.
     """
-    budget = limits.find_exhausted_budget(peer, task._replace(assignee=UNASSIGNED))
+    budget = limits.find_exhausted_budget(peer, task._replace(assignee=UNASSIGNED, cost_limit=0))
     if budget is not None and not budget.refills:
         reason = budget.exhausted_reason if is_spent else reason
         return fail_attempt(peer, task, reason, is_permanent=True)
@@ -452,11 +451,6 @@ def end_assignment(
         home[TaskStore].set_replica_state(
             task, "done" if is_done else "waiting", peer.clock.wall_ms()
         )
-        # The coordinator's later records omit the outcome, unless this peer is the submitter.
-        if action == "result":
-            home[PrivateRecordStore].add_result(task, text, metadata, peer.clock.wall_ms())
-        elif action in ("error", "give-up"):
-            home[PrivateRecordStore].add_failure(task, text, "", peer.clock.wall_ms())
     return True
 
 

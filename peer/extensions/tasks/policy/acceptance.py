@@ -211,7 +211,7 @@ def record_local_check(peer: LocalPeer, task: Task, check: CheckSummary) -> None
 
 def restore_local_check(peer: LocalPeer, task: Task) -> None:
     """Replace a coordinator's claim with that evidence (MERGE-15), inside a transaction."""
-    if derive_evidence(task) in ("checked", "recovered", "flaky", "builds_only") and (
+    if derive_evidence(task) in ("checked", "flaky", "builds_only") and (
         check := _load_record(peer, task.id).check
     ):
         metadata = replace(task.result_metadata, check=wire.trusted(CheckSummary, check))

@@ -37,15 +37,6 @@ def is_notifier(peer: LocalPeer, task: Task | TaskRecord) -> bool:
     return peer.address in task.origin.notifiers and is_own_machine(peer, task.submitter)
 
 
-def may_watch(peer: LocalPeer, task: Task, address: str) -> bool:
-    """Return whether a peer is a task's submitter or one of its notifiers, who get live output."""
-    submitter = task.submitter or peer.address
-    if address == submitter:
-        return True
-    squads = set(list_squads_of(peer, address)) & set(list_squads_of(peer, submitter))
-    return address in task.origin.notifiers and any(is_owner_squad(peer, name) for name in squads)
-
-
 def is_steward(peer: LocalPeer, address: str) -> bool:
     """Return whether an address belongs to a steward's mailbox in the local cluster."""
     member = get_authorization(peer).find_member(peer.short_name(address))

@@ -388,15 +388,6 @@ def request_run_approval(peer: LocalPeer, task: Task, decision: PolicyDecision) 
     signed.send_requests(peer)
 
 
-def _reject_if_retired(task: Task) -> None:
-    """Raise UsageError for a task that the autonomy of version 0.4 has left behind.
-
-    Another peer may have chosen its text, and its restrictions and its budget no longer exist.
-    """
-    if task.is_own and task.origin.autonomous:
-        raise UsageError("autonomy, which added this task, was replaced; see `peer agent add`")
-
-
 def authorize_start(peer: LocalPeer, task: Task) -> bool:
     """Return whether the current policy allows a task that a worker has just claimed to start.
 
@@ -406,7 +397,6 @@ def authorize_start(peer: LocalPeer, task: Task) -> bool:
     now_ms = peer.clock.wall_ms()
     try:
         _require_worker(peer, task)
-        _reject_if_retired(task)
         decision = _evaluate_task(peer, task)
         _reject_if_forbidden(peer, decision)
         if decision.verdict == "notice" and task.attempt == 1:

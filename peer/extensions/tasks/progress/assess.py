@@ -281,15 +281,13 @@ def _find_recorded_obstacle(peer: LocalPeer, task: Task) -> Progress | None:
 def _find_budget_obstacle(peer: LocalPeer, task: Task) -> Progress | None:
     if task.state not in ("waiting", "open") or not uses_agent(peer, task.method):
         return None
-    from peer.extensions.tasks.budgets.funding import lacks_allowance
     from peer.extensions.tasks.budgets.limits import find_exhausted_budget
 
     stall = Progress("stalled", "budget", "", "a budget is used up", "see `peer status spend`")
     if reason := find_exhausted_reason(peer):
         return replace(stall, code="cluster_budget", detail=reason)
     if task.is_replica:
-        is_unfunded = task.is_own and lacks_allowance(peer, task)
-        return replace(stall, code="allowance") if is_unfunded else None
+        return None
     budget = None if task.open_dependencies else find_exhausted_budget(peer, task)
     # Other budgets fail the task, and a reserved amount returns when its attempt ends.
     if budget and budget.refills and budget.remaining + budget.reserved <= 0:

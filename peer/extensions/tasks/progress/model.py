@@ -13,7 +13,6 @@ AbsenceCode = Literal["silent", "halted", "removed", "fault", "not_joined", "not
 ProgressCode = Literal[
     ReasonCode,
     AbsenceCode,
-    "allowance",  # The charter had nothing left for the coordinator.
     "approval",
     "baseline_failed",
     "budget",

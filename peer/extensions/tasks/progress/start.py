@@ -196,11 +196,10 @@ def _combine_stages(peer: LocalPeer, tasks: Sequence[Task]) -> StartStatus:
 def _describe_budget_risk(peer: LocalPeer, tasks: Sequence[Task]) -> str:
     """Return a warning if a standby or the submitter can take over a task with a budget, or ""."""
     shared = [task for task in tasks if task.is_replica and task.options.squad]
-    if not shared:
-        return ""
-    from peer.extensions.tasks.budgets.limits import has_budget  # It is slow to import.
 
-    if any(has_budget(peer, task) for task in shared if not task.is_finished):
+    if any(
+        task.options.budget or task.options.plan_budget for task in shared if not task.is_finished
+    ):
         return "if the machines lose contact, each side may spend the rest of the budget"
     return ""
 
@@ -253,7 +252,7 @@ def _convert_obstacle(peer: LocalPeer, task: Task, progress: Progress) -> StartS
         remedy = f"fix the cause, then run `peer task retry {task.id[:8]}`"
         return _make_status("failed", name, task.reason or task.state, remedy)
     # A predecessor has its own status, and another cluster confirms work only with its records.
-    if progress.predecessor or progress.code in ("allowance", "other_cluster", "unconfirmed"):
+    if progress.predecessor or progress.code in ("other_cluster", "unconfirmed"):
         return None
     if progress.code == "baseline_failed":
         return _make_status("baseline_failed", name, progress.detail, progress.remedy)
@@ -322,8 +321,4 @@ def _describe_local_role(peer: LocalPeer, task: Task, local_names: set[str]) -> 
         return "it is one of the workers"
     if peer.short_name(task.options.reviewer) in local_names:
         return "it is the reviewer"
-    from peer.extensions.tasks.budgets.funding import lacks_allowance  # It is slow to import.
-
-    if lacks_allowance(peer, task):
-        return "the work waits for the charter's budget to recover"
     return ""

@@ -10,15 +10,14 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 
-from peer.extensions.tasks.budgets.limits import await_late_usage
+from peer.extensions.tasks.budgets.limits import get_portion
 from peer.extensions.tasks.dispatch import late_reports
 from peer.extensions.tasks.lifecycle import kept_work, merge_state, transitions, updates
 from peer.extensions.tasks.lifecycle.incidents import receive_incidents
 from peer.extensions.tasks.lifecycle.leases import is_lost_epoch, presume_silent
 from peer.extensions.tasks.policy import permissions
-from peer.extensions.tasks.replication import lost_tasks, standby
+from peer.extensions.tasks.replication import standby
 from peer.extensions.tasks.state_keys import INCOMPLETE_BATCHES
-from peer.extensions.tasks.storage.allowances import AllowanceStore
 from peer.extensions.tasks.storage.events import EventStore
 from peer.extensions.tasks.storage.rows import (
     HELD,
@@ -31,7 +30,7 @@ from peer.extensions.tasks.storage.rows import (
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.submission import commands
-from peer.extensions.tasks.transfer import allowances, artifacts, records, usage
+from peer.extensions.tasks.transfer import artifacts, records, usage
 from peer.extensions.tasks.transfer.commit_transfer import list_bundle_parts
 from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskSubmission
 from peer.extensions.tasks.wire.tasks import State
@@ -45,6 +44,7 @@ from soma_protocol.messages import Item
 from soma_protocol.records import replace
 
 _MAX_INCOMPLETE_BATCHES = 4
+_USAGE_WAIT_MS = 3 * 60_000  # After a move, for the workers to report what they have spent.
 _PROGRESS_ACTIONS = ("hold", "start")
 _FINAL_ACTIONS = ("result", "question", "error", "give-up", "refuse", "decline")
 WORKER_ACTIONS = (*_PROGRESS_ACTIONS, *_FINAL_ACTIONS)
@@ -77,7 +77,6 @@ def receive_submission(peer: LocalPeer, item: Item, submission: TaskSubmission) 
         return None
     try:
         with peer.home.db.savepoint():
-            allowances.receive_allowance(peer, submitter, submission.allowance)
             for member in items:
                 accept_task(peer, member)
                 assert isinstance(member.body, TaskSubmission)
@@ -121,16 +120,13 @@ def accept_task(peer: LocalPeer, item: Item) -> None:
             _answer_repeated_submission(peer, task, item)
             return
         before = kept_work.prepare_for_term(peer, task)
-        limit = home[AllowanceStore].get_local_limit(task.row_id)
         if task.is_coordinated_here:
             merge_state.withdraw_commits(peer, task)
         records.adopt_definition(peer, task, record, record.submitter)
     else:
         task = before = records.add_foreign_task(peer, record, LOCAL_PEER)
-        limit = (0, 0)
     _resume_submission(peer, task, item, submission)
-    lost_tasks.record_submitter(peer, task)
-    late_reports.continue_attempt(peer, before, limit)
+    late_reports.continue_attempt(peer, before)
 
 
 def _resume_submission(peer: LocalPeer, task: Task, item: Item, submission: TaskSubmission) -> None:
@@ -214,7 +210,7 @@ def resume_task(peer: LocalPeer, task: Task, state: State) -> None:
     now_ms = peer.clock.wall_ms()
     if not task.has_failed_over:  # A standby records an incident with its reason instead.
         peer.home[EventStore].append(task, "coordinator", "became its coordinator", now_ms)
-    if task.is_foreign:  # A submitter lets its subscribers report the usage of other peers.
+    if task.is_foreign:  # A submitter already has its subscribers.
         _subscribe_former_peers(peer, task)
     if state in ("submitted", "scheduled", "open", "running"):
         state = "waiting"
@@ -222,7 +218,9 @@ def resume_task(peer: LocalPeer, task: Task, state: State) -> None:
         state = "review"
     if state == "waiting":
         store.set_outcome(task, "moved")
-        await_late_usage(peer, task)
+        has_budget = task.options.budget or task.options.plan_budget
+        if has_budget and task.origin.moved_from and not task.has_failed_over:
+            store.update(task.row_id, not_before_ms=now_ms + _USAGE_WAIT_MS)
     store.set_replica_state(task, state, now_ms)  # Its dependents may be here already.
     peer.home[TaskStore].update(
         task.row_id, state=state, since_ms=now_ms, assignee=UNASSIGNED, awaiting_approval=False
@@ -310,19 +308,13 @@ def apply_worker_event(peer: LocalPeer, task: Task, item: Item, event: TaskEvent
     if not runs:
         return f"task {task.id[:8]} was never assigned to {worker}"
     receive_incidents(peer, task, worker, event.incidents)
-    used = usage.charge_worker(peer, task, worker, event.attempt, (event.tokens, event.micro_usd))
-    if event.term == task.term:
-        usage.record_engine(peer, task, worker, event)
+    cost = usage.charge_worker(peer, task, worker, event)
     if event.action in _PROGRESS_ACTIONS:
         if is_current:
             _record_progress(peer, task, runs[-1], event)
         return None
-    portion = usage.release_portions(peer, task, worker, event.term, event.attempt)
-    if task.is_replica and task.is_foreign and any(used):
-        usage.send_late_usage(peer, task._replace(attempt=0), event.term)
     if is_current:
-        is_spent = any(0 < allowed <= amount for allowed, amount in zip(portion, used, strict=True))
-        _end_attempt(peer, task, item, event, is_spent=is_spent)
+        _end_attempt(peer, task, item, event, is_spent=0 < get_portion(peer, task) <= cost)
     return None
 
 

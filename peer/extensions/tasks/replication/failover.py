@@ -12,8 +12,8 @@ from collections.abc import Mapping, Sequence
 
 from peer.extensions.tasks.lifecycle import leases
 from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
-from peer.extensions.tasks.lifecycle.states import is_unaccepted
-from peer.extensions.tasks.replication import promotion, standby, takeover
+from peer.extensions.tasks.lifecycle.states import ACTIVE_STATES, is_unaccepted
+from peer.extensions.tasks.replication import promotion, takeover
 from peer.extensions.tasks.state_keys import COORDINATOR_LEASE_AGES
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
@@ -93,7 +93,7 @@ def _is_separated(peer: LocalPeer, task: Task) -> bool:
 
 def _needs_coordinator(task: Task) -> bool:
     actions = {command.action for command in task.pending_commands}
-    return task.state in standby.ACTIVE_STATES or bool(actions - {"merged"})
+    return task.state in ACTIVE_STATES or bool(actions - {"merged"})
 
 
 def _get_own_line(task: Task) -> _Line:

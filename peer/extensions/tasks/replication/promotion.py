@@ -20,7 +20,7 @@ from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.storage.transfers import TransferStore
-from peer.extensions.tasks.transfer import allowances, artifacts
+from peer.extensions.tasks.transfer import artifacts
 from peer.extensions.tasks.wire.task_messages import TaskSubmission
 from peer.extensions.tasks.wire.task_records import MergeQueueState
 from peer.kernel.base.local_peer import LocalPeer
@@ -116,7 +116,6 @@ def _accept_entry(
     if is_outdated or is_removed or not standby.has_rank(peer, entry):
         raise UsageError(f"{peer.name} is no longer one of its standbys")
     earlier = [rank.address for rank in succession.ranks[: entry.term - succession.term + 1]]
-    allowances.receive_allowance(peer, entry.submitter, submission.allowance, earlier[0])
     item = standby.load_item(peer, entry.submission)
     assert isinstance(item.body, TaskSubmission)
     coordinator.accept_task(peer, replace(item, body=_resume_submission(peer, entry, submission)))

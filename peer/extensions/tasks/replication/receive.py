@@ -8,7 +8,6 @@ from peer.extensions.tasks.dispatch import assignee, late_reports
 from peer.extensions.tasks.policy import stolen_keys
 from peer.extensions.tasks.replication import (
     coordinator,
-    lost_tasks,
     replica,
     standby,
     successors,
@@ -20,11 +19,9 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import (
-    allowances,
     artifacts,
     commit_transfer,
     live_output,
-    usage,
 )
 from peer.extensions.tasks.wire.task_messages import (
     TaskCommits,
@@ -37,12 +34,6 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.messages import Item
 from soma_protocol.records import replace
-
-# These actions are valid even if the task is unknown here.
-_REQUEST_HANDLERS = {
-    "recall": lost_tasks.answer_recall,
-    "recover": lost_tasks.return_task,
-}
 
 
 def receive_task_message(
@@ -79,9 +70,6 @@ def _route_message(peer: LocalPeer, item: Item) -> str | None:
         return _receive_copy(peer, item, body)
     if isinstance(body, TaskSubmission):
         return coordinator.receive_submission(peer, item, body)
-    if isinstance(body, TaskState) and body.is_recalled:
-        lost_tasks.store_recalled_record(peer, item, body.task)
-        return None
     if isinstance(body, TaskState):
         return successors.receive_record(peer, item, body)
     if isinstance(body, TaskCommits):
@@ -143,9 +131,8 @@ def _refuse_message(peer: LocalPeer, item: Item, reason: str) -> None:
 def _receive_event(peer: LocalPeer, item: Item, event: TaskEvent) -> str | None:
     author = item.head.author
     task = peer.home[TaskStore].get(event.task) if peer.home[TaskStore].exists(event.task) else None
-    if event.assigner is not None or event.action == "usage":  # A replaced peer is alive after all.
-        peer.home.state.delete(PRESUMED_SILENT_AT[author])
     if event.assigner is not None:
+        peer.home.state.delete(PRESUMED_SILENT_AT[author])  # A replaced peer is alive after all.
         return late_reports.store_report(peer, item, event)
     if task is not None and event.action in coordinator.WORKER_ACTIONS:
         return coordinator.apply_worker_event(peer, task, item, event)
@@ -156,15 +143,10 @@ def _receive_event(peer: LocalPeer, item: Item, event: TaskEvent) -> str | None:
     peer.home.attachments.release([item.id])
     if event.action == "move":
         return successors.receive_announcement(peer, author, event)
-    if handle := _REQUEST_HANDLERS.get(event.action):
-        handle(peer, task, author, event)
-        return None
     if event.action in (*commands.ACTIONS, "sync"):
         return _receive_command(peer, task, author, event)
-    if task is None:  # Late usage may overtake a submission. The submitter then passes it on.
-        return (
-            None if event.action == "usage" else f"task {event.task[:8]} is not known to this peer"
-        )
+    if task is None:
+        return f"task {event.task[:8]} is not known to this peer"
     return _receive_reply(peer, task, author, event)
 
 
@@ -182,7 +164,6 @@ def _receive_command(
     if task is not None and task.submitter != author:
         return f"task {task.id[:8]} was not submitted by {author}"
     if task is not None and _is_commanded(task, author, event):
-        allowances.receive_allowance(peer, author, event.allowance, task.allowance_holder)
         if event.action == "sync":
             peer.home[TaskSyncStore].raise_revision(task.row_id)
         else:
@@ -193,8 +174,6 @@ def _receive_command(
 
 
 def _receive_reply(peer: LocalPeer, task: Task, author: str, event: TaskEvent) -> str | None:
-    if event.action == "usage":
-        return usage.receive_late_usage(peer, task, author, event)
     if event.term != task.term:
         return None
     if event.action == "deny" and author == task.coordinator:

@@ -19,14 +19,13 @@ from peer.extensions.tasks.policy.workers import (
     describe_non_worker,
 )
 from peer.extensions.tasks.replication import standby
-from peer.extensions.tasks.replication.lost_tasks import is_heir
 from peer.extensions.tasks.state_keys import COORDINATOR_EPOCH, EARLY_TERMS
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import LOCAL_PEER, UNASSIGNED, Task, TaskChanges
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import commands
-from peer.extensions.tasks.transfer import artifacts, records, submissions, usage
+from peer.extensions.tasks.transfer import artifacts, records, submissions
 from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskRecord, TaskState
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.kernel.base.local_peer import LocalPeer
@@ -50,7 +49,7 @@ def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
     record = message.task
     author = item.head.author
     store = peer.home[TaskStore]
-    task = _follow_heir(peer, record, author) if store.exists(record.id) else None
+    task = store.get(record.id) if store.exists(record.id) else None
     if problem := _find_record_problem(peer, task, message, author):
         peer.home.attachments.release([item.id])
         if message.assignment is not None:
@@ -109,20 +108,6 @@ def _follow_assignment(
     if message.assignment is not None and record.reason_code == "taking_back":
         assignee.stop_assignment(peer, store.get_by_row_id(task.row_id), record.reason)
     return refusal
-
-
-def _follow_heir(peer: LocalPeer, record: TaskRecord, author: str) -> Task:
-    """Return a record's stored task, with its new submitter if an heir has recovered it."""
-    task = peer.home[TaskStore].get(record.id)
-    is_replaced = task.is_foreign and record.submitter not in (task.submitter, peer.address)
-    if (
-        is_replaced
-        and task.coordinator == author
-        and is_heir(peer, record.submitter, task.submitter)
-    ):
-        peer.home[TaskStore].update(task.row_id, submitter=record.submitter)
-        return task._replace(submitter=record.submitter)
-    return task
 
 
 def _keeps_local_work(peer: LocalPeer, task: Task, message: TaskState) -> bool:
@@ -196,7 +181,8 @@ def _find_record_problem(
     if record.submitter == peer.address:
         is_review = reviews.is_requested_review(peer, record, author)
         is_review = is_review and (not is_assigned or record.options.on == peer.address)
-        return None if is_review else "this peer has not submitted it"
+        problem = f"this peer has no such task; if it was lost, see `peer task fetch` on {author}"
+        return None if is_review else problem
     term, coordinator = _load_early_terms(peer, record.submitter).get(record.id, (0, ""))
     if record.term < term or (record.term == term and author != coordinator):
         return f"{author} is not its coordinator in term {record.term}"
@@ -320,7 +306,6 @@ def _follow_coordinator(
     if task.is_coordinated_here:
         standby.keep_own_record(peer, task)
     carried_term = kept_work.prepare_for_term(peer, task).carried_term
-    usage.send_late_usage(peer, task._replace(coordinator=coordinator), task.term)
     # Without a squad, a task that leaves its worker is meant to run on its new coordinator.
     if carried_term and (task.options.squad or task.is_replica):
         if task.is_coordinated_here:

@@ -7,8 +7,8 @@ function that writes must be called inside a transaction.
 
 from __future__ import annotations
 
-from peer.extensions.tasks.budgets.spending import store_allowance_usage
 from peer.extensions.tasks.lifecycle import leases
+from peer.extensions.tasks.lifecycle.states import ACTIVE_STATES
 from peer.extensions.tasks.policy import permissions, stolen_keys
 from peer.extensions.tasks.policy.forge_rights import combine_origins
 from peer.extensions.tasks.policy.succession import is_genuine, may_coordinate
@@ -35,7 +35,6 @@ from soma_protocol import canonical, wire
 from soma_protocol.messages import Item
 from soma_protocol.records import field_names, replace
 
-ACTIVE_STATES = ("submitted", "waiting", "open", "running", "merging", "reviewing")
 _MAX_ENTRIES = 10_000  # Per submitter.
 _MAX_ROOTS = 20  # Per task.
 _PROGRESS_FIELDS = (
@@ -63,7 +62,6 @@ def store_message(peer: LocalPeer, item: Item, message: TaskSubmission | TaskSta
     entry = store.find(record.submitter, record.id)
     earlier_ids = [entry.submission, entry.checkpoint] if entry else []
     if problem is None and succession is not None:
-        store_allowance_usage(peer, record)
         if entry is None or entry.succession.term < succession.term >= entry.term:
             entry = StandbyEntry(
                 record.submitter, record.id, succession, record.term, roots=succession.root or ""

@@ -9,10 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from peer.extensions.tasks.budgets.portions import set_local_portion
 from peer.extensions.tasks.dispatch import assign, late_reports
 from peer.extensions.tasks.dispatch.eligibility import can_assign_to
-from peer.extensions.tasks.dispatch.engine_offers import can_coordinate
 from peer.extensions.tasks.lifecycle import kept_work, leases, merge_state, updates
 from peer.extensions.tasks.lifecycle.incidents import record_incident
 from peer.extensions.tasks.lifecycle.review_records import sum_review_cost
@@ -23,7 +21,6 @@ from peer.extensions.tasks.progress.machines import find_absence
 from peer.extensions.tasks.replication import coordinator, replica
 from peer.extensions.tasks.repository.repositories import name_queue
 from peer.extensions.tasks.state_keys import COORDINATOR_EPOCH, RESIGNED_TERM, TASK_EPOCH
-from peer.extensions.tasks.storage.allowances import AllowanceStore
 from peer.extensions.tasks.storage.events import EventStore
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import LOCAL_PEER, LOCAL_WORKERS, Task
@@ -99,11 +96,6 @@ def move_tasks(peer: LocalPeer, source: str, destination: str) -> list[Task]:
                 f"{destination} is a pool worker, which cannot coordinate", "name another member"
             )
         _check_handoffs(peer, tasks, new)
-        if not all(can_coordinate(peer, new, task.options) for task in tasks):
-            raise UsageError(
-                f"{destination} has not announced its engines, and a task names one; run "
-                "`peer tick` there and here"
-            )
         for task in tasks:
             if _get_sole_worker(peer, task) == old:
                 options = replace(task.options, on=peer.short_name(new))
@@ -247,7 +239,6 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
     for row_id in [task.row_id for task in tasks]:
         task = store.get_by_row_id(row_id)
         before = kept_work.prepare_for_term(peer, task)
-        limit = peer.home[AllowanceStore].get_local_limit(row_id)
         state = _get_checkpoint_state(peer, task)
         term = _choose_term(peer, max(task.term, min_term))
         recipients += announce_term(peer, task, new, term)
@@ -255,11 +246,10 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
             row_id, term=term, slot=None, awaiting_approval=False, revision=0
         )
         review_cost = 0 if new == peer.address else sum_review_cost(peer, task)
-        set_local_portion(peer, task, (0, 0))
         moved_from = task.coordinator or peer.address
         _record_move(peer, task._replace(term=term), new)
         origin = replace(task.origin, review_cost=review_cost, moved_from=moved_from)
-        peer.home[TaskStore].update(row_id, lease_ms=0, carried_term=0, origin=origin)
+        peer.home[TaskStore].update(row_id, lease_ms=0, carried_term=0, cost_limit=0, origin=origin)
         if state == "waiting":
             peer.home[TaskStore].update(
                 row_id, result=None, question=None, not_before_ms=0, reason=""
@@ -275,7 +265,7 @@ def hand_over(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: int = 
         for address in peer.home[TaskSyncStore].list_subscribers(row_id):
             peer.home[TaskSyncStore].subscribe(row_id, address)
         coordinator.resume_task(peer, store.get_by_row_id(row_id), state)
-        late_reports.continue_attempt(peer, before, limit)
+        late_reports.continue_attempt(peer, before)
     for task in tasks if new == peer.address else ():
         for command in task.pending_commands:
             current = store.get_by_row_id(task.row_id)
@@ -470,7 +460,7 @@ def _fence_own_task(peer: LocalPeer, task: Task, term: int) -> None:
         return  # No other peer has an attempt, and a new term would discard the local one.
     announce_term(peer, task, peer.address, term)
     peer.home[TaskStore].update(task.row_id, term=term)
-    late_reports.continue_attempt(peer, task, (0, 0))
+    late_reports.continue_attempt(peer, task)
 
 
 def resubmit_lost_tasks(peer: LocalPeer) -> list[str]:

@@ -16,7 +16,6 @@ from peer.extensions.tasks.storage.rows import (
     TaskNote,
     encode_column,
 )
-from peer.extensions.tasks.storage.statistics import LEASE_EXPIRED
 from peer.extensions.tasks.wire.tasks import Lifecycle, Outcome
 from peer.kernel.storage.database import Store
 
@@ -132,16 +131,6 @@ class TaskHistory(Store):
             " ORDER BY attempt"
         )
         return [TaskAttempt(*row) for row in self._db.read(sql, task.row_id)]
-
-    def set_choice(self, task: Task, attempt: int, choice: str) -> None:
-        """Record why the worker of an attempt was chosen."""
-        sql = "INSERT OR REPLACE INTO task_choice VALUES (?, ?, ?)"
-        self._db.write(sql, task.row_id, attempt, choice)
-
-    def get_choices(self, task: Task) -> dict[int, str]:
-        """Return the reasons for the choice of a task's workers, by attempt."""
-        sql = "SELECT attempt, choice FROM task_choice WHERE task_row_id = ? AND choice <> ''"
-        return {row[0]: row[1] for row in self._db.read(sql, task.row_id)}
 
     def add_shown_insights(self, task: Task, prefixes: Iterable[str]) -> None:
         """Record that a task's agent has seen the insights with these id prefixes."""
@@ -276,11 +265,6 @@ class TaskHistory(Store):
             row_id,
         )
 
-    def mark_lease_expired(self, task: Task) -> None:
-        """Record that a task's latest run ended because its worker did not renew in time."""
-        run_id = self.list_runs(task)[-1].row_id
-        self._db.write("UPDATE agent_run SET state = ? WHERE row_id = ?", LEASE_EXPIRED, run_id)
-
     def list_runs(self, task: Task) -> list[AgentRun]:
         """Return the agent runs of a task, oldest first. Attempt 0 counts as the oldest."""
         sql = f"{_SELECT_RUNS} WHERE task_row_id = ? ORDER BY attempt > 0, row_id"
@@ -299,22 +283,22 @@ class TaskHistory(Store):
         )
         return rows[0][0], rows[0][1]
 
-    def sum_daily_cost(self, since_ms: int, until_ms: int, repository: str) -> dict[int, int]:
-        """Return the micro-USD that a repository's daily budget paid in a period, by task row id.
+    def sum_daily_cost(self, since_ms: int, until_ms: int, repository: str) -> int:
+        """Return the micro-USD that a repository's daily budget paid in a period.
 
         A run counts in full if it started or ended in the period, on whichever peer it ran.
         """
         rows = self._db.read(
-            "SELECT task.row_id, sum(micro_usd) FROM agent_run"
+            "SELECT coalesce(sum(micro_usd), 0) FROM agent_run"
             " JOIN task ON task.row_id = agent_run.task_row_id"
             " WHERE (started_at >= ?1 OR ended_at >= ?1) AND started_at <= ?2"
             " AND task.submitter = '' AND json_extract(origin, '$.forge.repository') = ?3"
-            " AND json_extract(origin, '$.forge.daily_budget') GROUP BY task.row_id",
+            " AND json_extract(origin, '$.forge.daily_budget')",
             since_ms,
             until_ms,
             repository,
         )
-        return {row[0]: row[1] for row in rows}
+        return int(rows[0][0])
 
     def sum_agent_cost(self, agent: str, since_ms: int) -> int:
         """Return the micro-USD of the runs of an agent's tasks that were active since a time."""

@@ -96,7 +96,6 @@ class TaskOrigin(SharedOrigin):
         turn_agent: The hosted agent whose turn added the task or an ancestor. Its budget pays.
         approval_reason: Why that agent's task needs a steward's approval, or "" if it does not.
         is_planned: Whether the task comes from a draft that the user accepted.
-        is_recovered: Whether its definition came from its coordinator, after this peer lost it.
         requested_on: For the method `plan`, the option `on` before any default, for its tasks.
         requested_squad: The same for `squad`.
         first_attempt: On a coordinator, the number of the first attempt that its own term assigns.
@@ -110,7 +109,6 @@ class TaskOrigin(SharedOrigin):
     turn_agent: str = ""
     approval_reason: str = ""
     is_planned: bool = False
-    is_recovered: bool = False
     requested_on: str = ""
     requested_squad: str = ""
     first_attempt: int = 0
@@ -153,7 +151,7 @@ class TaskOrigin(SharedOrigin):
     @property
     def has_daily_budget(self) -> bool:
         """Whether a daily budget of its submitter pays for it."""
-        return self.autonomous or bool(self.turn_agent or (self.forge and self.forge.daily_budget))
+        return bool(self.turn_agent or (self.forge and self.forge.daily_budget))
 
 
 DEFAULT_TASK_OPTIONS = TaskOptions()

@@ -113,6 +113,8 @@ class Task(NamedTuple):
         pending_commands: On the submitter, the later commands, oldest first.
         lease_ms: On a worker, the duration of the attempt's lease, or 0 if it has none.
         carried_term: The earlier term in which the unfinished local attempt began, or 0.
+        cost_limit: The current attempt's portion of the budgets plus the cost of all earlier local
+            attempts, in millionths of a dollar, or 0 for no limit.
     """
 
     row_id: int
@@ -154,6 +156,7 @@ class Task(NamedTuple):
     pending_commands: tuple[PendingCommand, ...]
     lease_ms: int
     carried_term: int
+    cost_limit: int
 
     @property
     def is_own(self) -> bool:
@@ -201,8 +204,8 @@ class Task(NamedTuple):
         return self.succession is not None and self.term > self.succession.term
 
     @property
-    def allowance_holder(self) -> str:
-        """The coordinator whose allowance pays for it. A standby spends from its predecessor's."""
+    def first_coordinator(self) -> str:
+        """The coordinator to which it was submitted, even after a failover."""
         if self.succession is None:
             return self.coordinator
         first = self.succession.ranks[0].address
@@ -357,6 +360,7 @@ class TaskChanges(TypedDict, total=False):
     pending_commands: tuple[PendingCommand, ...]
     lease_ms: int
     carried_term: int
+    cost_limit: int
     finished_day: None
     resume_state: State
     context_files: dict[str, str]
@@ -386,8 +390,6 @@ def _decode_column(record_class: Any, text: str) -> Any:
     value = json.loads(text)
     if isinstance(value, list):
         return tuple(wire.trusted(record_class, element) for element in value)
-    if record_class is TaskOrigin and (value.get("question_id") or value.get("proposal_id")):
-        value["autonomous"] = True  # An answer or a vote of version 0.4, which must not start.
     return wire.trusted(record_class, value)
 
 
@@ -460,7 +462,7 @@ class AgentRun(NamedTuple):
         tokens: The number of tokens used.
         micro_usd: The cost, in millionths of a US dollar.
         reason: The reason for a failure, or "".
-        state: The agent's latest lifecycle state, `LEASE_EXPIRED` or `HELD`.
+        state: The agent's latest lifecycle state, or `HELD`.
         requested_model: The name under which the model was selected, such as an alias, or "".
     """
 
@@ -475,7 +477,7 @@ class AgentRun(NamedTuple):
     tokens: int
     micro_usd: int
     reason: str
-    state: Lifecycle | Literal["lease-expired", "held"]
+    state: Lifecycle | Literal["held"]
     requested_model: str
 
 

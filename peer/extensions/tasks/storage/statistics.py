@@ -2,14 +2,9 @@
 
 from __future__ import annotations
 
-from typing import Final
-
 from peer.kernel.storage.database import Database
-from soma_protocol import DAY_MS
 
 _ANY_TASK = "SELECT 1 FROM task UNION ALL SELECT 1 FROM task_standby LIMIT 1"
-# The reason code in `agent_run.state` for a remote attempt whose worker stopped renewing its lease.
-LEASE_EXPIRED: Final = "lease-expired"
 
 
 def has_any_task(db: Database) -> bool:
@@ -55,22 +50,3 @@ def list_task_roles(db: Database) -> set[str]:
     query = " UNION ".join(f"{select} AND {condition}" for condition in conditions)
     query += " UNION SELECT 'standby' FROM task_standby WHERE is_active"
     return {str(row[0]) for row in db.read_cached(query)}
-
-
-def list_expired_leases(db: Database, since_ms: int) -> list[tuple[int, str, int]]:
-    """Return the five latest remote task attempts whose lease expired at or after `since_ms`.
-
-    A lease is the time for which another peer may hold a task without renewing it.
-
-    Returns:
-        Tuples of the task's row id, the worker's address and the expiry time in milliseconds.
-    """
-    # The condition on `started_at` lets the query use an index.
-    return db.read(
-        "SELECT task_row_id, engine, ended_at FROM agent_run"
-        " WHERE started_at >= ? AND ended_at >= ? AND state = ?"
-        " AND task_row_id IN (SELECT row_id FROM task) ORDER BY row_id DESC LIMIT 5",
-        since_ms - 7 * DAY_MS,
-        since_ms,
-        LEASE_EXPIRED,
-    )

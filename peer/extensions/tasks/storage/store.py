@@ -16,7 +16,6 @@ from peer.extensions.tasks.storage.events import EventStore
 from peer.extensions.tasks.storage.history import TaskHistory
 from peer.extensions.tasks.storage.merge_queues import ARCHIVED, IN_QUEUE, MergeQueueStore
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
-from peer.extensions.tasks.storage.private_records import PrivateRecordStore
 from peer.extensions.tasks.storage.rows import (
     AWAITING_SLOT,
     HELD,
@@ -237,19 +236,12 @@ class TaskStore(TaskHistory):
         """Return the tasks that an agent's turns have added, with their subtasks, newest first."""
         return self._select("json_extract(origin, '$.turn_agent') = ? ORDER BY row_id DESC", name)
 
-    def list_announceable(self, since_ms: int) -> list[Task]:
-        """Return candidates for announcements: started tasks, then queued, then completed ones.
-
-        These are the local user's tasks, and the running attempts at other peers' tasks.
-
-        Args:
-            since_ms: The earliest completion time of a completed task.
-        """
+    def list_announceable(self) -> list[Task]:
+        """Return the local attempts and the user's unfinished tasks, started ones first."""
         conditions = (
             "state = 'running' AND (submitter = '' OR assignee IS NULL)",
             "state IN ('needs_input', 'merging', 'reviewing', 'review') AND submitter = ''",
             "state IN ('submitted', 'waiting', 'open') AND submitter = ''",
-            f"{_FINISHED} AND since_ms >= {since_ms:d} AND state = 'done' AND submitter = ''",
         )
         order = "ORDER BY row_id DESC LIMIT 100"
         return [task for where in conditions for task in self._select(f"{where} {order}")]
@@ -450,7 +442,7 @@ class TaskStore(TaskHistory):
     def set_assignee(self, task: Task, assignee: str | None = LOCAL_WORKERS) -> None:
         """Reserve an open task for a peer, or release it to the local workers."""
         self._db.write(
-            "UPDATE task SET assignee = ? WHERE row_id = ? AND state = 'open'",
+            "UPDATE task SET assignee = ?, cost_limit = 0 WHERE row_id = ? AND state = 'open'",
             assignee,
             task.row_id,
         )
@@ -562,9 +554,8 @@ class TaskStore(TaskHistory):
     ) -> bool:
         """Do what `apply_event` does, except for releasing or failing the task's dependents."""
         assignee = UNASSIGNED if task.options.is_remote else LOCAL_WORKERS
-        assignments, values = encode_changes(
-            {"slot": None, "question": None, "assignee": assignee, "carried_term": 0, **changes}
-        )
+        ended: TaskChanges = {"slot": None, "question": None, "carried_term": 0, "cost_limit": 0}
+        assignments, values = encode_changes({**ended, "assignee": assignee, **changes})
         changed = self._db.write(
             f"UPDATE task SET state = ?, since_ms = ?, {assignments} WHERE row_id = ?"
             " AND state = ? AND term = ? AND attempt = ? AND coordinator = ''",
@@ -582,7 +573,6 @@ class TaskStore(TaskHistory):
             self.set_outcome(task, tasks.EVENT_OUTCOMES[event])
         if changed:
             EventStore(self._db).append_transition(task, event, now_ms)
-            self._update_private_records(task, now_ms)
         if changed and task.state == "done":
             self.update(task.row_id, finished_day=None)
             self._recount_dependents(task)
@@ -597,16 +587,10 @@ class TaskStore(TaskHistory):
         """Give a replica a state, and update the local tasks that depend on it."""
         sql = "UPDATE task SET state = ?, since_ms = ? WHERE row_id = ? AND state <> ?"
         if self._db.write(sql, state, now_ms, task.row_id, state):
-            self._update_private_records(task, now_ms)
             if state in tasks.FINISHED_STATES:
                 self._release_dependents(task, state, now_ms)
             else:
                 self._recount_dependents(task)
-
-    def _update_private_records(self, before: Task, now_ms: int) -> None:
-        if before.method not in tasks.BUILTIN_METHODS:
-            after = self.get_by_row_id(before.row_id)
-            PrivateRecordStore(self._db).record_change(before, after, now_ms)
 
     def _release_dependents(self, task: Task, state: State, now_ms: int) -> None:
         """Unblock the dependents of a finished task, or fail them if it did not succeed."""
@@ -742,7 +726,6 @@ class TaskStore(TaskHistory):
             session_id: The engine's id of an earlier run that is being resumed, or None.
             now_ms: The current time.
         """
-        # A subtask that stays on this peer draws on the allowance of its nearest shared ancestor.
         ancestry = self.list_ancestry(task)
         owner = next((each for each in ancestry if each.is_foreign or each.is_replica), task)
         # An agent chooses the labels of its subtasks, so their cost is reported as its own task's.
@@ -751,9 +734,8 @@ class TaskStore(TaskHistory):
         queues = (MergeQueueStore(self._db).find_submitted_state(each.code.queue) for each in named)
         return self._db.insert(
             "INSERT INTO agent_run (task_row_id, attempt, engine, model, session_id, started_at,"
-            " is_own, project, labels, is_private, submitter, allowance_row_id)"
-            " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, (SELECT row_id FROM task_allowance"
-            " WHERE submitter = ? AND coordinator = ?))",
+            " is_own, project, labels, is_private, submitter)"
+            " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
             task.row_id,
             task.attempt,
             engine,
@@ -765,14 +747,12 @@ class TaskStore(TaskHistory):
             " ".join(named[0].options.labels),
             not public,
             owner.submitter,
-            owner.submitter,
-            self.get_allowance_holder(owner),
         )
 
-    def get_allowance_holder(self, task: Task) -> str:
-        """Return the `allowance_holder` of a task, or of the task that it reviews."""
-        payer = self.list_ancestry(task)[:2][-1] if task.origin.review_of else task
-        return payer.allowance_holder
+    def list_funded(self, task: Task) -> list[Task]:
+        """Return the other tasks coordinated here whose attempts hold a portion of a budget."""
+        where = "(state = 'running' OR state = 'open') AND cost_limit AND coordinator = ''"
+        return [other for other in self._select(where, cached=True) if other.id != task.id]
 
     def list_by_plan(self, plan: str) -> list[Task]:
         """Return the tasks of a plan, each after its dependencies."""
@@ -839,10 +819,8 @@ class TaskStore(TaskHistory):
             "DELETE FROM task_note WHERE task_row_id = ?",
             "DELETE FROM task_attempt WHERE task_row_id = ?",
             "DELETE FROM task_event WHERE task_row_id = ?",
-            "DELETE FROM task_choice WHERE task_row_id = ?",
             "DELETE FROM task_insight WHERE task_row_id = ?",
             "DELETE FROM lesson WHERE task_row_id = ?",
-            "DELETE FROM task_reservation WHERE task_row_id = ?",
             "DELETE FROM task_subscriber WHERE task_row_id = ?",
             # A new task may get the same row id.
             "UPDATE agent_run SET task_row_id = 0 WHERE task_row_id = ?",

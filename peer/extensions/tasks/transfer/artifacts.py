@@ -54,7 +54,7 @@ from peer.extensions.tasks.storage.transfers import (
     name_queue_subject,
 )
 from peer.extensions.tasks.task_paths import FILES, RESULT_DIR, get_task_dir
-from peer.extensions.tasks.transfer import attempt_logs, commit_transfer, disclosures
+from peer.extensions.tasks.transfer import attempt_logs, commit_transfer
 from peer.extensions.tasks.transfer.commit_verification import (
     import_result,
     is_inherited,
@@ -164,7 +164,6 @@ def pack_artifacts(
         sources.append(_make_source(_PERSONAL, pack_personal_files(peer, task)))
     if is_input and queue is not None:
         sources += [_pack_attributes(peer, queue), *_pack_copies(peer, task, queue)]
-        disclosures.record_repository(peer, task, queue, recipient)
     elif not is_input and len(sources) + (queue is not None) < limits.attachments_max:
         sources += _pack_transcripts(peer, task, purpose)
     attachments = store_attachments(peer, sources, recipient)
@@ -270,7 +269,6 @@ def pack_rebase(peer: LocalPeer, task: Task, state: MergeQueueState) -> tuple[At
         return ()
     queue = peer.home[MergeQueueStore].get(state.id)._replace(state=state)
     sources = [_pack_attributes(peer, queue), *_pack_copies(peer, task, queue)]
-    disclosures.record_repository(peer, task, queue, task.coordinator)
     attachments = store_attachments(peer, sources, task.coordinator)
     channel = commit_transfer.name_channel(peer, queue, task.coordinator)
     max_parts = limits.attachments_max - len(attachments)

@@ -4,7 +4,7 @@ Every peer keeps one log and one transcript per task, whichever peer ran the att
 holds the offsets at which each attempt starts in both files; it ends where the next one starts. An
 attempt is named `TERM.ATTEMPT`, and is appended only once however often it is received.
 
-The live output of another peer's attempt may have gaps, so it is kept apart, as a `Preview`.
+The live output of another peer's attempt is only its latest lines, which form a `Preview`.
 Readers see it after the log until the attempt's final log arrives. It is never passed on.
 """
 
@@ -14,7 +14,7 @@ import json
 import os
 import re
 from collections import deque
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
@@ -33,8 +33,8 @@ from peer.kernel.storage.paths import make_private_folder, write_private
 
 MAX_ATTEMPT_BYTES = 256 << 10  # Per attempt, of the log and of the transcript.
 MAX_SENT_ATTEMPTS = 32  # Per message.
-MAX_INCREMENT_BYTES = 64 << 10  # Per message with live output, of each of the two files.
 GAP_LINE = "[some output was skipped]\n"
+MAX_PREVIEW_BYTES = 8 << 10
 _PREVIEW = "preview.json"
 _FILES = (LOG, TRANSCRIPT)
 _INDEX = "attempts.json"
@@ -44,31 +44,12 @@ _MEMBER_NAME = re.compile(rf"(\d{{1,16}})\.(\d{{1,13}})/{LOG}")
 _Index = dict[str, list[int]]
 
 
-class Increment(NamedTuple):
-    """New lines by file name, and their byte offsets in the worker's log and transcript."""
-
-    start: list[int]
-    end: list[int]
-    members: dict[str, bytes]
-
-
 class Preview(NamedTuple):
-    """The live output that has arrived from another peer's attempt.
+    """The latest lines of another peer's attempt, and their time of arrival in milliseconds."""
 
-    Attributes:
-        requested_at: The local time, in milliseconds, of the last request that was answered.
-        end: The `Increment.end` of the latest output.
-        log_chars: The length that `log` would have if its oldest lines were never dropped.
-    """
-
-    worker: str
-    term: int
     attempt: int
-    requested_at: int = 0
-    end: Sequence[int] = (0, 0)
-    log: str = ""
-    transcript: str = ""
-    log_chars: int = 0
+    received_at: int
+    log: str
 
 
 def name_attempt(term: int, attempt: int) -> str:
@@ -127,49 +108,18 @@ def append_attempt_logs(task_folder: str, members: Mapping[str, bytes]) -> None:
             append_transcript(task_folder, parse_entries(transcript.splitlines()))
 
 
-def read_increment(task_folder: str, name: str, offsets: Sequence[int]) -> Increment:
-    """Return the latest whole lines of a running attempt after a watcher's untrusted offsets.
-
-    Part of a line is never returned, because part of a secret would not be masked. The start is 0
-    if the lines are the attempt's first.
-    """
-    increment = Increment([], [], {})
-    sizes = _measure_files(task_folder)
-    origins = _load_index(task_folder).get(name, sizes)
-    for file_name, origin, offset, size in zip(_FILES, origins, offsets, sizes, strict=True):
-        start = min(max(origin, offset, size - MAX_INCREMENT_BYTES), size)
-        path = os.path.join(task_folder, file_name)
-        if start == origin:
-            data = _read_range(path, start, size)
-        else:
-            data = _read_range(path, max(start - 1, 0), size).partition(b"\n")[2]
-            start = size - len(data)
-        if lines := data[: data.rfind(b"\n") + 1]:
-            increment.members[file_name] = lines
-        increment.start.append(0 if start == origin and offset <= 0 else start)
-        increment.end.append(start + len(lines))
-    return increment
+def read_running_log(task_folder: str) -> str:
+    """Return the latest attempt's last whole lines. Part of a secret would not be masked."""
+    end = _measure_files(task_folder)[0]
+    start = max((offsets[0] for offsets in _load_index(task_folder).values()), default=end)
+    offset = max(start, end - MAX_PREVIEW_BYTES)
+    lines = _read_range(os.path.join(task_folder, LOG), offset, end).split(b"\n")
+    return "".join(f"{line.decode(errors='replace')}\n" for line in lines[offset > start : -1])
 
 
-def extend_preview(task_folder: str, preview: Preview, increment: Increment) -> None:
-    """Store a preview with an untrusted increment added. Output that it already has is ignored."""
-    texts = []
-    ends = list(preview.end)
-    for position, file_name in enumerate(_FILES):
-        text = ""
-        if increment.start[position] >= ends[position]:
-            text = increment.members.get(file_name, b"").decode(errors="replace")
-            ends[position] = increment.end[position]
-        texts.append(text and text.removesuffix("\n") + "\n")
-    log, transcript = texts
-    if increment.start[0] > preview.end[0]:
-        log = GAP_LINE + log
-    preview = preview._replace(
-        end=ends,
-        log=_drop_oldest_lines(preview.log + log),
-        transcript=_drop_oldest_lines(preview.transcript + transcript),
-        log_chars=preview.log_chars + len(log),
-    )
+def store_preview(task_folder: str, preview: Preview) -> None:
+    """Replace a task's live output."""
+    make_private_folder(task_folder)
     write_private(os.path.join(task_folder, _PREVIEW), json.dumps(preview).encode())
 
 
@@ -180,8 +130,8 @@ def load_preview(task_folder: str) -> Preview | None:
             preview = Preview(*json.load(file))
     except (OSError, ValueError):
         return None
-    latest = max(map(_parse_name, _load_index(task_folder)), default=(0, 0))
-    return preview if latest < (preview.term, preview.attempt) else None
+    latest = next(reversed(_load_index(task_folder)), "0.0")
+    return preview if int(latest.partition(".")[2]) < preview.attempt else None
 
 
 def read_last_lines(folder: str, max_lines: int) -> list[str]:
@@ -207,58 +157,44 @@ def read_log_tail(task_folder: str, max_bytes: int, *, skip_bytes: int = 0) -> s
 
 
 class LogFollower:
-    """Reads a growing log and the live output, and leaves out what a final log repeats."""
+    """Reads a growing log and the live output, and leaves out the lines that they repeat."""
 
     def __init__(self, task_folder: str) -> None:
         self._folder = task_folder
         self._offset = max(_measure_files(task_folder)[0] - MAX_ATTEMPT_BYTES, 0)
-        self._shown: dict[int, Preview] = {}  # By attempt.
+        self._shown = ""
 
     def read_lines(self) -> list[str]:
         """Return the whole lines that are new. The first call returns the end of the log."""
-        text = ""
-        if _measure_files(self._folder)[0] > self._offset:
-            with _edit_index(self._folder) as index:  # No attempt is half appended meanwhile.
-                text = self._read_log(index)
-        if preview := load_preview(self._folder):
-            shown = self._shown.get(preview.attempt)
-            is_continued = shown and (shown.worker, shown.term) == (preview.worker, preview.term)
-            new_chars = preview.log_chars - (shown.log_chars if shown and is_continued else 0)
-            text += preview.log[max(len(preview.log) - new_chars, 0) :]
-            self._shown[preview.attempt] = preview
-        return text.split("\n")[:-1]
-
-    def _read_log(self, index: _Index) -> str:
-        attempts = {offsets[0]: _parse_name(name)[1] for name, offsets in index.items()}
-        parts = []
-        for end in [*attempts, _measure_files(self._folder)[0]]:
+        with _edit_index(self._folder):  # No attempt is half appended meanwhile.
+            end = _measure_files(self._folder)[0]
             data = _read_range(os.path.join(self._folder, LOG), self._offset, end)
-            if lines := data[: data.rfind(b"\n") + 1]:
-                shown = self._shown.get(attempts.get(self._offset, -1))
-                text = lines.decode(errors="replace")
-                parts.append(_skip_shown(text, shown.log) if shown else text)
-                self._offset += len(lines)
-        return "".join(parts)
+            preview = load_preview(self._folder)
+        data = data[: data.rfind(b"\n") + 1]
+        self._offset += len(data)
+        text = data.decode(errors="replace")
+        if preview is None:
+            text, self._shown = _skip_shown(text, self._shown), ""
+        else:
+            text, self._shown = text + _skip_shown(preview.log, self._shown), preview.log
+        return text.split("\n")[:-1]
 
 
 def _skip_shown(log: str, shown: str) -> str:
-    """Return the part of a final log that follows the live output. In doubt, lines are repeated."""
-    shown = shown.removesuffix(GAP_LINE).rpartition(GAP_LINE)[2]
+    """Return the part of a log that follows some earlier lines, and mark a gap between them."""
     if (position := f"\n{log}".find(f"\n{shown}")) >= 0:
         return log[position + len(shown) :]
-    for line_end in re.finditer("\n", shown):  # The final log may start within the live output.
+    for line_end in re.finditer("\n", shown[:-1]):
         if log.startswith(shown[line_end.end() :]):
             return log[len(shown) - line_end.end() :]
-    return log
+    return log and GAP_LINE + log
 
 
-def _parse_name(name: str) -> tuple[int, int]:
-    term, _, attempt = name.partition(".")
-    return int(term), int(attempt)
-
-
-def _drop_oldest_lines(text: str) -> str:
-    return text[-MAX_ATTEMPT_BYTES:].partition("\n")[2] if len(text) > MAX_ATTEMPT_BYTES else text
+def _read_last_lines(path: str, start: int, end: int) -> bytes:
+    """Return the end of a range of a file. A cut line is dropped unless it is the only one."""
+    offset = max(start, end - MAX_ATTEMPT_BYTES)
+    data = _read_range(path, offset, end)
+    return data if offset == start else data.partition(b"\n")[2] or data
 
 
 def _read_range(path: str, start: int, end: int) -> bytes:
@@ -268,13 +204,6 @@ def _read_range(path: str, start: int, end: int) -> bytes:
             return file.read(max(end - start, 0))
     except OSError:
         return b""
-
-
-def _read_last_lines(path: str, start: int, end: int) -> bytes:
-    """Return the end of a range of a file. A cut line is dropped unless it is the only one."""
-    offset = max(start, end - MAX_ATTEMPT_BYTES)
-    data = _read_range(path, offset, end)
-    return data if offset == start else data.partition(b"\n")[2] or data
 
 
 def _measure_files(task_folder: str) -> list[int]:

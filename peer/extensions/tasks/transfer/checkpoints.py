@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from peer.extensions.tasks.budgets.funding import get_terms
 from peer.extensions.tasks.lifecycle import updates
 from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.extensions.tasks.lifecycle.review_records import sum_review_cost
@@ -110,7 +109,6 @@ def _build_submission(peer: LocalPeer, task: Task, standby: str) -> TaskSubmissi
         submission,
         task=record,
         commands=tuple(commands),
-        allowance=get_terms(peer, task.allowance_holder),
         requires=tuple(
             other.id
             for other in peer.home[TaskStore].list_dependencies(task)

@@ -11,7 +11,7 @@ A submitter gets a record even if its attachments cannot be packed, with the cau
 
 from __future__ import annotations
 
-from peer.extensions.tasks.budgets.portions import get_reserved_portion
+from peer.extensions.tasks.budgets.limits import get_portion
 from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle import faults, leases, transitions, updates
 from peer.extensions.tasks.lifecycle.context_files import (
@@ -190,7 +190,7 @@ def _build_message(peer: LocalPeer, task: Task, address: str) -> TaskState:
             record, result=None, result_metadata=SharedMetadata(check=verdict), notes=()
         )
     if address != task.submitter:
-        record = replace(record, usage=(), allowance_usage=None)
+        record = replace(record, usage=())
     return TaskState(task=record, epoch=peer.home.state.epoch, assignment=assignment)
 
 
@@ -207,11 +207,9 @@ def _add_context(peer: LocalPeer, task: Task, message: TaskState, *, may_embed: 
 
 def _build_assignment(peer: LocalPeer, task: Task, worker: str) -> Assignment:
     name = peer.short_name(worker)
-    tokens, micro_usd = get_reserved_portion(peer, task)
     return Assignment(
         lease_ms=leases.lease_duration_ms(peer, peer.home.neighbours.all().get(name), name),
-        micro_usd=micro_usd,
-        tokens=tokens,
+        micro_usd=get_portion(peer, task),
         is_continued=_is_continued(task),
         epoch=leases.get_assigned_epoch(peer, task),
         context_files=dict(list(collect_context_files(peer, task).items())[-_MAX_CONTEXT_FILES:]),

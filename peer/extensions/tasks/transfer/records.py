@@ -9,8 +9,6 @@ import hashlib
 from typing import Any, TypeVar, cast
 
 from peer.extensions.engines.wire import MAX_QUESTION_CHARS
-from peer.extensions.tasks.budgets.portions import set_local_portion
-from peer.extensions.tasks.budgets.spending import list_allowance_usage
 from peer.extensions.tasks.lifecycle.incidents import import_events
 from peer.extensions.tasks.lifecycle.review_records import sum_review_cost
 from peer.extensions.tasks.lifecycle.updates import truncate_for_message
@@ -27,8 +25,9 @@ from peer.extensions.tasks.storage.rows import (
     TaskChanges,
 )
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.extensions.tasks.task_paths import WORKSPACE, get_task_dir
-from peer.extensions.tasks.transfer import disclosures, usage
+from peer.extensions.tasks.transfer import usage
 from peer.extensions.tasks.wire.task_messages import (
     MAX_RECORD_ATTEMPTS,
     MAX_RECORD_NOTES,
@@ -62,6 +61,10 @@ def build_record(peer: LocalPeer, task: Task) -> TaskRecord:
     """Return a task's whole record. Pass the message that carries it to `fit_message`."""
     store = peer.home[TaskStore]
     queue = peer.home[MergeQueueStore].find(task.code.queue)
+    refusal = peer.home[TransferStore].find_error(task.id)
+    if task.state == "merging" and refusal and refusal.attempt == task.attempt:
+        # A successor would otherwise finish the task without the commits that were refused.
+        task = task._replace(state="waiting", result=None)
     metadata = project(SharedMetadata, task.result_metadata)
     if task.result is not None and metadata.by is None:
         metadata = replace(metadata, by=peer.address)
@@ -89,7 +92,6 @@ def build_record(peer: LocalPeer, task: Task) -> TaskRecord:
         result_metadata=metadata,
         attempts=_list_attempt_records(peer, task),
         usage=usage.list_usage_records(peer, task),
-        allowance_usage=list_allowance_usage(peer, task),
         notes=tuple(
             NoteRecord(
                 sender=note.sender or peer.address,
@@ -112,14 +114,12 @@ def _get_progress(source: Task | TaskRecord) -> dict[str, Any]:
 
 def _list_attempt_records(peer: LocalPeer, task: Task) -> tuple[AttemptRecord, ...]:
     attempts = peer.home[TaskStore].list_attempts(task)[-MAX_RECORD_ATTEMPTS:]
-    choices = peer.home[TaskStore].get_choices(task)
     times = peer.home[TaskStore].get_attempt_times(task)
     return tuple(
         AttemptRecord(
             attempt=number,
             worker=worker or peer.address,
             outcome=outcome,
-            choice=choices.get(number),
             started_at=times[number][0],
             ended_at=times[number][1],
         )
@@ -277,7 +277,6 @@ def adopt_definition(peer: LocalPeer, task: Task, record: TaskRecord, sender: st
         plan=derive_plan_id(record, sender),
         lease_ms=0,
     )
-    set_local_portion(peer, task, (0, 0))
     peer.home[TaskStore].delete_undelivered_notes(task)
 
 
@@ -333,6 +332,7 @@ def get_state_columns(record: TaskRecord) -> TaskChanges:
         "result_metadata": project(ResultMetadata, record.result_metadata),
         "slot": None,
         "carried_term": 0,
+        "cost_limit": 0,
         "not_before_ms": 0,
         "finished_day": None,
     }
@@ -355,15 +355,8 @@ def import_history(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
             for time_ms in (attempt.started_at, attempt.ended_at)
         ]
         store.record_attempt(task, TaskAttempt(attempt.attempt, worker, attempt.outcome), *times)
-        if attempt.choice:
-            store.set_choice(task, attempt.attempt, attempt.choice)
     if not (task.is_foreign and task.is_replica):
         usage.import_usage(peer, task, record.usage)
-        queue = peer.home[MergeQueueStore].find(task.code.queue)
-        workers = {record.assignee, *(attempt.worker for attempt in record.attempts)}
-        workers.update(entry.worker for entry in record.usage)
-        for address in sorted(filter(None, workers)):
-            disclosures.record_repository(peer, task, queue, address)
     import_events(peer, task, record.events)
     known = {(note.at, note.text[:_NOTE_IDENTITY_CHARS]) for note in store.list_notes(task)}
     for note in record.notes:

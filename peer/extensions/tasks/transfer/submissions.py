@@ -10,8 +10,6 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 from typing import Any
 
-from peer.extensions.tasks.budgets import limits
-from peer.extensions.tasks.budgets.funding import get_terms
 from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle import faults, leases, updates
 from peer.extensions.tasks.lifecycle.states import is_unaccepted
@@ -22,7 +20,7 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueSto
 from peer.extensions.tasks.storage.rows import UNASSIGNED, PendingCommand, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
-from peer.extensions.tasks.transfer import allowances, artifacts, records
+from peer.extensions.tasks.transfer import artifacts, records
 from peer.extensions.tasks.wire.task_messages import MAX_BATCH_TASKS, TaskEvent, TaskSubmission
 from peer.extensions.tasks.wire.task_records import MergeQueueState
 from peer.extensions.tasks.wire.tasks import State
@@ -130,7 +128,9 @@ def build_submission(peer: LocalPeer, task: Task, recipient: str) -> TaskSubmiss
     origin = peer.home[MergeQueueStore].find_submitted_state(task.code.queue)
     predecessors = peer.home[TaskStore].list_dependencies(task)
     return TaskSubmission(
-        task=replace(records.build_record(peer, task), state=state, revision=0, queue=origin),
+        task=replace(
+            records.build_record(peer, task._replace(state=state)), revision=0, queue=origin
+        ),
         epoch=leases.find_epoch(peer, recipient),
         requires=tuple(other.id for other in predecessors if other.state != "done"),
     )
@@ -154,11 +154,8 @@ def _send_batch(peer: LocalPeer, coordinator: str, tasks: Sequence[Task]) -> boo
         unsent = {task.id: task for task in list_unsent_batches(peer).get(coordinator, ())}
         if any(task.id not in unsent or unsent[task.id].term != task.term for task in tasks):
             return False
-        was_open = allowances.is_open(peer, coordinator)
-        terms = allowances.grant_allowance(peer, coordinator, was_open=was_open)
         for submission, files in messages:
-            funded = replace(submission, allowance=terms)
-            updates.send_update(peer, coordinator, funded, files=files)
+            updates.send_update(peer, coordinator, submission, files=files)
         for task in tasks:
             peer.home[TaskSyncStore].subscribe(task.row_id, coordinator, 0)
             send_pending_commands(peer, unsent[task.id])
@@ -228,27 +225,16 @@ def queue_command(
         data=data,
         at=peer.clock.wall_ms(),
     )
-    was_open = allowances.is_open(peer, task.allowance_holder)
     peer.home[TaskSyncStore].resend_copies(task)
     peer.home[TaskStore].update(task.row_id, pending_commands=(*pending, command))
     if (task.row_id, task.coordinator) not in peer.home[TaskSyncStore].list_unsent_submissions():
-        if limits.can_restart(task, action):
-            allowances.grant_allowance(peer, task.allowance_holder, was_open=was_open)
-        _send_command(peer, task, command, files)
+        updates.send_update(peer, task.coordinator, build_command_event(task, command), files=files)
 
 
 def send_pending_commands(peer: LocalPeer, task: Task) -> None:
     """Queue all unconfirmed commands on a task again. The coordinator ignores duplicates."""
     for command in task.pending_commands:
-        _send_command(peer, task, command, ())
-
-
-def _send_command(
-    peer: LocalPeer, task: Task, command: PendingCommand, files: tuple[Attachment, ...]
-) -> None:
-    terms = get_terms(peer, task.allowance_holder)
-    event = replace(build_command_event(task, command), allowance=terms)
-    updates.send_update(peer, task.coordinator, event, files=files)
+        updates.send_update(peer, task.coordinator, build_command_event(task, command))
 
 
 def build_command_event(task: Task, command: PendingCommand) -> TaskEvent:

@@ -85,11 +85,10 @@ def _is_delegated(task: Task) -> bool:
 def _summarize_attempts(peer: LocalPeer, task: Task) -> list[Row]:
     runs = peer.home[TaskStore].list_runs(task)
     attempts = {attempt.attempt: attempt for attempt in peer.home[TaskStore].list_attempts(task)}
-    choices = peer.home[TaskStore].get_choices(task)
     times = peer.home[TaskStore].get_attempt_times(task)
     return [
         {"attempt": number, "worker": name_peer(peer, worker), "outcome": outcome}
-        | {"choice": choices.get(number), "remote": worker not in ("", peer.address)}
+        | {"remote": worker not in ("", peer.address)}
         | {"has_daily_budget": task.origin.has_daily_budget}
         | {
             name: format_timestamp(time_ms) if time_ms else None

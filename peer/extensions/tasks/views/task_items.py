@@ -9,24 +9,19 @@ from peer.extensions.tasks.lifecycle import baselines
 from peer.extensions.tasks.lifecycle.evidence import qualify_state
 from peer.extensions.tasks.lifecycle.merge_records import is_for_pull_request, is_stranded
 from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
-from peer.extensions.tasks.progress.assess import assess_progress
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.storage.statistics import list_expired_leases
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.questions import is_awaiting_user, list_task_questions
 from peer.extensions.tasks.views.results import find_holders, list_open_results, needs_acceptance
 from peer.extensions.tasks.views.tasks import (
     MAX_LISTED_TASKS,
     describe_agent,
-    describe_runner,
-    get_displayed_state,
 )
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.extensions.tasks.workspace.hints import prepend_hints
 from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, one_line
-from peer.trust.governance.squads import is_pool_worker
 from soma_protocol import DAY_MS
 
 
@@ -116,7 +111,6 @@ def list_task_items(
         *list_task_questions(peer, select),
         *_list_failed_baselines(peer, select),
         *items,
-        *_list_expired_leases(peer),
     ]
 
 
@@ -134,28 +128,3 @@ def _list_failed_baselines(peer: LocalPeer, select: Callable[[Task], bool]) -> I
         remedy = "; ".join([f"read the output with `peer task show {short_id}`", *steps])
         remedy = prepend_hints(peer, first, remedy)
         yield make_action_item(peer, "failed_baseline", short_id, text, remedy, first.since_ms)
-
-
-def _list_expired_leases(peer: LocalPeer) -> Iterator[ActionItem]:
-    """Yield a warning for each lease that expired in the last day, with its task's state."""
-    since_ms = peer.clock.wall_ms() - DAY_MS
-    progress = {"done": "has finished it", "running": "is running it"}
-    for row_id, address, expired_ms in list_expired_leases(peer.home.db, since_ms):
-        task = peer.home[TaskStore].get_by_row_id(row_id)
-        if task.is_foreign or is_pool_worker(address):  # Pool workers come and go.
-            continue
-        if task.state == "running" and (current := assess_progress(peer, task)).is_troubled:
-            status = f"the task's progress is now {current.state}"
-        elif task.state in progress and not peer.home[TaskStore].is_held_by_assignee(task):
-            runner = describe_runner(peer, task)
-            status = f"{runner} {progress[task.state]}"
-        elif task.state in ("open", "waiting"):
-            status = "the task has not been reassigned yet"
-        else:
-            status = f"the task is now {get_displayed_state(peer, task)[0]}"
-        text = (
-            f"the lease of {peer.short_name(address)} on task {task.id[:8]} expired, and {status}: "
-            f"{one_line(task.text, 60)}"
-        )
-        remedy = f"see its history with `peer task show {task.id[:8]}`"
-        yield make_action_item(peer, "expired_lease", task.id[:8], text, remedy, expired_ms, "warn")

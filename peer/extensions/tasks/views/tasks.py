@@ -225,8 +225,7 @@ def _get_agent_lifecycle(peer: LocalPeer, task: Task, runs: list[AgentRun]) -> L
     if not runs or task.is_finished or "@" in runs[-1].engine:
         return None
     run = runs[-1]
-    # Only the run of another peer has these states.
-    assert run.state != "lease-expired"
+    # Only the run of another peer has this state.
     assert run.state != "held"
     if run.ended_at or run.reason:
         return "idle" if task.is_stopping else run.state  # A requested stop is no crash.

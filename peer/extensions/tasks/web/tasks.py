@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import cast
 
-from peer.extensions.engines.base.transcript import parse_entries, read_transcript
+from peer.extensions.engines.base.transcript import read_transcript
 from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.wire import Level
 from peer.extensions.tasks.dispatch.assignee import holds_attempt
@@ -23,7 +23,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.input_files import read_repository_files
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
-from peer.extensions.tasks.transfer.attempt_logs import load_preview, read_log_tail
+from peer.extensions.tasks.transfer.attempt_logs import read_log_tail
 from peer.extensions.tasks.transfer.live_output import describe_delay
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.wire.tasks import TaskKind
@@ -165,8 +165,6 @@ def control_task(
 def build_transcript(task: TaskSummary) -> Row:
     """Return a task's latest transcript `steps`, in which each tool call has its result."""
     entries, is_truncated = read_transcript(task.details["folder"], MAX_TRANSCRIPT_BYTES)
-    if preview := load_preview(task.details["folder"]):
-        entries += parse_entries(preview.transcript.encode().splitlines())
     steps: list[Row] = []
     open_calls: dict[str, Row] = {}
     for entry in entries:

@@ -55,7 +55,7 @@ class AnnouncedTask:
 
     Attributes:
         title: The start of the task's first line.
-        state: `queued`, `running` or `done`. Newer versions may use other words.
+        state: `queued` or `running`. Other versions may use other words.
         repository: The SHA-256 hash of its repository's identifier.
         submitter: The peer that submitted it, unless that is the heartbeat's author.
     """
@@ -77,6 +77,6 @@ class WorkField:
 
 @record(kw_only=True)
 class TasksField:
-    """The field of a heartbeat with its author's current and recently completed tasks."""
+    """The field of a heartbeat with its author's current tasks."""
 
     tasks: Annotated[tuple[AnnouncedTask, ...], AtMost(limits.announced_tasks_max)] | None = None

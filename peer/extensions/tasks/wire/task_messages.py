@@ -126,8 +126,6 @@ class SharedOrigin:
     Attributes:
         by_agent: Whether an agent created the task, so that it always runs in the sandbox.
         agent: The name of that agent, such as `claude`, if it is known.
-        autonomous: Whether the submitter's autonomy started the task or an ancestor. A daily
-            budget then pays for it, so a worker whose engine reports no cost must estimate it.
         no_lesson: Whether its worker must not publish a lesson, because the user marked the task or
             an ancestor as private.
         forge: Set if text from a forge instructs the task. It then always runs in the sandbox, with
@@ -143,7 +141,6 @@ class SharedOrigin:
 
     by_agent: bool = False
     agent: SessionName | None = None
-    autonomous: bool = False
     no_lesson: bool = False
     forge: ForgeOrigin | None = None
     is_handoff: bool = False
@@ -304,7 +301,6 @@ class AttemptRecord:
     attempt: Counter
     worker: AddressText
     outcome: Outcome | None = None
-    choice: Line | None = None  # Why the coordinator chose this worker.
     started_at: Count | None = None  # Unix times in milliseconds, for display only.
     ended_at: Count | None = None
 
@@ -315,68 +311,16 @@ class UsageRecord:
 
     Attributes:
         micro_usd: The cost, in millionths of a dollar.
-        reserved_tokens: The attempt's token limit, until the worker has reported its end.
-        reserved_micro_usd: The same for its cost limit.
         engine: The last engine that ran the attempt, as the worker reports it.
         model: That engine's model.
-        allowance: The `opened_at` of the task's allowance, if the attempt draws on it.
     """
 
     worker: AddressText
     attempt: Counter
-    allowance: Count | None = None
     tokens: Count = 0
     micro_usd: Count = 0
-    reserved_tokens: Count = 0
-    reserved_micro_usd: Count = 0
     engine: EngineName | None = None
     model: ModelName | None = None
-
-    @property
-    def reserved(self) -> tuple[int, int]:
-        """The tokens and the money that are reserved."""
-        return self.reserved_tokens, self.reserved_micro_usd
-
-
-@record(kw_only=True)
-class AllowanceUsage:
-    """The total that a task or a review has spent from the allowance with this `opened_at`."""
-
-    task: ItemId
-    opened_at: Count
-    tokens: Count = 0
-    micro_usd: Count = 0
-
-
-@record(kw_only=True)
-class Allowance:
-    """The amounts that a coordinator may spend on all tasks of one submitter together.
-
-    Attributes:
-        opened_at: Identifies the allowance. Usage counts from its first terms on.
-        revision: The time of these terms, in Unix milliseconds. The highest wins.
-        tokens: The token limit, or absent for none.
-        micro_usd: The same for the cost, in millionths of a dollar.
-        share_tokens: The usual token limit of one attempt.
-        share_micro_usd: The same for its cost.
-    """
-
-    opened_at: Count
-    revision: Count
-    tokens: Count | None = None
-    micro_usd: Count | None = None
-    share_tokens: Count = 0
-    share_micro_usd: Count = 0
-
-    @property
-    def limits(self) -> tuple[int | None, int | None]:
-        """The limits on tokens and on money."""
-        return self.tokens, self.micro_usd
-
-    @property
-    def shares(self) -> tuple[int, int]:
-        """The usual tokens and money of one attempt."""
-        return self.share_tokens, self.share_micro_usd
 
 
 @record(kw_only=True)
@@ -476,7 +420,6 @@ class TaskRecord(TaskProgress):
         awaiting_approval: Whether the coordinator or the worker is waiting for a steward's
             approval.
         result_metadata: The facts about the latest result.
-        allowance_usage: For a standby, the totals of the task and of each of its reviews.
     """
 
     id: ItemId
@@ -496,7 +439,6 @@ class TaskRecord(TaskProgress):
     result_metadata: SharedMetadata = SharedMetadata()
     attempts: Annotated[tuple[AttemptRecord, ...], AtMost(MAX_RECORD_ATTEMPTS)] = ()
     usage: Annotated[tuple[UsageRecord, ...], AtMost(MAX_RECORD_USAGE)] = ()
-    allowance_usage: Annotated[tuple[AllowanceUsage, ...], AtMost(MAX_RECORD_USAGE)] | None = None
     notes: Annotated[tuple[NoteRecord, ...], AtMost(MAX_RECORD_NOTES)] = ()
     events: Annotated[tuple[EventRecord, ...], AtMost(MAX_RECORD_EVENTS)] = ()
     code: TaskCode = TaskCode()
@@ -511,7 +453,6 @@ class Assignment:
         lease_ms: The milliseconds without a heartbeat that lists the attempt, after which the task
             is reassigned.
         micro_usd: The attempt's cost limit in millionths of a dollar, or 0 for none.
-        tokens: Its token limit, or 0 for none.
         epoch: The worker's epoch as the coordinator last saw it. In a later epoch, the worker may
             have no record of running the attempt.
         context_files: Texts that the agent receives as files, by file name.
@@ -520,7 +461,6 @@ class Assignment:
 
     lease_ms: Count
     micro_usd: Count = 0
-    tokens: Count = 0
     epoch: Epoch | None = None
     context_files: dict[str, Text] = field(default_factory=dict)
     is_continued: bool = False
@@ -546,7 +486,6 @@ class TaskSubmission:
         size: The number of its tasks.
         epoch: The recipient's epoch as the submitter last saw it.
         requires: The predecessors that are not done yet. The recipient must know these.
-        allowance: The latest terms of the recipient's allowance.
         commands: In a copy, the commands that the coordinator has not confirmed.
     """
 
@@ -557,7 +496,6 @@ class TaskSubmission:
     epoch: Epoch | None = None
     requires: Predecessors = ()
     commands: Annotated[tuple[TaskEvent, ...], AtMost(MAX_STANDBY_COMMANDS)] = ()
-    allowance: Allowance | None = None
 
 
 @record(kw_only=True)
@@ -568,7 +506,6 @@ class TaskState:
         epoch: The coordinator's epoch.
         assignment: Present if the record names the recipient as the worker.
         is_checkpoint: Whether the recipient gets the record as a standby.
-        is_recalled: Whether it only tells a submitter of a task that it may have lost.
     """
 
     kind: ClassVar[str] = "task-state"
@@ -576,7 +513,6 @@ class TaskState:
     epoch: Epoch
     assignment: Assignment | None = None
     is_checkpoint: bool = False
-    is_recalled: bool = False
 
 
 @record(kw_only=True)
@@ -587,9 +523,7 @@ class TaskEvent:
         action: From a worker: `result`, `question`, `error`, `give-up`, `refuse` (permanently),
             `decline`, `hold` or `start`. From the submitter: a command of
             the user, `sync`, or `move`, which announces a new term. From a coordinator: `deny` (a
-            batch or command) or `resign`. About an ended term, to the submitter or the
-            coordinator: `usage`.
-            From a submitter that has lost tasks: `recall` or `recover`.
+            batch or command) or `resign`. A late report without work has the action `usage`.
         reason_code: For `decline` and `hold`, the code of the reason in `text`.
         seq: The position of a command among the submitter's commands on this task. For `resign`,
             the highest term that the sender knows.
@@ -603,8 +537,6 @@ class TaskEvent:
         assigner: Set in a late report, whose attempt has outlived its term or its lease.
         incidents: From a worker, the incidents of its own machine.
         succession: With a standby's `move`, its right to the term. `data.submitter` signed it.
-        usage: For `usage`, all that the sender knows of.
-        allowance: With a command or `sync`, the latest terms of the recipient's allowance.
     """
 
     kind: ClassVar[str] = "task-event"
@@ -624,8 +556,6 @@ class TaskEvent:
     started_at: Count | None = None
     assigner: Assigner | None = None
     incidents: Annotated[tuple[Incident, ...], AtMost(MAX_INCIDENTS)] = ()
-    usage: Annotated[tuple[UsageRecord, ...], AtMost(MAX_RECORD_USAGE)] = ()
-    allowance: Allowance | None = None
     succession: Succession | None = None
 
 

@@ -79,7 +79,6 @@ ReasonCode = Literal[
     "daily_budget",  # A daily budget is spent or reserved.
     "start_unconfirmed",  # The worker has yet to report whether it needs an approval.
     "result_sent",  # The local attempt's result or question was sent to the coordinator.
-    "overlap",  # The task was cancelled because another peer does the same work.
     "taking_back",  # The attempt must stop and deliver its work, or was cancelled after that.
     "stopped",  # The user cancelled it without giving a reason.
 ]
@@ -177,7 +176,7 @@ SHELL = "shell"
 PLAN = "plan"  # An agent drafts a plan, which the user can accept.
 # These methods reveal the home's private data, so they never run for other peers.
 LOCAL_ONLY_METHODS: Final = ("aggregate",)
-WORK_VERSION = 3  # The version of the task protocol that heartbeats announce.
+WORK_VERSION = 4  # The version of the task protocol that heartbeats announce.
 MAX_ATTEMPTS = 3
 RETRY_BACKOFF_MS: Final = (60_000, 300_000, 1_500_000)  # The last value repeats.
 MAX_SUBTASK_DEPTH = 3

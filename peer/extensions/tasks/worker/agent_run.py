@@ -37,7 +37,7 @@ from peer.extensions.engines.selection.ranking import is_model_name
 from peer.extensions.engines.selection.status import ALL_PAUSED_REASON
 from peer.extensions.engines.selection.usage_windows import get_reserve_pause
 from peer.extensions.engines.settings import WORK
-from peer.extensions.tasks.budgets import daily, limits
+from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.dispatch.select_engine import EngineChoice, check_login, select_engine
 from peer.extensions.tasks.equipment.selection import may_use_personal_files
@@ -208,7 +208,7 @@ class _RunSupervisor:
             prompt = join_sections(notes)
             self._resumed = True
         if outcome.retry_at_ms is None:  # An engine that is rate-limited or logged out is free.
-            self._estimate_cost(minimum=min(daily.MIN_RUN_COST, portion))
+            self._estimate_cost(minimum=min(limits.MIN_RUN_COST, portion))
         with self._peer.home.transaction():
             # A postponed run stays open, so that it can be resumed.
             ended_ms = self._peer.clock.wall_ms() if outcome.retry_at_ms is None else None

@@ -37,7 +37,6 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.worker_files import ATTEMPT_LOCK
 from peer.extensions.tasks.task_paths import FILES, INPUTS, LOG, get_task_dir
 from peer.extensions.tasks.task_secrets import select_mask
-from peer.extensions.tasks.transfer.live_output import OutputSender
 from peer.extensions.tasks.transfer.result_files import locate_working_directory
 from peer.extensions.tasks.wire.task_messages import Lack
 from peer.extensions.tasks.worker.open_attempts import record_attempt, record_directory
@@ -96,7 +95,6 @@ class Attempt:
         self.refusals: list[Refusal] = []
         self.failure: Exception | None = None
         self.write_log = log
-        self._output_sender = OutputSender(peer, task)
         self._last_check_ms = peer.clock.monotonic_ms()
         self._heartbeat_seq = self._lease_age_ms = 0
         self.is_trusted = confinement.is_trusted(peer, task)
@@ -265,7 +263,6 @@ class Attempt:
                 # A future retry time declines a remote task, so that it can be reassigned at once.
                 retry_at_ms = self.peer.clock.wall_ms() + HOUR_MS if self.task.is_replica else 0
                 return AttemptOutcome(error=reason, retry_at_ms=retry_at_ms)
-            self._output_sender.send_due(current)
         return None
 
     def _check_lease(self, elapsed_ms: int) -> str:

@@ -13,7 +13,6 @@ from functools import partial
 
 from peer.extensions.sessions.runtime.exchange import fetch_spending, publish_presence
 from peer.extensions.tasks.budgets import limits
-from peer.extensions.tasks.budgets.portions import set_local_portion
 from peer.extensions.tasks.dispatch import assign, assignee
 from peer.extensions.tasks.dispatch.launcher import (
     MAX_IDLE_WAIT_MS,
@@ -31,7 +30,6 @@ from peer.extensions.tasks.lifecycle import faults, merge_state, transitions, up
 from peer.extensions.tasks.lifecycle.incidents import record_incident
 from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
-from peer.extensions.tasks.overlap import publish_announcements
 from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.policy.blockers import find_work_blocker
 from peer.extensions.tasks.storage.rows import AWAITING_SLOT, Task
@@ -115,8 +113,6 @@ def _run_until_idle(
         _dispatch_tasks(peer)
         count = _run_in_free_slot(peer, make_runner)
         total += count or 0
-        if count:
-            publish_announcements(peer)
         merge_thread.wake()
         _run_jobs(peer, "after_tasks")
         for hooks in list_hooks(AttemptHooks):
@@ -175,6 +171,7 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner) -> int:
             continue
         if task.uses_daily_budget and not _reserve_daily_portion(peer, task):
             continue
+        task = task._replace(cost_limit=peer.home[TaskStore].get_by_row_id(task.row_id).cost_limit)
         assignee.report_start(peer, task)
         outcome = runner(peer, task)
         repeat_after_faults(peer, task, partial(commit_outcome, peer, task, outcome))
@@ -208,7 +205,7 @@ def _reserve_daily_portion(peer: LocalPeer, task: Task) -> bool:
     if not uses_agent(peer, task.method):
         return True
     with peer.home.transaction():
-        unfunded = task._replace(state="open")
+        unfunded = task._replace(cost_limit=0)
         if budget := limits.find_exhausted_budget(peer, unfunded):
             if budget.refills:
                 until_ms = peer.clock.wall_ms() + budget.retry_ms
@@ -218,8 +215,7 @@ def _reserve_daily_portion(peer: LocalPeer, task: Task) -> bool:
             else:
                 transitions.fail_attempt(peer, task, budget.exhausted_reason, is_permanent=True)
             return False
-        _, portion = limits.compute_portion(peer, unfunded)
-        set_local_portion(peer, task, (0, portion))
+        limits.reserve_portion(peer, task)
     return True
 
 

@@ -19,7 +19,6 @@ from peer.extensions.tasks.dispatch.select_engine import reject_task
 from peer.extensions.tasks.lifecycle.evidence import qualify_state
 from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
-from peer.extensions.tasks.overlap import announce_start, describe_overlaps
 from peer.extensions.tasks.policy.confinement import describe_missing_sandbox
 from peer.extensions.tasks.settings import CUSTOM_METHODS
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
@@ -36,7 +35,6 @@ from peer.kernel.base.config.settings import load_settings
 from peer.kernel.base.departure import is_departing
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.shell import build_shell_command, split_command
 from soma_protocol import canonical
@@ -45,10 +43,6 @@ from soma_protocol.records import replace
 
 _SLEEP_STEP_MS = 500
 _SLOT_BUSY = "a process of an earlier task is still running and cannot be killed"
-_OVERLAP_ADVICE = (
-    "Other peers may already be doing this work. If it is the same work, do not repeat it: ask the"
-    " submitter if you can, or else say so in your result."
-)
 _SLOT_BUSY_RETRY_MS = 60_000
 MAX_RESULT_CHARS = 60_000
 
@@ -250,10 +244,6 @@ def _run_agent_task(attempt: Attempt, run_engine: Work) -> AttemptOutcome:
     method = attempt.task.method
     if method != AGENT and attempt.skill is None:
         return reject_task(attempt.peer, attempt.task, attempt.describe_missing_skill())
-    if overlaps := announce_start(attempt.peer, attempt.task):
-        description = "\n".join(describe_overlaps(overlaps))
-        attempt.write_log(description)
-        attempt.remarks.append(f"{_OVERLAP_ADVICE} {UNTRUSTED_NOTICE}\n{description}")
     return run_engine(attempt)
 
 

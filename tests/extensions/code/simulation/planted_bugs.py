@@ -208,7 +208,7 @@ BUGS = (
         (
             Edit(
                 "peer.extensions.tasks.transfer.publish:_build_assignment",
-                "micro_usd=micro_usd",
+                "micro_usd=get_portion(peer, task)",
                 "micro_usd=0",
             ),
         ),

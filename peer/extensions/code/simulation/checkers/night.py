@@ -13,7 +13,6 @@ from peer.extensions.tasks.replication.standby import combine_messages
 from peer.extensions.tasks.state_keys import TASK_EPOCH
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.standby import StandbyStore
-from peer.extensions.tasks.storage.statistics import LEASE_EXPIRED
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskRecord, TaskState
 from peer.kernel.storage import Home
@@ -24,10 +23,8 @@ from peer.simulation.world import World
 from soma_protocol.messages import Item
 
 _UNREPORTED_ATTEMPTS_SQL = (
-    "SELECT id, run.attempt FROM agent_run AS run JOIN task ON task.row_id = task_row_id"
-    " WHERE run.state = ? UNION SELECT id, portion.attempt FROM task_reservation AS portion"
-    " JOIN task ON task.row_id = task_row_id"
-    " WHERE coordinator = '' AND (state <> 'running' OR task.attempt <> portion.attempt)"
+    "SELECT id, run.attempt FROM task_attempt AS run JOIN task ON task.row_id = task_row_id"
+    " WHERE outcome IN ('lease_expired', 'cancelled', 'moved')"
 )
 _WORKER_ACTIONS = (
     "result",
@@ -351,7 +348,7 @@ class LivenessChecker(Checker):
 
 
 class BudgetChecker(Checker):
-    """Check that the agents stay within every kind of budget, except where that is not promised.
+    """Check that the agents stay within their budgets, except where that is not promised.
 
     An attempt that has ended without a report is left out. Once a coordinator has been replaced,
     each term may spend the remainder. The user lifts the budgets in the quiet phase.
@@ -371,13 +368,12 @@ class BudgetChecker(Checker):
         if world.quiet or not budget:
             return
         for instance in world.instances.values():
-            rows = instance.home.db.read(_UNREPORTED_ATTEMPTS_SQL, LEASE_EXPIRED)
+            rows = instance.home.db.read(_UNREPORTED_ATTEMPTS_SQL)
             self._unreported_attempts.update((task_id, attempt) for task_id, attempt in rows)
         subjects = {}
         terms = defaultdict[str, set[int]](lambda: {1})
         for task in world.instances[world.user_name].home[TaskStore].list_own_remote():
-            subject = f"plan {task.plan}" if ledger.plan_budget else "the night"
-            subjects[task.id] = f"task {task.id}" if ledger.task_budget else subject
+            subjects[task.id] = f"task {task.id}" if ledger.task_budget else f"plan {task.plan}"
             terms[subjects[task.id]].add(task.term)
         costs = Counter[str]()
         for (task_id, term, attempt), cost in ledger.costs.items():

@@ -9,7 +9,6 @@ import orjson
 from peer.extensions.code.simulation.checkers.night import TaskRow, read_task_rows
 from peer.extensions.code.simulation.state import ScriptedAgent, TaskLedger, WorkerProcess
 from peer.extensions.code.simulation.workers import format_result
-from peer.extensions.tasks.storage.statistics import LEASE_EXPIRED
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.storage import Home
 from peer.simulation.checkers import Checker
@@ -171,10 +170,10 @@ class TaskChecker(Checker):
         task_id, _, attempt = lease_id.split(":")
         heartbeat = instance.genuine_heartbeats.get(worker)
         expired_query = (
-            "SELECT 1 FROM agent_run JOIN task ON task.row_id = task_row_id"
-            " WHERE task.id = ? AND agent_run.attempt = ? AND agent_run.state = ?"
+            "SELECT 1 FROM task_attempt AS run JOIN task ON task.row_id = task_row_id"
+            " WHERE task.id = ? AND run.attempt = ? AND outcome = 'lease_expired'"
         )
-        expired = instance.home.db.read_one(expired_query, task_id, int(attempt), LEASE_EXPIRED)
+        expired = instance.home.db.read_one(expired_query, task_id, int(attempt))
         if heartbeat is None or expired is None:
             return
         if instance.view.interceptors.was_hidden(f"peers/{worker}/heartbeat.json"):
