@@ -1,4 +1,4 @@
-# This workflow passes actionlint, but has not run yet. See docs/operations/platforms.md.
+# This workflow passes actionlint, but has not run yet. See docs/guides/machines.md.
 name: CI
 
 on:

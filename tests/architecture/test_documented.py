@@ -1,10 +1,9 @@
 """Checks that the documents, tests and code agree on rule ids, and that commands have help.
 
 A rule id such as `PAGE-3` is defined exactly once, in bold (`**PAGE-3**`). SPEC.md defines the
-rules that other implementations rely on, and docs/internals/promises.md the further guarantees of
+rules that other implementations rely on, and docs/spec/core.md the further guarantees of
 this implementation. An extension has both in its chapter in docs/spec. Tests and code cite ids
-without bold. The behaviour that a rule requires is checked by the tests that cite it. A table in
-promises.md ties the README to rules and tests.
+without bold. The behaviour that a rule requires is checked by the tests that cite it.
 """
 
 from __future__ import annotations
@@ -33,8 +32,7 @@ RULE_ID = re.compile(r"\b([A-Z]+-[0-9]+)\b")
 @pytest.fixture(scope="module")
 def rules_text(root: Path) -> str:
     """Return the text of the documents that define rules."""
-    promises = (root / "docs/internals/promises.md").read_text(encoding="utf-8")
-    return f"{read_specification(root)}\n\n{promises}"
+    return read_specification(root)
 
 
 @pytest.fixture(scope="module")
@@ -45,7 +43,7 @@ def defined_rules(rules_text: str) -> set[str]:
 
 def test_every_extension_has_a_chapter_of_the_specification(root: Path) -> None:
     extensions = {file.parent.name for file in root.glob("peer/extensions/*/__init__.py")}
-    assert {file.stem for file in root.glob("docs/spec/*.md")} == extensions
+    assert {file.stem for file in root.glob("docs/spec/*.md")} == {"core", *extensions}
 
 
 def test_every_specification_rule_is_defined_once(rules_text: str, defined_rules: set[str]) -> None:
@@ -74,43 +72,6 @@ def test_every_specification_rule_is_cited_by_a_test(root: Path, defined_rules: 
         if "architecture" not in file.relative_to(root).parts:
             cited.update(RULE_ID.findall(file.read_text(encoding="utf-8")))
     assert not sorted(defined_rules - cited), "rules that no test cites"
-
-
-@pytest.fixture(scope="module")
-def readme_promises(rules_text: str) -> dict[str, list[str]]:
-    """Return the rule ids, test files and test names for each quotation from the README."""
-    section = rules_text.partition("## Promises of the README")[2].partition("\n## ")[0]
-    rows = re.findall(r"^\| (.+) \| (.+) \|$", section, flags=re.MULTILINE)[1:]
-    return {quotation: cited.replace("`", "").split(", ") for quotation, cited in rows}
-
-
-def test_every_passage_of_the_readme_is_quoted_as_a_promise(
-    root: Path, readme_promises: dict[str, list[str]]
-) -> None:
-    readme = (root / "README.md").read_text(encoding="utf-8")
-    readme = re.sub(r"\[([^]]+)\]\([^)]+\)", r"\1", readme)
-    outdated = [promise for promise in readme_promises if promise not in " ".join(readme.split())]
-    assert not outdated, "quotations in promises.md that the README no longer has"
-    # Code, headings, images, comments and the heads of tables promise nothing.
-    markup = r"^```(?s:.*?)^```|^(?:#|!|<!--).*|^\|.*\n\|---.*"
-    prose = re.sub(markup, "", readme.partition("\n## Limits")[0], flags=re.MULTILINE)
-    passages = [" ".join(block.split()) for block in re.split(r"\n\n|\n(?=[-|] )", prose)]
-    untested = [
-        passage
-        for passage in passages
-        if passage and not any(promise in passage for promise in readme_promises)
-    ]
-    assert not untested, "add these to 'Promises of the README' in promises.md"
-
-
-def test_every_promise_of_the_readme_cites_existing_rules_or_tests(
-    root: Path, readme_promises: dict[str, list[str]], defined_rules: set[str]
-) -> None:
-    known = set(defined_rules)
-    for file in (root / "tests").rglob("test_*.py"):
-        known.update(re.findall(r"def (test_\w+)", file.read_text(encoding="utf-8")))
-    citations = {citation for cited in readme_promises.values() for citation in cited}
-    assert not [citation for citation in citations - known if not (root / citation).is_file()]
 
 
 def find_raised_rules(tree: ast.Module) -> Iterator[str]:

@@ -4,6 +4,31 @@
 
 # --- Machines ---
 
+# Usage: create_network [PEER...]
+# Create the cluster `lab` in drive/net, with these further peers in the same home.
+create_network() {
+    mkdir drive && peer init drive/net --cluster lab || return
+    for name in "$@"; do
+        peer join drive/net --name "$name" && peer member admit "$name" || return
+    done
+    peer tick --all
+}
+
+# Add the user's second machine, `server`.
+add_server() {
+    local command
+    command=$(peer member invite server --mine) &&
+        (on_second_machine && peer join ~/drive/net --code "${command##* }" --every never) &&
+        sync_machines
+}
+
+# Tick both machines twice, so that each of them sees the other's responses.
+sync_machines() {
+    for _ in 1 2; do
+        (on_first_machine && peer tick && on_second_machine && peer tick) || return
+    done
+}
+
 # Run the following commands on a second machine, which has its own home.
 on_second_machine() {
     export PEER_HOME=$HOME/laptop
@@ -12,11 +37,6 @@ on_second_machine() {
 # Run the following commands on the first machine again.
 on_first_machine() {
     unset PEER_HOME
-}
-
-# Move the second machine's peers into the default home, so that `--as` can select any peer.
-merge_machines() {
-    mv "$HOME"/laptop/peers/* "$HOME/.local/share/soma-network/peers/" && rm -r "$HOME/laptop"
 }
 
 # Usage: create_other_cluster CLUSTER STEWARD
@@ -28,13 +48,6 @@ create_other_cluster() {
 # Tick all peers until news has crossed two links.
 sync_clusters() {
     for _ in 1 2 3 4; do peer tick --all; done
-}
-
-# Usage: restore_outdated_backup PEER
-# Back up the home, run a tick, and restore the backup, which does not know about that tick.
-restore_outdated_backup() {
-    local peers=$HOME/.local/share/soma-network/peers
-    cp -r "$peers" backup && peer tick --as "$1" && rm -r "$peers" && mv backup "$peers"
 }
 
 # --- Agents ---
@@ -56,13 +69,6 @@ install_fake_claude_for_shop() {
         'case $prompt in *Document*) cp price.txt NEWS ;; *) echo 12 > price.txt ;; esac'
 }
 
-# Put a `claude` on PATH that drafts the plan in docs/guides/tasks.md.
-install_fake_claude_for_plan() {
-    local codes='{name = \"codes\", text = \"Store the codes.\"}'
-    local cart='{name = \"cart\", text = \"Apply a code.\", after = [\"codes\"]}'
-    install_fake_claude "task = [$codes, $cart]"
-}
-
 # Install the shell script on standard input as `claude`.
 _install_claude() {
     mkdir -p "$HOME/bin"
@@ -78,11 +84,6 @@ _result_event() {
 }
 
 # --- Tasks ---
-
-# Tick all peers twice, so that each of them sees the others' responses.
-sync_all() {
-    peer tick --all && peer tick --all
-}
 
 # Usage: wait_for_task PEER PATTERN
 # Tick all peers until a line of PEER's task list matches PATTERN. Fail after two minutes.
@@ -102,6 +103,12 @@ create_shop_repository() {
         echo 1 > shop/price.txt &&
         git -C shop add . &&
         git -C shop -c user.name=Kay -c user.email=kay@example.org commit -qm "Add the price"
+}
+
+# Commit a .peer.toml whose check is $1 to the current repository.
+commit_check() {
+    git config user.name Kay && git config user.email kay@example.org &&
+        echo "check = '$1'" > .peer.toml && git add .peer.toml && git commit -qm "Add the check"
 }
 
 # Copy the current home, with its keys, to the directory $1.

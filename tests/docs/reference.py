@@ -5,16 +5,20 @@
 
 from __future__ import annotations
 
-import copy
+import inspect
+import re
+from collections import Counter
 from collections.abc import Iterator
 
 import click
 
 from peer.interfaces.cli import cli, list_help_sections, list_hidden_commands
-from peer.kernel.base.config.settings import environment_name, resolve_settings
+from peer.kernel.base.config.settings import resolve_settings
 from tests.docs.pages import ROOT
 
 COMMON_OPTIONS = ("home_option", "network_option", "as_option", "json_option")
+# An option that this many commands have, with the same help, is described only once.
+MIN_SHARED_USES = 4
 
 _COMMANDS_HEADER = """\
 # Commands
@@ -27,6 +31,10 @@ the corresponding environment variables:
 You can omit `--home`, `--network` and `--as` if there is only one candidate.
 
 Without a subcommand, `peer status` runs `show`, and `peer knowledge` runs `search`.
+
+These options mean the same wherever a command lists them without a description:
+
+{shared_options}
 
 ## Exit codes
 
@@ -55,11 +63,12 @@ A command-line option overrides the environment, which overrides the file, which
 default. `peer config show` lists the source of each value. An unknown name or an invalid value is
 never ignored: it stops a tick with exit code 2.
 
-The settings `providers.NAME.*`, whose names you choose, are described in
-[Use a model API or a local model](../guides/engines.md#use-a-model-api-or-a-local-model).
+A setting's variable is its name in capitals, such as `PEER_WORK_SLOTS` for `work.slots`.
+[Choose a model](../guides/engines.md) describes the settings whose names you choose, such as
+`providers.NAME.url`.
 
-| setting | default | description | environment variable |
-|---|---|---|---|
+| setting | default | description |
+|---|---|---|
 """
 
 
@@ -91,50 +100,94 @@ def walk_commands(command: click.Command, context: click.Context) -> Iterator[cl
             yield from walk_commands(child, click.Context(child, info_name=name, parent=context))
 
 
-def _render_commands() -> Iterator[str]:
-    """Yield the paragraphs of the command reference."""
-    yield _COMMANDS_HEADER.format(common_options=_format_code_block(_format_common_options()))
-    root = click.Context(cli, info_name="peer", terminal_width=100, max_content_width=100)
+def _list_sections(root: click.Context) -> Iterator[tuple[str, list[click.Context]]]:
+    """Yield each heading of the help with the contexts of its commands."""
     for heading, names in (
         *list_help_sections().items(),
         ("Started by other programs", [name for name in list_hidden_commands() if name != "help"]),
     ):
-        yield f"## {heading}\n"
+        contexts: list[click.Context] = []
         for name in names:
             command = cli.get_command(root, name)
             assert command is not None
-            top_context = click.Context(command, info_name=name, parent=root)
-            for context in walk_commands(command, top_context):
-                yield f"### {context.command_path}\n"
-                yield _format_code_block(_format_help(context)) + "\n"
+            contexts += walk_commands(command, click.Context(command, info_name=name, parent=root))
+        yield heading, contexts
 
 
-def _format_help(context: click.Context) -> str:
-    """Return the help of a command without the common options."""
-    command = copy.copy(context.command)
-    omitted = (*COMMON_OPTIONS, "help")
-    command.params = [option for option in command.params if option.name not in omitted]
-    command.add_help_option = False
-    return command.get_help(
-        click.Context(command, info_name=context.info_name, parent=context.parent)
+def _render_commands() -> Iterator[str]:
+    """Yield the paragraphs of the command reference."""
+    root = click.Context(cli, info_name="peer")
+    sections = dict(_list_sections(root))
+    uses = Counter(
+        option
+        for contexts in sections.values()
+        for context in contexts
+        for option in _list_options(context)
     )
+    # A name can have several meanings, of which only the most frequent is shared.
+    shared: dict[str, str] = {}
+    for (name, description), count in uses.most_common():
+        if count >= MIN_SHARED_USES:
+            shared.setdefault(name, description)
+    yield _COMMANDS_HEADER.format(
+        common_options=_format_options(_list_options(root, common=True)),
+        shared_options=_format_options(sorted(shared.items())),
+    )
+    for heading, contexts in sections.items():
+        yield f"## {heading}\n"
+        for context in contexts:
+            arguments = context.command.collect_usage_pieces(context)[1:]  # Omit "[OPTIONS]".
+            yield f"### `{' '.join([context.command_path, *arguments])}`\n"
+            yield _format_code_block(_format_help(context, shared)) + "\n"
 
 
-def _format_common_options() -> str:
-    """Return the help for the options that every command accepts."""
-    context = click.Context(cli, info_name="peer", max_content_width=100)
-    formatter = context.make_formatter()
-    options = [option for option in cli.params if option.name in COMMON_OPTIONS]
-    formatter.write_dl([row for option in options if (row := option.get_help_record(context))])
-    return formatter.getvalue().rstrip()
+def _list_options(context: click.Context, *, common: bool = False) -> list[tuple[str, str]]:
+    """Return the name and the help of a command's own options, or of the common ones."""
+    return [
+        row
+        for option in context.command.params
+        if isinstance(option, click.Option)
+        and option.name != "help"
+        and (option.name in COMMON_OPTIONS) == common
+        and (row := option.get_help_record(context))
+    ]
+
+
+def _list_examples(context: click.Context) -> list[str]:
+    """Return the examples that show more than the command's name, an ID and common options."""
+    trivial = re.compile(rf"{context.command_path}( k3va\w*| --json| --as \S+)*")
+    lines = [line.strip() for line in (context.command.epilog or "").splitlines()]
+    return [
+        line
+        for line in lines
+        if line not in ("", "\b", "Examples:") and not trivial.fullmatch(line)
+    ]
+
+
+def _format_help(context: click.Context, shared: dict[str, str]) -> str:
+    """Return a command's description, options and examples, without the help in `shared`."""
+    formatter = click.HelpFormatter(width=100)
+    formatter.write_text(inspect.cleandoc(context.command.help or ""))
+    if options := _list_options(context):
+        formatter.write_paragraph()
+        formatter.write_dl(
+            [(name, "" if shared.get(name) == text else text) for name, text in options]
+        )
+    return "\n".join([formatter.getvalue(), *_list_examples(context)]).rstrip()
+
+
+def _format_options(options: list[tuple[str, str]]) -> str:
+    """Return a code block with the names and the help of options."""
+    formatter = click.HelpFormatter(width=100)
+    formatter.write_dl(options)
+    return _format_code_block(formatter.getvalue().rstrip())
 
 
 def _render_setting_rows() -> Iterator[str]:
     """Yield one table row for each setting."""
     for setting in resolve_settings(None, {}):
         default = "" if setting.default == "" else f"`{setting.default}`"
-        variable = environment_name(setting.name)
-        yield f"| `{setting.name}` | {default} | {setting.description} | `{variable}` |\n"
+        yield f"| `{setting.name}` | {default} | {setting.description} |\n"
 
 
 def _format_code_block(text: str) -> str:

@@ -1,7 +1,7 @@
 """Run the commands of a documentation page in a temporary user account.
 
-Each page gets one shell, so its working directory and variables persist between commands. Most
-pages start from a copy of the state that `BASE_PAGE` leaves. For speed, `peer` is a client of
+Each page gets one shell, so its working directory and variables persist between commands. The
+account is empty until the page calls a fixture. For speed, `peer` is a client of
 `tests.support.fork_server`, which has already imported the whole project.
 """
 
@@ -39,14 +39,6 @@ from tests.support.polling import wait_until
 
 DOCUMENTED_HOME = "/home/kay"
 FIXTURES = Path(__file__).with_name("fixtures.sh")
-BASE_PAGE = ROOT / "docs" / "guides" / "step-by-step.md"
-# These pages start in an empty account instead of continuing from `BASE_PAGE`.
-STANDALONE_PAGES = (
-    ROOT / "README.md",
-    BASE_PAGE,
-    *(ROOT / "docs" / "internals").iterdir(),
-    *(ROOT / "docs" / "spec").iterdir(),
-)
 _END_OF_OUTPUT = "\x1e"
 
 # This client sends the same request as `fork_server.run_command`. It avoids `json` and `socket`,
@@ -192,7 +184,7 @@ def run_page(page: Path, *, write: bool = False) -> list[str]:
     steps = parse_steps(markdown)
     if not steps:
         return []
-    home = _reset_home(page)
+    home = _reset_home()
     shell = PageShell(home)
     problems = []
     corrections = []
@@ -217,16 +209,11 @@ def run_page(page: Path, *, write: bool = False) -> list[str]:
     return problems
 
 
-def _reset_home(page: Path) -> Path:
-    """Create the home directory in the state from which a page starts."""
-    snapshot = None if page in STANDALONE_PAGES else _snapshot_base_page()
-    # Every page uses the same path, because a peer stores the absolute path of its shared folder.
+def _reset_home() -> Path:
+    """Create an empty home directory in place of the previous page's."""
     home = _create_base_directory() / "kay"
     wait_until(lambda: _try_delete_home(home), f"cannot delete {home}")
-    if snapshot is None:
-        home.mkdir()
-    else:
-        shutil.copytree(snapshot, home)
+    home.mkdir()
     return home
 
 
@@ -249,8 +236,7 @@ def _try_delete_home(home: Path) -> bool:
 def _kill_processes(home: Path) -> None:
     """Kill every process whose `HOME` is this directory, and wait until all have exited.
 
-    The next page reuses the path and the keys. A survivor would sign heartbeats there from its
-    deleted database, and the new peer would rightly pause because it has a clone.
+    The next page reuses the path, so a survivor would write into its network.
     """
     while processes := [
         process
@@ -301,11 +287,3 @@ def _create_base_directory() -> Path:
         (base / "bin" / name).write_text(script)
         (base / "bin" / name).chmod(0o755)
     return base
-
-
-@lru_cache
-def _snapshot_base_page() -> Path:
-    """Run `BASE_PAGE` once and return a copy of the home directory that it leaves."""
-    run_page(BASE_PAGE)
-    base = _create_base_directory()
-    return Path(shutil.copytree(base / "kay", base / "snapshot"))

@@ -10,7 +10,12 @@ import pytest
 from tests.docs.pages import ROOT
 
 CONCEPTS = ROOT / "docs" / "concepts.md"
-GUIDES = [ROOT / "README.md", CONCEPTS, *sorted((ROOT / "docs" / "guides").glob("*.md"))]
+GUIDES = [
+    ROOT / "README.md",
+    ROOT / "docs" / "tutorial.md",
+    CONCEPTS,
+    *sorted((ROOT / "docs" / "guides").glob("*.md")),
+]
 MAX_TERMS = 60
 CODE = re.compile(r"```.*?```|`[^`]*`", re.DOTALL)
 # A term is one or two words in bold or italics. Longer phrases are emphasis, and capitalised ones

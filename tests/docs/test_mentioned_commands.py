@@ -98,3 +98,15 @@ def test_every_mentioned_command_and_option_exists() -> None:
 )
 def test_unknown_word_is_found(line: str, word: str) -> None:
     assert find_unknown_word(line) == word
+
+
+def test_every_system_names_existing_commands_and_an_existing_test() -> None:
+    page = (ROOT / "docs" / "systems.md").read_text(encoding="utf-8")
+    _, *rows = (line.split("|")[1:-1] for line in page.splitlines() if line.startswith("| "))
+    systems = [row for row in rows if not row[0].startswith(" **")]
+    assert len(rows) - len(systems) == 5, "each source document has one heading"
+    for system, commands, test in systems:
+        lines = re.findall(r"`peer ([^`]+)`", commands)
+        assert lines, system
+        assert not any(map(find_unknown_word, lines)), system
+        assert "def test_" in (ROOT / "tests" / test.strip(" `")).read_text(encoding="utf-8")

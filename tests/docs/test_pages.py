@@ -16,11 +16,23 @@ from tests.docs.pages import (
     list_pages,
     output_matches,
     parse_blocks,
+    parse_steps,
     refresh_output,
 )
 from tests.docs.runner import run_page
 
 PAGES = [pytest.param(page, id=str(page.relative_to(ROOT))) for page in list_pages()]
+# The examples of all other pages run in the slow tier.
+ESSENTIAL_PAGES = {ROOT / "README.md", ROOT / "docs/tutorial.md", ROOT / "docs/guides/recovery.md"}
+PAGES_WITH_EXAMPLES = [
+    pytest.param(
+        page,
+        id=str(page.relative_to(ROOT)),
+        marks=() if page in ESSENTIAL_PAGES else pytest.mark.slow,
+    )
+    for page in sorted({*list_pages(), *ESSENTIAL_PAGES})
+    if parse_steps(page.read_text(encoding="utf-8"))
+]
 MAX_README_LINES = 200
 MAX_HIDDEN_COMMAND_CHARS = 80
 UPDATE_HINT = "run `make reference` to update the documentation"
@@ -33,7 +45,7 @@ def list_anchors(page: Path) -> set[str]:
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("page", PAGES)
+@pytest.mark.parametrize("page", PAGES_WITH_EXAMPLES)
 def test_documented_output_matches_actual_output(page: Path) -> None:
     problems = run_page(page)
     assert not problems, "\n\n".join([*problems, UPDATE_HINT])

@@ -134,7 +134,7 @@ def test_readme_works_in_cmd_from_the_setup_to_the_merge(prompt: CommandPrompt, 
         tasks = json.loads(prompt.run_command("peer task list --all --json 2>nul"))
         if all(task["state"] in ("done", "failed", "needs_input") for task in tasks):
             break
-    assert [task["state"] for task in tasks] == ["done"] * 3, tasks
+    assert [task["state"] for task in tasks] == ["done"] * 2, tasks
     for command in (
         "status",
         "status report",

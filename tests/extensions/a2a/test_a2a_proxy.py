@@ -76,7 +76,7 @@ def site(cli: PeerCli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Itera
     port = str(find_free_port())
     proxy_port = str(find_free_port())
     origin = f"http://127.0.0.1:{proxy_port}"
-    guide = (ROOT / "docs/guides/a2a.md").read_text()
+    guide = (ROOT / "docs/guides/python.md").read_text()
     [locations] = re.findall(r"```nginx\n(.*?)```", guide, re.DOTALL)
     config = NGINX_CONFIG.format(port=proxy_port, locations=locations)
     (tmp_path / "nginx.conf").write_text(config.replace(":8421;", f":{port};"))
