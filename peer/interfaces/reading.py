@@ -133,7 +133,7 @@ def list_outbox(peer: PeerHandle) -> list[Message]:
         return []  # Skips a slow import.
     from peer.kernel.mail.pending import list_pending_messages
 
-    return filter_readable(peer, list_pending_messages(peer.local, check_folder=True))
+    return filter_readable(peer, list_pending_messages(peer.local))
 
 
 def mark_read(peer: PeerHandle, messages: Iterable[Message]) -> None:

@@ -37,9 +37,6 @@ class HandlerView(Protocol):
     def goals(self) -> tuple[Goal, ...]:
         """The active charter goals for the local peer, from the broadest scope first."""
 
-    def get_goals(self, address: str) -> tuple[Goal, ...]:
-        """Return the active charter goals for another peer, as far as they are known locally."""
-
     @property
     def is_mailbox(self) -> bool:
         """Whether the local peer is a mailbox: a peer whose messages a steward reads in person."""

@@ -69,7 +69,6 @@ contributors_max = 16  # Other peers that have influenced a lesson.
 preferred_peers_max = 3  # Experts that a question addresses first.
 question_open_days = 7  # An unanswered question is followed up for this long.
 erased_max = 256  # Hashes in an erasure.
-digest_lines_max = 100
 request_bytes_max = 63 * 1024  # The item inside an approval request.
 earlier_epochs_max = 64
 capabilities_max = 32

@@ -293,17 +293,6 @@ class RunRequest:
 
 
 @record(kw_only=True)
-class Digest:
-    """The body of a summary that tells a steward which reportable actions a peer has taken.
-
-    The charter's policy defines which actions must be reported.
-    """
-
-    kind: ClassVar[str] = "digest"
-    lines: Annotated[tuple[Line, ...], AtMost(limits.digest_lines_max)]
-
-
-@record(kw_only=True)
 class EncryptedMail:
     """A page or receipt for a peer in another cluster, with the facts that bridges need.
 
@@ -384,7 +373,6 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
         Erasure,
         Escalation,
         Request,
-        Digest,
         Relay,
         Copies,
         Sharing,
@@ -460,7 +448,6 @@ class ItemHead:
         thread: The id of the first item of the conversation.
         expires: The expiry time on the author's clock, also for display only.
         to_session: The recipient's agent session or program that should receive it.
-        to_squad: The squad whose other members each get a copy, according to the author.
         agent: The agent program that wrote it for the author's user, such as `claude`.
         from_session: The author's agent session that wrote it.
         repository: The name of the repository in which it was written.
@@ -483,7 +470,6 @@ class ItemHead:
     from_session: SessionName | None = None
     repository: RepositoryName | None = None
     wake_depth: Count | None = None
-    to_squad: Word | None = None
     agent: SessionName | None = None
     restriction: Restriction | None = None
 

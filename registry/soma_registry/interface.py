@@ -29,8 +29,6 @@ Reading
             end, and hold no more in memory. SHARE-2 and SHARE-6 apply. Two ranges may come from
             different versions. (git: a file in the tree is read whole. A file over 256 KiB from
             `write_chunks` is stored outside the tree, and can be read only in ranges.)
-  SHARE-26  (NATS) If the paths of `read_many` differ in one component and consumers are available,
-            its requests MUST NOT grow with the number of paths. SHARE-8 applies in either case.
 
 Writing
   SHARE-9   `write` MUST be atomic: a reader sees either the complete old or the complete new

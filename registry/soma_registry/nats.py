@@ -7,7 +7,6 @@ that lists them is written last, so a reader sees one complete version. A writer
 of `PART_SIZES_BYTES` that the server and the stream accept. These are powers of two, so a reader
 can tell which one it was from the file's size and the number of parts.
 
-`read_many` receives only changes when it can; see `soma_registry.nats_cache`.
 `soma_registry.interface` notes where this backend deviates from a rule.
 """
 
@@ -21,7 +20,7 @@ import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from hashlib import sha256
-from itertools import chain
+from itertools import accumulate, chain, takewhile
 from typing import Any, NamedTuple
 from urllib.parse import quote, unquote
 
@@ -45,7 +44,6 @@ from soma_registry.interface import (
     select_names,
     split_path,
 )
-from soma_registry.nats_cache import CacheStore, RecordCache, find_wildcard
 from soma_registry.nats_connection import NatsRequest, get_connection, parse_kind
 
 MAX_INLINE_BYTES = 65_536  # Larger files are split into parts.
@@ -93,11 +91,9 @@ class NatsShare:
 
     reads_in_bulk = True  # Splitting a call of `read_many` would multiply its requests.
 
-    def __init__(self, url: str, store: CacheStore | None = None) -> None:
-        """Open the stream at `url`. With a `store`, later processes receive only the changes."""
+    def __init__(self, url: str) -> None:
+        """Open the stream at `url`."""
         self.on_progress: Callable[[], object] = lambda: None
-        self._store = store
-        self._caches: dict[str, RecordCache] = {}
         self._connection = get_connection(url)
         self.stream = self._connection.stream
 
@@ -135,16 +131,6 @@ class NatsShare:
             "servers": self._connection.servers,
             "small_limits": {name: size for name, size in limits if size < MIN_RECORD_LIMIT_BYTES},
         }
-
-    @_rejecting_malformed_responses()
-    def probe_consumers(self) -> None:
-        """Create a consumer and pull from it, as `read_many` does.
-
-        Raises:
-            ShareDeniedError: The credentials lack a permission.
-            ShareError: Consumers fail for another reason, such as a limit.
-        """
-        RecordCache(self._connection, f"{self.stream}.probe", None).probe_consumer()
 
     def read(self, path: str, bytes_max: int) -> bytes:
         """Read a whole file; see `Share.read`."""
@@ -283,46 +269,29 @@ class NatsShare:
         [node] = self._fetch_nodes([self._file_subject(path)])
         return node or self._raise_missing(path)
 
-    @_rejecting_malformed_responses()
     def _fetch_many(self, paths: Iterable[str]) -> dict[str, _Node | None]:
-        """Return the record at each path, through a cache if one wildcard covers the paths."""
-        subjects_by_path = {path: self._file_subject(path) for path in paths}
-        subjects = list(subjects_by_path.values())
-        nodes: dict[str, _Node | None] = {}
-        if wildcard := find_wildcard(subjects):
-            if wildcard not in self._caches:
-                self._caches[wildcard] = RecordCache(self._connection, wildcard, self._store)
-            for subject, record in self._caches[wildcard].fetch(subjects).items():
-                nodes[subject] = None if record is None else _build_node(*record)
-        uncached = [subject for subject in subjects if subject not in nodes]
-        nodes.update(zip(uncached, self._fetch_nodes(uncached), strict=True))
-        return {path: nodes[subject] for path, subject in subjects_by_path.items()}
+        """Return the record at each path."""
+        distinct = list(dict.fromkeys(paths))
+        return dict(
+            zip(distinct, self._fetch_nodes(map(self._file_subject, distinct)), strict=True)
+        )
 
     def _classify_missing(self, paths: Sequence[str]) -> dict[str, ShareError]:
         """Return MissingError for each path, or SpecialFileError if a parent is not a folder."""
-        errors: dict[str, ShareError] = {path: make_missing_error(path) for path in paths}
-        depth = 1
-        while parents := {
-            path: "/".join(split_path(path)[:depth]) for path in paths if path.count("/") >= depth
-        }:
-            nodes = self._fetch_many(parents.values())
-            kinds = {path: node.kind for path in parents if (node := nodes[parents[path]])}
-            paths = [path for path, kind in kinds.items() if kind == "folder"]
-            for path in kinds.keys() - paths:
+        parents = {path: list(accumulate(split_path(path)[:-1], "{}/{}".format)) for path in paths}
+        nodes = self._fetch_many(chain.from_iterable(parents.values()))
+        errors: dict[str, ShareError] = {}
+        for path in paths:
+            existing = takewhile(bool, map(nodes.get, parents[path]))
+            if any(node and node.kind != "folder" for node in existing):
                 errors[path] = make_special_file_error(path, "not a folder")
-            depth += 1
+            else:
+                errors[path] = make_missing_error(path)
         return errors
 
     def _raise_missing(self, path: str) -> _Node:
         """Raise MissingError for a path, or SpecialFileError if a parent is not a folder."""
-        names = split_path(path)
-        ancestors = [self._file_subject("/".join(names[:depth])) for depth in range(1, len(names))]
-        for node in self._fetch_nodes(ancestors):
-            if node is None:
-                break
-            if node.kind != "folder":
-                raise make_special_file_error(path, "not a folder")
-        raise make_missing_error(path)
+        raise self._classify_missing([path])[path]
 
     def _fetch_replaced_parts(self, path: str) -> tuple[str, ...]:
         """Check that a path can be written, and return the parts of the file that it holds now."""

@@ -41,8 +41,6 @@ RETRY_TIMEOUT_S = 8.0  # Long enough for the servers to elect a new leader.
 REQUEST_TIMEOUT_S = 3.0  # After this, a request is considered lost and is resent.
 _STORE_DELAYS_S = (0, 0.01, 0.03, 0.1, 0.3, 1, 2, 5)  # Between checks that a write was stored.
 _MAX_AWAITED_WRITES = 64
-_DRAINED_STATUSES = ("404", "408")
-_PULL_LIMIT_STATUS = "409"
 _NO_LEADER_CODE = 10008
 _KIND_HEADER = re.compile(rb"\r\nSoma: *([^\r]*)")
 _STATUS_LINE = re.compile(rb"NATS/1\.0 (\d{3})")
@@ -57,16 +55,6 @@ class NatsRequest(NamedTuple):
     subject: str
     data: bytes
     kind: str = ""
-
-
-class Delivery(NamedTuple):
-    """A record from a consumer, with its positions in the stream and among the deliveries."""
-
-    subject: str
-    kind: str | None
-    data: bytes
-    stream_seq: int
-    consumer_seq: int
 
 
 # The argument is the subject that was written, or None if writes may have been missed.
@@ -106,26 +94,6 @@ class NatsConnection:
         """
         return self._run_blocking(self._request_all(requests))
 
-    def request_once(self, request: NatsRequest) -> dict[str, Any]:
-        """Send a request without retries. The response and errors are as for `request_all`."""
-        return self._run_blocking(self._request_with_retry(request, retry_s=0))
-
-    def pull(self, consumer: str, count_max: int, bytes_max: int) -> tuple[list[Delivery], bool]:
-        """Receive a consumer's pending records with one request.
-
-        Args:
-            consumer: The name of a pull consumer of the stream.
-            count_max: The maximum number of records.
-            bytes_max: Their maximum total size.
-
-        Returns:
-            The records in order, and whether the consumer has no more.
-
-        Raises:
-            ShareError: The consumer is gone, does not respond or may not be used.
-        """
-        return self._run_blocking(self._pull(consumer, count_max, bytes_max))
-
     def get_max_payload_bytes(self) -> int:
         """Return the size of the largest request that the connected server accepts."""
         return self._run_blocking(self._get_client()).max_payload
@@ -150,13 +118,14 @@ class NatsConnection:
         return await asyncio.gather(*map(self._request_with_retry, requests))
 
     async def _request_with_retry(
-        self, request: NatsRequest, retry_s: float | None = None
+        self,
+        request: NatsRequest,
     ) -> dict[str, Any]:
         """Send one request, retrying until the deadline. All requests are idempotent."""
         now = asyncio.get_running_loop().time
         from nats import errors
 
-        deadline = now() + (RETRY_TIMEOUT_S if retry_s is None else retry_s)
+        deadline = now() + RETRY_TIMEOUT_S
         headers = {"Soma": request.kind} if request.kind else None
         while True:
             client = await self._get_client()
@@ -189,24 +158,6 @@ class NatsConnection:
                 return response
             finally:
                 del self._pending_subjects[pending]
-
-    async def _pull(
-        self, consumer: str, count_max: int, bytes_max: int
-    ) -> tuple[list[Delivery], bool]:
-        from nats import errors
-
-        subject = f"$JS.API.CONSUMER.MSG.NEXT.{self.stream}.{consumer}"
-        client = await self._get_client()
-        pending = asyncio.ensure_future(_receive_batch(client, subject, count_max, bytes_max))
-        self._pending_subjects[pending] = subject.lower()
-        try:
-            return await pending
-        except asyncio.CancelledError:
-            raise _make_denied_error(subject) from None
-        except (errors.Error, OSError, ValueError, IndexError) as error:
-            raise ShareUnavailableError("cannot read from the NATS consumer") from error
-        finally:
-            del self._pending_subjects[pending]
 
     async def _get_client(self) -> Client:
         async with self._connect_lock:
@@ -243,23 +194,12 @@ class NatsConnection:
         except (errors.Error, OSError) as error:
             cause = self._last_errors.pop() if self._last_errors else error
             detail = " ".join((str(cause) or type(cause).__name__).split())
-            if re.search("ssl|tls|secure", detail, re.IGNORECASE):
+            # A server that rejects a client disconnects at once, possibly before its message.
+            is_reset = isinstance(cause, ConnectionResetError | BrokenPipeError)
+            if is_reset or re.search("auth|ssl|tls|secure", detail, re.IGNORECASE):
                 raise ShareDeniedError(
-                    f"cannot establish a trusted TLS connection to {self.hosts} ({detail})",
-                    f"check `ca`, `cert` and `key` in {_context_path(self.stream)}",
-                ) from error
-            if "auth" in detail.lower():
-                raise ShareDeniedError(
-                    f"the NATS server {self.hosts} rejected the credentials ({detail})",
-                    f"check {_context_path(self.stream)}",
-                ) from error
-            if isinstance(cause, ConnectionResetError | BrokenPipeError):
-                # A server that rejects a client disconnects at once, and the reset can arrive
-                # before its error message.
-                raise ShareDeniedError(
-                    f"{self.hosts} closed the connection, probably because it rejected the "
-                    "credentials",
-                    f"check {_context_path(self.stream)}",
+                    f"cannot log in to the NATS server {self.hosts} ({detail})",
+                    f"check the credentials and TLS certificates in {_context_path(self.stream)}",
                 ) from error
             raise ShareUnavailableError(
                 f"cannot reach a NATS server at {self.hosts} ({detail})",
@@ -347,14 +287,8 @@ def _create_client() -> Client:
             await super()._process_msg(sid, subject, reply, data, headers)
 
         async def _process_headers(self, headers: bytes | None) -> dict[str, str] | None:
-            if not headers:
-                return None
-            fields = {}
-            if status := _STATUS_LINE.match(headers):
-                fields["Status"] = status[1].decode()
-            if (kind := parse_kind(headers)) is not None:
-                fields["Soma"] = kind
-            return fields
+            status = _STATUS_LINE.match(headers or b"")
+            return {"Status": status[1].decode()} if status else None
 
     return TolerantClient()
 
@@ -364,36 +298,6 @@ def _make_denied_error(subject: str) -> ShareDeniedError:
         f"the NATS server does not allow these credentials to publish to {subject}",
         "ask the server's administrator for permission",
     )
-
-
-async def _receive_batch(
-    client: Client, subject: str, count_max: int, bytes_max: int
-) -> tuple[list[Delivery], bool]:
-    """Send a pull request to a consumer's subject; see `NatsConnection.pull`."""
-    request = {"batch": count_max, "max_bytes": bytes_max, "no_wait": True}
-    inbox = await client.subscribe(client.new_inbox())
-    deliveries: list[Delivery] = []
-    try:
-        await client.publish(subject, json.dumps(request).encode(), reply=inbox.subject)
-        while len(deliveries) < count_max and bytes_max > 0:
-            message = await inbox.next_msg(REQUEST_TIMEOUT_S)
-            headers = message.headers or {}
-            if not message.reply:  # A record may have any header, but always has a reply subject.
-                status = headers.get("Status")
-                if status not in (*_DRAINED_STATUSES, _PULL_LIMIT_STATUS):
-                    raise ShareUnavailableError("the NATS consumer is gone")
-                if status == _PULL_LIMIT_STATUS and not deliveries:
-                    raise ShareUnavailableError("the NATS server rejected the pull request")
-                return deliveries, status in _DRAINED_STATUSES
-            seqs = message.metadata.sequence
-            kind = headers.get("Soma")
-            deliveries.append(
-                Delivery(message.subject, kind, message.data, seqs.stream, seqs.consumer)
-            )
-            bytes_max -= len(message.data)
-        return deliveries, False
-    finally:
-        await inbox.unsubscribe()
 
 
 @lru_cache(maxsize=64)

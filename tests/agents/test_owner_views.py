@@ -64,7 +64,7 @@ def test_cost_of_turns_is_reported_in_the_heartbeat_and_by_peer(make_team) -> No
 
 @pytest.mark.parametrize(
     ("resource", "amount", "writing_turns"),
-    [("money", 1_000_000, 1), ("tokens", 100, 1), ("cluster-money", 1_000_000, 0)],
+    [("money", 1_000_000, 1), ("tokens", 100, 1)],
 )
 def test_exhausted_charter_budget_stops_turns_until_it_refills(
     make_team, resource: str, amount: int, writing_turns: int

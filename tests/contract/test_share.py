@@ -231,7 +231,7 @@ class TestReading:
                 share.read(path, 9)
 
     def test_read_many_follows_changes_to_one_name_in_many_folders(self, rig: Rig) -> None:
-        """SHARE-8, SHARE-26."""
+        """SHARE-8."""
         share = rig.share
         paths = [f"p/{number}/state" for number in range(20)]
         for path in paths[:10]:

@@ -17,19 +17,23 @@ from soma_protocol.records import replace
 from tests.support.samples import CHARTER, NETWORK
 from tests.support.strategies import clusters, names, texts
 
-FORMER_EFFECTS = ("carry", "engage", "enter", "remember", "settle")
-words = st.from_regex(r"[a-z0-9][a-z0-9._/-]{0,10}", fullmatch=True).filter(
-    lambda word: word not in FORMER_EFFECTS
-)
-patterns = words | st.just("*")
+words = st.from_regex(r"[a-z0-9][a-z0-9._/-]{0,10}", fullmatch=True)
 lines = st.text(st.characters(exclude_categories=["Cs", "Cc"]), max_size=40)
 positive = st.integers(1, limits.int_abs_max)
 goals = st.builds(
     Goal, id=words, text=texts, state=st.sampled_from(GOAL_STATES), reason=st.none() | lines
 )
-rules = st.builds(Rule, effect=patterns, kind=patterns, verdict=st.sampled_from(STRICTNESS))
+rules = st.builds(
+    Rule,
+    effect=st.sampled_from(("send", "run", "*")),
+    kind=st.sampled_from(("note", "*")),
+    verdict=st.sampled_from(STRICTNESS),
+)
 budgets = st.builds(
-    Budget, resource=words, amount=st.integers(0, limits.int_abs_max), window_ms=positive
+    Budget,
+    resource=st.sampled_from(("money", "tokens")),
+    amount=st.integers(0, limits.int_abs_max),
+    window_ms=positive,
 )
 votables = st.builds(VotableKey, key=words, cluster=clusters, roster=positive)
 
@@ -181,57 +185,31 @@ def test_malformed_or_oversized_charter_draft_is_rejected(text: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "message"),
+    ("text", "location"),
     [
         ("goals = ]\n", "line 1"),
-        ("goals = [", "end of file"),
-        ("\nvalues = ['a'\nx", "line 3"),
-        (
-            "[[goals]]\nid = 'Big Goal'\ntext = ''",
-            "goals, entry 1: invalid `id` 'Big Goal'; expected a word",
-        ),
-        ("[[goals]]\nid = 'a'", "goals, entry 1: `text` is missing"),
-        (
-            "[[goals]]\nid = 'a'\ntxet = ''",
-            "goals, entry 1: unknown key `txet`; expected one of id, text, state",
-        ),
-        ("[[goals]]\nid = 'a'\ntext = ''\nstate = 'activ'", "one of active, retired"),
-        ("[[goals]]\nid = 'a'\ntext = ''\n[[goals]]\nid = 'a'\ntext = 'b'", "lists a goal twice"),
-        ("[[policy]]\neffect = 'send'\nverdict = 'aprove'", "allowed, notice, approve, forbidden"),
-        (
-            "[[policy]]\neffect = 'Send'\nverdict = 'allowed'",
-            "`effect` 'Send'; expected * or a word",
-        ),
-        ("[[budgets]]\nresource = 'send'\namount = 1\nper = '1 hour'", 'such as "30m"'),
-        ("[[budgets]]\nresource = 'send'\namount = 1\nper = '0h'", "expected a duration"),
-        (
-            "[[budgets]]\nresource = 'send'\namount = 1\nper = '9999999999999999d'",
-            "'9999999999999999d'; expected a duration",
-        ),
-        ("[[budgets]]\nresource = 'send'\namount = 1", "budgets, entry 1: `per` is missing"),
-        ("[[budgets]]\nresource = 'send'\namount = 1.5\nper = '1h'", "an integer of at least 0"),
-        (
-            "[[votable]]\nkey = 'a'\ncluster = 'con'\nroster = 1",
-            "'con' is reserved as a device name",
-        ),
-        ("[[votable]]\nkey = 'a'\ncluster = 'a b'\nroster = 1", "the address of a cluster"),
-        ("[[votable]]\nkey = 'a'\ncluster = 'lab'\nroster = 0", "an integer of at least 1"),
-        ("polcy = 1", "`polcy`; expected one of scope, replaces, values, goals"),
-        ("values = ['a', 1]", "values, entry 2: invalid `values` 1; expected a list of lines"),
-        ("scope = 'a b'", "`scope` 'a b'; expected *, a cluster"),
+        ("polcy = 1", "polcy"),
+        ("[[goals]]\nid = 'Big Goal'\ntext = ''", "goals.0.id"),
+        ("[[goals]]\nid = 'a'\ntxet = ''", "txet"),
+        ("[[goals]]\nid = 'a'\ntext = ''\n[[goals]]\nid = 'a'\ntext = 'b'", "goal"),
+        ("[[policy]]\neffect = 'send'\nverdict = 'notice'", "verdict"),
+        ("[[policy]]\neffect = 'pubish'\nverdict = 'forbidden'", "effect"),
+        ("[[policy]]\neffect = 'send'\nkind = 'notes'\nverdict = 'forbidden'", "kind"),
+        ("[[budgets]]\nresource = 'cluster-money'\namount = 1\nper = '1h'", "resource"),
+        ("[[budgets]]\nresource = 'money'\namount = 1\nper = '0h'", "per"),
+        ("[[budgets]]\nresource = 'money'\namount = 1", "per"),
     ],
 )
-def test_charter_draft_error_names_location_and_expected_value(text: str, message: str) -> None:
-    with pytest.raises(UsageError) as caught:
+def test_charter_draft_error_names_its_location(text: str, location: str) -> None:
+    with pytest.raises(UsageError, match=location):
         parse_draft(text)
-    assert message in str(caught.value)
 
 
 def test_charter_draft_with_values_from_newer_software_is_rejected_instead_of_losing_them() -> None:
     for parts in (
         {"policy": (Rule(effect="send", verdict="later"),)},
         {"goals": (Goal(id="a", text="A.", state="paused"),)},
-        {"budgets": (Budget(resource="send", amount=1, window_ms=0),)},
+        {"budgets": (Budget(resource="money", amount=1, window_ms=0),)},
     ):
         charter = Charter(network=NETWORK, version=1, at=0, **parts)
         with pytest.raises(UsageError):
@@ -240,7 +218,7 @@ def test_charter_draft_with_values_from_newer_software_is_rejected_instead_of_lo
 
 def test_charter_draft_has_instructions_and_optional_fields_may_be_omitted() -> None:
     draft = render_charter(CHARTER)
-    for word in ("peer charter diff", "peer charter sign", "verdict", "per", "roster", "replaces"):
+    for word in ("peer charter sign", "verdict", "per", "roster", "replaces"):
         assert word in draft
     assert parse_draft("") == CharterDraft()
     short = parse_draft(
@@ -259,17 +237,3 @@ def test_empty_charter_draft_has_a_valid_commented_out_example_of_each_section()
     rows = [line for line in lines[first:] if line.startswith("[[") or " = " in line]
     uncommented = parse_draft("\n".join(row for row in rows if "has state" not in row))
     assert all(getattr(uncommented, name) for name in ("goals", "policy", "budgets", "votable"))
-
-
-@pytest.mark.parametrize(
-    "template",
-    [
-        'policy = [{effect = "NAME", kind = "*", verdict = "forbidden"}]',
-        'budgets = [{resource = "NAME", amount = 0, per = "1h"}]',
-    ],
-)
-def test_draft_with_a_former_effect_name_is_refused(template: str) -> None:
-    assert parse_draft(template.replace("NAME", "send")) != CharterDraft()
-    for effect in FORMER_EFFECTS:
-        with pytest.raises(UsageError):
-            parse_draft(template.replace("NAME", effect))

@@ -11,7 +11,7 @@ from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.briefing import build_briefing
 from peer.kernel.base.caller import UNREGISTERED, Caller
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.trace import inspect_shared_folder, trace_message
+from peer.kernel.mail.trace import build_trace, fetch_reported_events
 from peer.trust import policy
 from peer.trust.governance.muting import set_muted
 from peer.trust.policy import Action, Party, Verdict, classify, decide, find_allowed_ids, is_allowed
@@ -202,11 +202,11 @@ def test_free_text_in_a_guests_receipt_is_not_kept(network: Network) -> None:
     network.tick("ann")
 
     message = homes.get_message(ann, item_id)
-    trace = trace_message(ann.home, ann.identity, message)
-    facts = inspect_shared_folder(ann.share, ann.home, ann.identity, message)
+    trace = build_trace(ann.home, ann.identity, message)
+    reported = fetch_reported_events(ann, message)
     assert trace.state == "quarantined"
     assert [problem.kind for problem in homes.list_problems(ann)] == ["refused_page"]
-    assert PLANTED not in f"{read_as_model(ann)} {trace} {facts}"
+    assert PLANTED not in f"{read_as_model(ann)} {trace} {reported}"
 
 
 def test_free_word_in_a_heartbeat_is_not_kept(network: Network) -> None:

@@ -10,7 +10,6 @@ from peer.agents.turns.hooks import TurnHooks
 from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_usd, one_line
-from peer.kernel.delivery.cluster_budgets import find_exhausted_reason, list_remaining_micro_usd
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.turns import Cause
@@ -35,8 +34,7 @@ def compute_daily_cost(peer: LocalPeer) -> int:
 def compute_remaining_budget(peer: LocalPeer) -> int:
     """Return how much the agent may still spend today, in millionths of a dollar."""
     remaining = load_agent_config(peer.home).budget_micro_usd - compute_daily_cost(peer)
-    shared = [*_list_charter_remainders(peer, "money"), *list_remaining_micro_usd(peer)]
-    return max(min([remaining, *shared]), 0)
+    return max(min([remaining, *_list_charter_remainders(peer, "money")]), 0)
 
 
 def _list_charter_remainders(peer: LocalPeer, resource: str) -> list[int]:
@@ -61,7 +59,7 @@ def _find_exhausted_charter_budget(peer: LocalPeer) -> str:
     for resource in ("money", "tokens"):
         if min(_list_charter_remainders(peer, resource), default=1) <= 0:
             return f"the charter's budget of {resource} is exhausted"
-    return find_exhausted_reason(peer)
+    return ""
 
 
 def count_remaining_turns(peer: LocalPeer) -> int:

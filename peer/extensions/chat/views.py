@@ -70,9 +70,5 @@ def _explain_absence(peer: LocalPeer, coordinator: str, *, has_shared_targets: b
             return f"\n{name} has none of your targets; check them with `peer config show`"
         return "\nadd a target with `peer config set notify.urls URL`"
     if notifiers.is_steward(peer, peer.address) and notifiers.is_unowned(peer, coordinator):
-        if has_own_targets(peer):
-            return (
-                f"\nif {name} is yours, `peer member admit {name} --mine` fixes that for new work"
-            )
         return f"\nif {name} is your machine, run `peer config set notify.urls URL` there"
     return f"\n{name} is not one of your machines, so it does not get your targets"

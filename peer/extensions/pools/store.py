@@ -21,7 +21,6 @@ from soma_protocol.names import get_worker_pool
 # Each of these columns holds a short name, or a full address.
 _PEER_COLUMNS = (
     ("neighbour", "name"),
-    ("liveness_history", "name"),
     ("incoming_receipt", "reader"),
     ("outgoing_receipt", "author"),
     ("damaged_page", "author"),

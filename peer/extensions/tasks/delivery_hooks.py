@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.heartbeat import cadence
 from peer.extensions.tasks.storage.spending import SpendingStore
-from peer.extensions.tasks.storage.statistics import has_any_task, list_task_roles
+from peer.extensions.tasks.storage.statistics import has_any_task
 from peer.kernel.delivery.hooks import DeliveryHooks, Disclosure
 
 if TYPE_CHECKING:
@@ -31,9 +31,6 @@ class TaskDeliveryHooks(DeliveryHooks):
     def get_lifecycle(self, peer: LocalPeer) -> str:
         states = {row[0] for row in peer.home.db.read_cached(_SELECT_LIFECYCLES)}
         return next((state for state in ("busy", "warm", "paused") if state in states), "idle")
-
-    def has_shared_work(self, peer: LocalPeer) -> bool:
-        return bool(list_task_roles(peer.home.db))
 
     def get_short_tick_interval_ms(self, peer: LocalPeer) -> int | None:
         return cadence.BUSY_TICK_INTERVAL_MS if cadence.is_ticking_often(peer) else None

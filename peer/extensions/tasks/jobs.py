@@ -1,4 +1,4 @@
-"""The tick's jobs for tasks: budgets, coordination, retention, and starting a worker."""
+"""The tick's jobs for tasks: coordination, retention, and starting a worker."""
 
 from __future__ import annotations
 
@@ -14,22 +14,6 @@ from peer.kernel.extension_points import list_hooks
 from peer.kernel.tick.jobs import Job, Tick
 from soma_protocol import HOUR_MS
 from soma_protocol.governance.documents import SQUAD_ROLE_PREFIX
-
-
-def _has_cluster_budgets(tick: Tick) -> bool:
-    """Return whether the cluster has budgets, or an earlier one may have left something behind."""
-    peer = tick.peer
-    return (
-        bool(tick.authorization.policy.list_cluster_budgets())
-        or has_any_task(peer.home.db)
-        or bool(peer.home.problems.list_open("cluster_budget"))
-    )
-
-
-def _review_cluster_budgets(tick: Tick) -> None:
-    from peer.extensions.tasks.budgets.cluster import review_cluster_budgets
-
-    review_cluster_budgets(tick.peer)
 
 
 def _sync_tasks(tick: Tick) -> None:
@@ -116,7 +100,6 @@ def _start_worker(tick: Tick) -> None:
 
 
 SENDING = (
-    Job("cluster budgets", _review_cluster_budgets, _has_cluster_budgets, acts=False),
     Job(
         "heartbeat interval",
         _shorten_heartbeat_interval,

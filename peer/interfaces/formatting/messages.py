@@ -97,8 +97,7 @@ def _format_recipient(message: Message) -> str:
     """Format the recipient with the session that has the message, or else the one that it names."""
     session = message.details.get("session") or message.details.get("to_session")
     recipient = f"{message.to}/{session}" if session else message.to
-    squad = message.details.get("to_squad")
-    return sanitize_line(f"{recipient} in squad:{squad}" if squad else recipient)
+    return sanitize_line(recipient)
 
 
 def _format_trust(message: Message) -> str:
@@ -152,18 +151,12 @@ def _list_message_tags(message: Message) -> list[str]:
         tags.append(f"confidence {details['confidence']:g}")
     if details.get("goals"):
         tags.append("for goal " + " ".join(details["goals"]))
-    if details.get("goal_warning"):
-        tags.append(
-            "serves no goal" if details["goal_warning"] == "no-goal" else "names an unknown goal"
-        )
     if details.get("resolved") is not None:
         count = details["report_count"]
         state = f"reported {count} times" if count > 1 else "open"
         tags.append("resolved" if details["resolved"] else state)
     elif details.get("severity"):
         tags.append(details["severity"])
-    if message.expires:
-        tags.append(f"expires {format_minute(message.expires)}")
     if message.re:
         missing = ", which was not received" if details.get("orphan") else ""
         tags.append(f"re {message.re[:ID_CHARS]}{missing}")

@@ -6,7 +6,6 @@ from collections.abc import Iterator
 
 from peer.interfaces.formatting.output import format_age, format_table
 from peer.kernel.base.text import Row, format_count, format_duration, format_usd, one_line
-from peer.kernel.delivery.cluster_budgets import ClusterBudget
 
 _MAX_NAME_CHARS = 32
 _MAX_LISTED_MEMBERS = 5
@@ -37,13 +36,8 @@ def describe_member(member: Row) -> str:
     return {"left": f"left {age}", "stale": f"last reported {age}"}.get(state, f"reported {age}")
 
 
-def describe_budget(budget: Row) -> str:
-    """Describe how much of one of the cluster's budgets is spent."""
-    return ClusterBudget(**budget).describe_use() + ("; used up" if budget["exhausted"] else "")
-
-
 def format_spending(summary: Row, by: str, since: str) -> Iterator[str]:
-    """Yield the table of groups, the cluster's budgets, and the gaps in the figures."""
+    """Yield the table of groups, and the gaps in the figures."""
     members = summary["members"]
     if summary["groups"]:
         yield from _format_groups(summary, by)
@@ -54,8 +48,6 @@ def format_spending(summary: Row, by: str, since: str) -> Iterator[str]:
             f"no cost was reported for {summary['unpriced_runs']:,} of "
             f"{format_count(summary['runs'], 'run')}"
         )
-    for budget in summary["budgets"]:
-        yield f"cluster budget: {describe_budget(budget)}"
     incomplete = [member for member in members if member["state"] != "current"]
     for member in incomplete[:_MAX_LISTED_MEMBERS]:
         yield f"{member['peer']} {describe_member(member)}"

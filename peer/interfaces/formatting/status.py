@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING
 
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.hints import complete_hints
-from peer.interfaces.formatting.spending import describe_budget
 from peer.interfaces.formatting.terminal import truncate_line, wrap_advice
 from peer.interfaces.views.hooks import (
     StatusPlace,
@@ -108,8 +107,6 @@ def _format_facts(status: Status, added: AddedLines, unscheduled: bool) -> Itera
     yield from _format_schedule(status, unscheduled)
     yield f"  messages   {_format_message_counts(status)}"
     yield from added["work"] + added["charter"]
-    for budget in status.budgets:
-        yield f"  budget     {describe_budget(budget)}: `peer status spend`"
     if status.awaiting_approval:
         count = format_count(status.awaiting_approval, "request waits", "requests wait")
         yield f"  approvals  {count}: `peer approve`"

@@ -30,7 +30,6 @@ class Toolbox:
         name: The server's name.
         instructions: Its advice for the model.
         tools: Complete tools, which follow those of the handlers.
-        notes: Additions to the descriptions of tools, by their names.
         finishers: Functions that add resources, prompts or middleware to the built server.
     """
 
@@ -40,7 +39,6 @@ class Toolbox:
         self.name = "peer"
         self.instructions = ""
         self.tools: list[Tool] = []
-        self.notes: dict[str, str] = {}
         self.finishers: list[Callable[[MCPServer], None]] = []
         self._handlers: dict[str, Callable[..., Any]] = {}
         self._shared: dict[type, Any] = {}
@@ -68,8 +66,6 @@ class Toolbox:
             make_strict_tool(each) if iscoroutinefunction(each) else self.runner.make_tool(each)
             for each in self._handlers.values()
         ]
-        for tool in tools:
-            tool.description += self.notes.get(tool.name, "")
         server = MCPServer(
             self.name,
             instructions=self.instructions or None,

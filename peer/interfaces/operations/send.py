@@ -10,7 +10,6 @@ from peer.interfaces.parameters import Id, Param, Topics, parse_path
 from peer.interfaces.sending import report_sent
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.validation import parse_duration_ms
 from peer.kernel.mail.send import Kind, Sent, build_message_body, send_items, validate_body
 from peer.kernel.mail.wake_report import explain_sent
 from soma_protocol.errors import UsageError
@@ -24,7 +23,7 @@ from soma_protocol.messages import Body
     examples=[
         'peer send librarian "hello"',
         'peer send --as core librarian,scout "hello" --priority 3',
-        'peer send scout "the nightly build is broken" --expires 12h --priority 0',
+        'peer send scout "the nightly build is broken" --priority 0',
         'peer send librarian/shop "is the migration merged?" --kind question',
         "peer send all --file news.txt",
         'peer send librarian "the figures" --attach figures.csv',
@@ -39,14 +38,13 @@ def send(
     topics: Topics = (),
     reply_to: Id | None = None,
     priority: Annotated[int, Param(bounds=(0, 4))] = 2,
-    expires: Annotated[str | None, Param(metavar="TIME")] = None,
     attach: Annotated[Sequence[str], Param(metavar="FILE", parse=parse_path, is_path=True)] = (),
     encrypt: bool = False,
 ) -> Result[Sent]:
     """Send TEXT to the comma-separated peers TO, or to `all`.
 
     Address a peer in a linked cluster as `core@plant.eu`, and one open agent session of a peer as
-    `core/shop`. `squad:dev` sends a copy to each other member of the squad dev.
+    `core/shop`.
 
     The message is delivered at once if the shared folder is reachable, and otherwise by a later
     tick; it is never lost. The ID of each message is printed. You are notified if it is not
@@ -57,7 +55,6 @@ def send(
         topics: Topic of a question.
         reply_to: ID of the message to reply to.
         priority: From 0 (most urgent) to 4.
-        expires: Time to live, such as 12h, instead of 30d.
         attach: Attach a file.
         encrypt: Allow credentials, but only to named peers on an encrypted network.
 
@@ -99,7 +96,6 @@ def send(
         names,
         bodies,
         priority=priority,
-        expires_ms=None if expires is None else parse_duration_ms(expires, "--expires"),
         re=parent.id if parent else None,
         thread=parent.thread if parent else None,
         files=files,

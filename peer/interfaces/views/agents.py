@@ -17,7 +17,6 @@ from peer.interfaces.views.models import ActionItem, AgentSummary, make_action_i
 from peer.kernel.base.agent_config import find_host_folder, is_agent_home, list_agent_folders
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import JsonModel, Row, format_count, format_timestamp
-from peer.kernel.delivery.cluster_budgets import EXHAUSTED_REASON
 from peer.kernel.delivery.spending import list_remote_usage
 from peer.kernel.storage.paths import read_identity
 from peer.kernel.storage.turns import TurnRecord
@@ -164,8 +163,6 @@ def _list_pause_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterat
         if agent.state in ("paused", "damaged") and agent.reason != PAUSED_BY_USER:
             groups.setdefault(agent.reason, []).append(agent)
     for reason, members in groups.items():
-        if reason.startswith(EXHAUSTED_REASON) and peer.home.problems.list_open("cluster_budget"):
-            continue
         first = members[0]
         subject = f"{first.name} takes" if len(members) == 1 else f"{len(members)} agents take"
         text = f"{subject} no turns: {reason}"

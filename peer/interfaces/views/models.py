@@ -204,7 +204,6 @@ class Status(JsonModel):
     agents: tuple[AgentSummary, ...]
     awaiting_approval: int
     steward_summary: tuple[str, ...]
-    budgets: tuple[Row, ...]
     action_items: tuple[ActionItem, ...]
     details: Row
 

@@ -20,7 +20,6 @@ from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import Row, format_timestamp
 from peer.kernel.base.validation import format_label, select_dimension
 from peer.kernel.delivery import spending
-from peer.kernel.delivery.cluster_budgets import list_cluster_budgets
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage.paths import get_home_root, list_identities
 from peer.kernel.storage.usage import Usage
@@ -108,13 +107,11 @@ def _read_neighbour(
     has_report = name in spending.list_reporters(peer)
     entries = spending.list_remote_usage(peer, name, since_ms) if has_report else delegated
     neighbour = peer.home.neighbours.all().get(name)
-    if not spending.is_report_valid(peer, name):
+    if not get_authorization(peer).admits(address):
         return MemberUsage(address, "removed", None, entries)
     if neighbour is None:
         return MemberUsage(address, "silent", None, entries)
-    reported_ms = min(
-        neighbour.seen_wall_ms, neighbour.at + spending.get_clock_shift_ms(peer, name)
-    )
+    reported_ms = min(neighbour.seen_wall_ms, neighbour.at)
     is_overdue = peer.clock.wall_ms() - reported_ms > 2 * neighbour.next_tick_ms + 60_000
     state = "left" if neighbour.lifecycle == "left" else "stale" if is_overdue else "current"
     return MemberUsage(address, state, reported_ms, entries)
@@ -143,7 +140,6 @@ def summarize_spending(peer: LocalPeer, members: Sequence[MemberUsage], by: str)
         "groups": sorted(rows, key=lambda row: (-row["cost"], -row["tokens"], row[by])),
         **_sum_usage([usage for member in counted for usage in member.entries]),
         "members": [_describe_member(member, now_ms) for member in members],
-        "budgets": [budget.to_json() for budget in list_cluster_budgets(peer)],
     }
 
 

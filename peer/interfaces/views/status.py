@@ -16,13 +16,11 @@ from peer.interfaces.views.models import ActionItem, AgentSummary, Goal, Neighbo
 from peer.kernel.base import lock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, format_minute, format_timestamp
-from peer.kernel.delivery.cluster_budgets import list_cluster_budgets
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.health import liveness
 from peer.kernel.storage import state_keys, statistics
 from peer.kernel.storage.paths import diagnose_unwritable_disk
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.escalations import format_digest_lines
 from peer.trust.governance.home_peers import has_agents
 from peer.trust.governance.pinning import format_root_fingerprint
 from peer.trust.stewards.confirmations import collect_confirmations, describe_confirmations
@@ -84,8 +82,7 @@ def build_status(peer: LocalPeer) -> Status:
         invited=tuple(ticket.name for ticket in _list_unexpired_tickets(peer)),
         agents=tuple(_list_agents(peer)),
         awaiting_approval=sum(item.kind == "approval" for item in action_items),
-        steward_summary=(*_describe_unconfirmed_halts(peer), *format_digest_lines(peer)),
-        budgets=tuple(budget.to_json() for budget in list_cluster_budgets(peer)),
+        steward_summary=tuple(_describe_unconfirmed_halts(peer)),
         action_items=tuple(action_items),
         details=details,
     )

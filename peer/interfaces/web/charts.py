@@ -11,9 +11,6 @@ from hashlib import blake2b
 
 from markupsafe import Markup, escape
 
-# The CSS class, top and height of the stroke for each symbol of a liveness history.
-_STROKES = {"|": ("s", 1, 13), ":": ("s", 8, 6), "x": ("s-bad", 11, 3), "-": ("s-edge", 6, 3)}
-
 
 def _render_svg(width: float, height: float, label: str, parts: Iterable[str]) -> Markup:
     size = f'width="{width:g}" height="{height:g}" viewBox="0 0 {width:g} {height:g}"'
@@ -44,24 +41,6 @@ def draw_identicon(key: str) -> Markup:
     cells = [(bit % 3, bit // 3) for bit in range(15) if bits >> bit & 1]
     data = "".join(f"M{x * 4} {y * 4}h4v4h-4z" for column, y in cells for x in {column, 4 - column})
     return _render_svg(20, 20, "", [_render_path("f", data)])
-
-
-def draw_liveness_history(history: str, label: str) -> Markup:
-    """Draw a peer's liveness history, with one stroke per period of six hours.
-
-    A stroke is full height if alive, half height if late, short and red if silent, and a dash if
-    halted.
-    """
-    paths = []
-    for symbol, (css_class, top, height) in _STROKES.items():
-        data = [
-            f"M{index * 4 + 1} {top}v{height}"
-            for index, character in enumerate(history)
-            if character == symbol
-        ]
-        if data:
-            paths.append(_render_path(css_class, "".join(data), ' stroke-width="2"'))
-    return _render_svg(len(history) * 4, 14, label, paths)
 
 
 def draw_progress_bar(fraction: float, width: int, label: str) -> Markup:

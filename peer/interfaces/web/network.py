@@ -46,12 +46,10 @@ def build_network_page(peer: Peer, request: PageRequest) -> Page:
 def _list_peer_rows(peer: Peer, neighbours: Sequence[Neighbour]) -> list[Row]:
     """Return template rows for the other members, the unhealthy ones first."""
     now_ms = peer.local.clock.wall_ms()
-    histories = peer.home.neighbours.get_history(now_ms)
     rows = [
         neighbour.to_json()
         | {
             "address": peer.local.full_address(neighbour.name),  # A cluster may have its name.
-            "history": histories.get(neighbour.name, ""),
             "liveness": filters.describe_liveness(neighbour, now_ms),
             "is_unhealthy": filters.is_silent(neighbour),
         }

@@ -152,7 +152,6 @@ def _load_templates() -> Environment:
         finalize=filters.replace_control_characters,
     )
     environment.globals.update(
-        liveness_history=charts.draw_liveness_history,
         parts=_list_templates,
         get_operation=find_operation,
         box_height=graphs.BOX_HEIGHT,

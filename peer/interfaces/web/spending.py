@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.formatting.spending import describe_budget, describe_member, format_cost
+from peer.interfaces.formatting.spending import describe_member, format_cost
 from peer.interfaces.views import spending
 from peer.interfaces.web import charts, filters
 from peer.interfaces.web.models import Page, PageRequest
@@ -39,7 +39,6 @@ def build_usage_page(peer: Peer, request: PageRequest) -> Page:
         "days": charts.draw_daily_costs(columns),
         "format_cost": format_cost,
         "describe_member": describe_member,
-        "describe_budget": describe_budget,
     }
     title = f"${columns[-1][1]:.2f} today, ${total['cost']:.2f} in {USAGE_DAYS} days."
     if total["unpriced_runs"]:

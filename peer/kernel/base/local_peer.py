@@ -46,7 +46,6 @@ HealthCheck = Callable[[], Iterable["HealthIssue"]]
 POLL_THROTTLE_MS = 1_000
 MAX_OFFLINE_AGING_MS = 7 * DAY_MS  # The most that a home ages while its machine is off.
 _IDENTITY_FILES = (DATABASE_FILE, "key", "identity.json", SETTINGS_FILE)
-DEFAULT_TTL_MS = 30 * DAY_MS  # The default time to live of a message.
 
 
 def _ignore_progress(done: int, total: int, label: str) -> None:
@@ -208,10 +207,6 @@ class LocalPeer:
     def age_ms(self) -> int:
         """The age of this home, which a wrong system date cannot inflate (AGE-1)."""
         return self.home.state.get(state_keys.AGE_MS) + self.since_last_tick_ms
-
-    def expiry_age_ms(self, ttl_ms: int | None) -> int | None:
-        """Return the value of `age_ms` at which a message sent now expires, or None if no TTL."""
-        return None if ttl_ms is None else self.age_ms + ttl_ms
 
     @property
     def name(self) -> str:

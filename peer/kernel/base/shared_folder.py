@@ -23,16 +23,13 @@ from peer.kernel.base.clock import Clock, Entropy, SystemClock, SystemEntropy
 from peer.kernel.storage.paths import (
     is_git_url,
     is_nats_url,
-    make_private_folder,
-    read_private,
-    write_private,
 )
 from soma_protocol import canonical
-from soma_protocol.errors import HomeError, ShareError, ShareUnavailableError, UsageError
+from soma_protocol.errors import ShareError, ShareUnavailableError, UsageError
 from soma_registry import layout, steward_documents
 from soma_registry.batch import get_batching
 from soma_registry.folder import FolderShare
-from soma_registry.interface import Entry, Rank, ReportsProgress, Share, content_digest
+from soma_registry.interface import Entry, Rank, ReportsProgress, Share
 
 if TYPE_CHECKING:
     from soma_registry.nats import NatsShare, StreamWatcher
@@ -79,27 +76,6 @@ def call_with_timeout(
     raise errors[0] if errors else ShareUnavailableError("the shared folder is not responding")
 
 
-class _StreamCacheFiles:
-    """The files in which a home caches a NATS stream's records; see `CacheStore`."""
-
-    def __init__(self, home: str, url: str) -> None:
-        self._folder = os.path.join(home, "nats")
-        self._url = url
-
-    def load(self, key: str) -> bytes:
-        with suppress(HomeError, OSError):
-            return read_private(self._get_path(key))
-        return b""
-
-    def save(self, key: str, data: bytes) -> None:
-        with suppress(HomeError, OSError):  # The home may be read-only, as in an agent's sandbox.
-            make_private_folder(self._folder)
-            write_private(self._get_path(key), data)
-
-    def _get_path(self, key: str) -> str:
-        return os.path.join(self._folder, content_digest(f"{self._url} {key}".encode()).hex()[:16])
-
-
 def open_share(
     path: str, writer: str, entropy: Entropy | None = None, *, home: str | None = None
 ) -> Share:
@@ -109,8 +85,8 @@ def open_share(
         path: A directory, a NATS URL or a git URL.
         writer: The local peer's name, which is used in the names of temporary files.
         entropy: The source of those names' random part. The default is the operating system.
-        home: The `PEER_HOME` directory, which holds the mirror of a git remote or the cache of a
-            NATS stream. Without it, the process fetches everything again.
+        home: The `PEER_HOME` directory, which holds the mirror of a git remote. Without it,
+            the process fetches everything again.
 
     Raises:
         UsageError: The URL is invalid.
@@ -121,7 +97,7 @@ def open_share(
 
         return GitShare(open_mirror(path, home), SystemClock())
     if is_nats_url(path):
-        return _import_nats_backend()(path, _StreamCacheFiles(home, path) if home else None)
+        return _import_nats_backend()(path)
     source = entropy or SystemEntropy()
     return FolderShare(path, writer, lambda: canonical.encode_base32(source.random_bytes(10)))
 
@@ -158,11 +134,6 @@ def watch_stream(path: str, on_change: Callable[[], None]) -> StreamWatcher:
 def get_stream_info(path: str) -> dict[str, Any]:
     """Return the configuration, state and servers of the NATS stream at the URL `path`."""
     return _import_nats_backend()(path).info()
-
-
-def probe_stream_consumers(path: str) -> None:
-    """Try a consumer of the NATS stream at the URL `path`; see `NatsShare.probe_consumers`."""
-    _import_nats_backend()(path).probe_consumers()
 
 
 def _import_nats_backend() -> type[NatsShare]:

@@ -24,7 +24,6 @@ from typing import Any
 from peer.kernel.base import keys
 from peer.kernel.base.encryption.decryption import decrypt_pairwise_field
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.validation import MAX_DURATION_DAYS
 from peer.kernel.delivery import remote_epochs
 from peer.kernel.delivery.card import build_card
 from peer.kernel.delivery.read_receipts import apply_receipt
@@ -40,7 +39,7 @@ from peer.trust.governance.remote_members import (
     get_remote_member,
     get_remote_roster,
 )
-from soma_protocol import DAY_MS, canonical
+from soma_protocol import canonical
 from soma_protocol.errors import RuleError
 from soma_protocol.file_encryption import derive_decryption_key
 from soma_protocol.messages import Attachment, EncryptedMail, Item, ItemHead, Relay, build_item
@@ -106,7 +105,6 @@ def queue_relay(
     card: dict[str, Any] | None = None,
     files: tuple[Attachment, ...] = (),
     thread: str | None = None,
-    ttl_ms: int | None = None,
 ) -> None:
     """Queue a signed page or receipt for its next hop between clusters, in a wrapper (relay).
 
@@ -122,11 +120,8 @@ def queue_relay(
             Defaults to the local peer's.
         files: The attachments that travel with it. Their names and keys are left out.
         thread: The thread in which to file the relay.
-        ttl_ms: The relay's time to live, or None for the default.
     """
     now_ms = peer.clock.wall_ms()
-    # Another peer may have chosen the time to live, so it is capped.
-    ttl_ms = ttl_ms and min(ttl_ms, MAX_DURATION_DAYS * DAY_MS)
     head = ItemHead(
         author=peer.address,
         kind=Relay.kind,
@@ -134,13 +129,11 @@ def queue_relay(
         at=now_ms,
         auto=True,
         thread=thread,
-        expires=None if ttl_ms is None else now_ms + ttl_ms,
         attachments=tuple(Attachment(sha256=file.sha256, size=file.size) for file in files),
     )
     relay = build_item(head, Relay(mail=mail, path=path, card=card or _build_local_card(peer)))
     state = "processed" if recipient == peer.address else "waiting"
-    due_ms = peer.expiry_age_ms(ttl_ms)
-    peer.home.sent.add([relay], recipient, now_ms, due_ms=due_ms, state=state)
+    peer.home.sent.add([relay], recipient, now_ms, state=state)
     if files:
         peer.home.attachments.add([relay], is_local=True)
 
@@ -209,10 +202,8 @@ def _queue_page_relay(peer: LocalPeer, bridge: str, data: bytes, key: str | None
     mail = encrypt_mail(data, derive_decryption_key(peer.signer), key) if key else label_mail(page)
     for value in page["items"]:
         item = load_stored_item(canonical.encode(value), understood=False)
-        expires_ms = item.head.expires
-        remaining_ms = None if expires_ms is None else max(expires_ms - peer.clock.wall_ms(), 1)
         files = item.head.attachments if key else ()
-        queue_relay(peer, bridge, mail, files=files, thread=item.id, ttl_ms=remaining_ms)
+        queue_relay(peer, bridge, mail, files=files, thread=item.id)
     if not page["items"]:
         queue_relay(peer, bridge, mail)
 

@@ -22,10 +22,6 @@ class DeliveryHooks:
         """Return the state of the extension's agents: `busy`, `warm`, `paused` or `idle`."""
         return "idle"
 
-    def has_shared_work(self, peer: LocalPeer) -> bool:
-        """Return whether work with other peers is under way, so heartbeats wait for no turn."""
-        return False
-
     def get_short_tick_interval_ms(self, peer: LocalPeer) -> int | None:
         """Return the interval at which this process ticks, if it is below the announced one."""
         return None

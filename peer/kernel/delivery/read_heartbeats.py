@@ -143,9 +143,7 @@ class _PrivateFieldWriter:
             if value or name in stored_names:
                 section.store(peer, value, heartbeat, previous)
         if is_readable and (heartbeat.spending or name in self._with_spending):
-            # A heartbeat that is read again may predate the last tick, like the first one seen.
-            is_reread = previous is not None and _is_same_heartbeat(previous, heartbeat)
-            spending.store_remote_report(peer, name, heartbeat, None if is_reread else previous)
+            spending.store_remote_report(peer, name, heartbeat)
 
 
 def _is_same_heartbeat(neighbour: Neighbour, heartbeat: Heartbeat) -> bool:

@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from peer.kernel.base.encryption import keyring
-from peer.kernel.base.local_peer import DEFAULT_TTL_MS, LocalPeer
+from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery import key_state
 from peer.kernel.delivery.read_receipts import is_acknowledged, read_receipt
 from peer.kernel.storage import state_keys
@@ -47,7 +47,9 @@ LONG_FEED_PAGES = 200
 
 
 def build_pages(
-    peer: LocalPeer, audience: str, items: Sequence[Item] = (), due_ms: int | None = None
+    peer: LocalPeer,
+    audience: str,
+    items: Sequence[Item] = (),
 ) -> tuple[list[SentPage], bool]:
     """Store new items, and build every page that the send window allows.
 
@@ -57,7 +59,6 @@ def build_pages(
         peer: The local peer.
         audience: The recipient's full address, or `ALL` for the feed.
         items: New items to send after those that are already waiting.
-        due_ms: The home's age at which the new items expire, or None for the default.
 
     Returns:
         The new pages, and whether any items are still waiting for a page.
@@ -71,7 +72,7 @@ def build_pages(
     now_ms = peer.clock.wall_ms()
     stream = sent.get_stream(peer.home.state.epoch, audience)
     if stream.has_waiting or stream.stop_reason or not items:
-        sent.add(items, audience, now_ms, due_ms=due_ms)
+        sent.add(items, audience, now_ms)
         pages = [] if stream.stop_reason else _build_waiting_pages(peer, stream)
         return pages, sent.get_stream(stream.epoch, audience).has_waiting
     pages = []
@@ -80,12 +81,10 @@ def build_pages(
         count = _count_fitting_items(peer, payloads, audience)
         hashes = [item.hash for item in items[:count]]
         page, stream = _build_page(peer, stream, payloads[:count], hashes)
-        sent.add(items[:count], audience, now_ms, page, due_ms)
-        if due_ms is not None:
-            peer.home.expiry.set_page_deadline(page.row_id, [], due_ms)
+        sent.add(items[:count], audience, now_ms, page)
         pages.append(page)
         items = items[count:]
-    sent.add(items, audience, now_ms, due_ms=due_ms)
+    sent.add(items, audience, now_ms)
     sent.cache_stream(stream._replace(has_waiting=True) if items else stream)
     return pages, bool(items)
 
@@ -102,14 +101,6 @@ def _build_waiting_pages(peer: LocalPeer, stream: OutgoingStream) -> list[SentPa
         page, stream = _build_page(peer, stream, [item.data for item in chosen])
         row_ids = [item.row_id for item in chosen]
         peer.home.sent.assign_to_page(page, row_ids)
-        deadlines = [item.due_ms for item in chosen if item.due_ms is not None]
-        if deadlines and stream.audience != ALL:
-            default_deadline = (
-                [peer.age_ms + DEFAULT_TTL_MS] if len(deadlines) < len(chosen) else []
-            )
-            peer.home.expiry.set_page_deadline(
-                page.row_id, row_ids, max(deadlines + default_deadline)
-            )
         pages.append(page)
     # A feed's floor is announced in the heartbeat instead.
     must_announce_floor = (

@@ -14,7 +14,6 @@ from peer.kernel.base.secrets import find_secret, mask_secrets
 from peer.kernel.delivery.hooks import DeliveryHooks, may_disclose
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
-from peer.kernel.storage.neighbours import Neighbour
 from peer.kernel.storage.usage import Usage, UsageStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_policy
@@ -29,7 +28,6 @@ REPORTED_DAYS = 35
 MAX_SPENDING_BYTES = 12 * 1024
 _HOURLY_MS = 2 * DAY_MS  # Older usage is added up by day.
 _MAX_NAME_CHARS = 100
-_SHIFT_TOLERANCE_MS = 5 * 60_000
 
 _PeriodKey = tuple[int, SpendingGroup | None]
 
@@ -55,7 +53,7 @@ def build_own_report(peer: LocalPeer, free_bytes: int = MAX_SPENDING_BYTES) -> S
     if not runs:
         return None
     verdict = evaluate_policy(peer, Announcement.kind, ALL).verdict
-    may_name = verdict in ("allowed", "notice") and may_disclose(peer, "usage names")
+    may_name = verdict == "allowed" and may_disclose(peer, "usage names")
     hourly_since_ms = (now_ms - _HOURLY_MS) // DAY_MS * DAY_MS
     groups: dict[tuple[object, ...], SpendingGroup] = {}
     periods: dict[_PeriodKey, list[Usage]] = {}
@@ -128,69 +126,26 @@ def _fit_report(totals: dict[_PeriodKey, Usage], group_count: int) -> Spending:
     )
 
 
-def has_unpublished_spending(peer: LocalPeer) -> bool:
-    """Return whether the local peer's report has changed since its last heartbeat."""
-    report = build_own_report(peer)
-    if report is None:
-        return False
-    fields = peer.home.state.get(state_keys.HEARTBEAT_PRIVATE_FIELDS)
-    return fields is None or canonical.encode(wire.dump(report)) not in fields
-
-
 def list_reporters(peer: LocalPeer) -> list[str]:
     """Return the short names of the neighbours whose latest heartbeat reports any usage."""
     return peer.home.state.list_suffixes(state_keys.SPENDING_REPORT)
 
 
-def store_remote_report(
-    peer: LocalPeer, name: str, heartbeat: Heartbeat, previous: Neighbour | None
-) -> None:
-    """Replace a neighbour's report with that of its new heartbeat. Call inside a transaction.
-
-    Args:
-        peer: The local peer.
-        name: The neighbour's short name.
-        heartbeat: Its verified heartbeat.
-        previous: The record of its previous heartbeat, if one was seen.
-    """
-    state = peer.home.state
+def store_remote_report(peer: LocalPeer, name: str, heartbeat: Heartbeat) -> None:
+    """Replace a neighbour's report with that of its new heartbeat. Call inside a transaction."""
+    key = state_keys.SPENDING_REPORT[name]
     if heartbeat.spending is None:
-        for family in (
-            state_keys.SPENDING_REPORT,
-            state_keys.SPENDING_SIGNER,
-            state_keys.SPENDING_CLOCK_SHIFT_MS,
-        ):
-            state.delete(family[name])
-        return
-    # The heartbeat was written before now, and after the last tick unless it is the first one.
-    # A time outside that range shows by how much the two clocks differ (SPEND-3).
-    earliest_ms = state.get(state_keys.TICK_ENDED_AT) if previous else 0
-    shift_ms = min(max(heartbeat.at, earliest_ms), peer.clock.wall_ms()) - heartbeat.at
-    if abs(shift_ms - get_clock_shift_ms(peer, name)) > _SHIFT_TOLERANCE_MS:
-        state.put(state_keys.SPENDING_CLOCK_SHIFT_MS[name], shift_ms)
-    encoded = canonical.encode(wire.dump(heartbeat.spending))
-    if state.get(state_keys.SPENDING_REPORT[name]) != encoded:
-        state.put(state_keys.SPENDING_REPORT[name], encoded)
-    if get_signing_key(peer, name) != heartbeat.key:
-        state.put(state_keys.SPENDING_SIGNER[name], heartbeat.key)
-
-
-def get_clock_shift_ms(peer: LocalPeer, name: str) -> int:
-    """Return the amount to add to the times in a neighbour's report to get local times."""
-    return peer.home.state.get(state_keys.SPENDING_CLOCK_SHIFT_MS[name])
-
-
-def get_signing_key(peer: LocalPeer, name: str) -> str:
-    """Return the key that signed a neighbour's stored report, or "" if there is no report."""
-    return peer.home.state.get(state_keys.SPENDING_SIGNER[name]) or ""
+        peer.home.state.delete(key)
+    else:
+        peer.home.state.put(key, canonical.encode(wire.dump(heartbeat.spending)))
 
 
 def list_remote_usage(peer: LocalPeer, name: str, since_ms: int) -> list[Usage]:
-    """Return the usage that a neighbour reports since a local time. Its names are untrusted."""
+    """Return the usage that a neighbour reports since a time. Its names are untrusted."""
     data = peer.home.state.get(state_keys.SPENDING_REPORT[name])
     if data is None:
         return []
-    entries = expand_report(_parse_report(data), since_ms, get_clock_shift_ms(peer, name))
+    entries = expand_report(_parse_report(data), since_ms)
     until_ms = peer.clock.wall_ms() + DAY_MS
     return [usage for usage in entries if usage.at_ms <= until_ms]
 
@@ -200,18 +155,17 @@ def _parse_report(data: bytes) -> Spending:
     return wire.trusted(Spending, canonical.decode(data))
 
 
-def expand_report(report: Spending, since_ms: int, shift_ms: int = 0) -> Iterable[Usage]:
+def expand_report(report: Spending, since_ms: int) -> Iterable[Usage]:
     """Yield the entries of a report with their names.
 
     Args:
         report: A validated report.
         since_ms: The local time of the earliest entry to yield.
-        shift_ms: The amount to add to the report's times to get local times.
     """
     for at_ms, number, tokens, micro_usd, runs, unpriced_runs in report.entries:
-        if at_ms + shift_ms < since_ms:
+        if at_ms < since_ms:
             continue
-        usage = Usage(at_ms + shift_ms, tokens, micro_usd, runs, min(unpriced_runs, runs))
+        usage = Usage(at_ms, tokens, micro_usd, runs, min(unpriced_runs, runs))
         if 0 < number <= len(report.groups):
             group = report.groups[number - 1]
             usage = usage._replace(
@@ -223,19 +177,10 @@ def expand_report(report: Spending, since_ms: int, shift_ms: int = 0) -> Iterabl
         yield usage
 
 
-def is_report_valid(peer: LocalPeer, name: str) -> bool:
-    """Return whether a neighbour is a member, and its stored report has no revoked signer."""
-    member = get_authorization(peer).find_member(name)
-    if member is None or not member.active:
-        return False
-    key = get_signing_key(peer, name)
-    return not key or member.get_key_state(key) in ("active", "retired")
-
-
 def list_usage_by_member(peer: LocalPeer, since_ms: int) -> dict[str, list[Usage]]:
     """Return the usage since a local time of the local peer and each valid reporter, by name."""
     return {
         name: list_remote_usage(peer, name, since_ms)
         for name in list_reporters(peer)
-        if is_report_valid(peer, name)
+        if name in get_authorization(peer).active_members
     } | {peer.name: list_local_usage(peer, since_ms)}

@@ -9,7 +9,7 @@ from typing import Any
 from peer.kernel.base import lock, version
 from peer.kernel.base.encryption.keyring import get_writing_key
 from peer.kernel.base.local_peer import LocalPeer, load_announced_interval_ms
-from peer.kernel.delivery import key_state, pushes, spending
+from peer.kernel.delivery import key_state, spending
 from peer.kernel.delivery.heartbeat_sections import load_sections
 from peer.kernel.delivery.hooks import DeliveryHooks
 from peer.kernel.delivery.pool_heartbeats import encrypt_for_readers, restrict_heartbeat
@@ -34,9 +34,7 @@ from soma_registry.interface import content_digest
 # A header takes about 600 bytes for one item and 2,000 for twenty.
 MAX_WITNESSED_PAGE_BYTES = 2_048
 # Other peers wait for changes of these fields.
-_URGENT_FIELDS = ("key", "epoch", "halted", "feed", "pending_recipients")
-# These often change on all members at once, so an idle one waits for its turn.
-_TURN_FIELDS = ("software", "heads")
+_URGENT_FIELDS = ("key", "epoch", "halted", "feed", "pending_recipients", "software", "heads")
 _LIFECYCLES = ("busy", "warm", "paused", "idle")  # The first that applies is announced.
 _MAX_INTERVAL_RATIO = 1.25  # A peer counts as late after about 1.3 announced intervals.
 
@@ -65,18 +63,14 @@ def is_heartbeat_due(peer: LocalPeer, *, halted: bool) -> bool:
         last["lifecycle"] == "left"
         or any(last.get(name) != current.get(name) for name in _URGENT_FIELDS)
         or _get_agent_needs(last) != _get_agent_needs(current)
-        or "urgent" in urgencies
+        or any(urgencies)
         or (current.get("resident") and not last.get("resident") and _may_be_admitter(peer))
         or has_urgent_presence(peer)
     ):
         return True
-    is_due = (
-        not _is_promise_valid(peer, abs(current["at"] - last["at"]), last["next_tick_ms"])
-        or any(last.get(name) != current.get(name) for name in _TURN_FIELDS)
-        or "routine" in urgencies
-        or peer_folder.fetch_heartbeats(peer.share, [peer.name], [content_digest(data)]) != [None]
-    )
-    return is_due and (_has_shared_work(peer) or not peer.is_resident or pushes.take_turn(peer))
+    return not _is_promise_valid(
+        peer, abs(current["at"] - last["at"]), last["next_tick_ms"]
+    ) or peer_folder.fetch_heartbeats(peer.share, [peer.name], [content_digest(data)]) != [None]
 
 
 def _get_agent_needs(heartbeat: dict[str, Any]) -> list[object]:
@@ -90,17 +84,8 @@ def _may_be_admitter(peer: LocalPeer) -> bool:
 
 
 def has_urgent_presence(peer: LocalPeer) -> bool:
-    """Return whether a change of a section or of the spending needs a heartbeat of its own."""
-    if any(section.is_due(peer) for section in load_sections().values()):
-        return True
-    # The spending for shared work travels with its result.
-    return spending.has_unpublished_spending(peer) and not (
-        get_batching(peer.share).is_rate_limited and _has_shared_work(peer)
-    )
-
-
-def _has_shared_work(peer: LocalPeer) -> bool:
-    return any(hooks.has_shared_work(peer) for hooks in list_hooks(DeliveryHooks))
+    """Return whether a change of a section needs a heartbeat of its own."""
+    return any(section.is_due(peer) for section in load_sections().values())
 
 
 def publish_between_ticks(peer: LocalPeer) -> bool:

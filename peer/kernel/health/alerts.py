@@ -1,6 +1,6 @@
 """Run the self-checks and publish their health issues as alerts.
 
-`soma_protocol.health_issues` decides when an alert is due. Policy and budgets apply to alerts as to
+`soma_protocol.health_issues` decides when an alert is due. Policy applies to alerts as to
 any other item. If alerts are forbidden or need approval, no approval is requested; the issue
 becomes a critical problem for the local user instead. A steward's mailbox never publishes alerts.
 An agent runs no checks, because its host checks the same machine.
@@ -19,7 +19,6 @@ from peer.kernel.storage.problems import Problem
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import (
     evaluate_policy,
-    find_exceeded_budget,
     is_within_auto_send_limit,
 )
 from peer.trust.policy import show
@@ -112,15 +111,8 @@ def _resolve_if_due(peer: LocalPeer, problem: Problem, result: CheckResult | Non
 
 def _publish_alert(peer: LocalPeer, text: str, severity: Severity, re: str | None) -> str | None:
     """Queue an alert to all peers and return its id, or None if policy or a limit prevents it."""
-    decision = evaluate_policy(peer, Alert.kind, ALL)
-    if get_authorization(peer).is_mailbox or decision.verdict in ("approve", "forbidden"):
+    if not (_may_publish_later(peer) and is_within_auto_send_limit(peer, ALL)):
         return None
-    if not is_within_auto_send_limit(peer, ALL) or (
-        not decision.exempt and find_exceeded_budget(peer, decision.effect, 1)
-    ):
-        return None
-    if decision.verdict == "notice":
-        peer.home.outgoing.count_action(decision.verdict, decision.effect, decision.kind)
     now_ms = peer.clock.wall_ms()
     head = ItemHead(
         author=peer.address,
@@ -138,6 +130,6 @@ def _publish_alert(peer: LocalPeer, text: str, severity: Severity, re: str | Non
 
 
 def _may_publish_later(peer: LocalPeer) -> bool:
-    """Return whether only a rate limit or a budget, and not policy, can block an alert."""
+    """Return whether only a rate limit, and not policy, can block an alert."""
     decision = evaluate_policy(peer, Alert.kind, ALL)
-    return not get_authorization(peer).is_mailbox and decision.verdict in ("allowed", "notice")
+    return not get_authorization(peer).is_mailbox and decision.verdict == "allowed"

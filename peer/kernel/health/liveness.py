@@ -62,7 +62,6 @@ def update_liveness(peer: LocalPeer, authorization: Authorization, report: TickR
         peer.home.neighbours.set_states([("unknown", row.name) for row in former_members])
         peer.home.neighbours.set_states([(states[row.name], row.name) for row in changed])
         _update_dead_problems(peer, _select_dead_machines(authorization, states))
-        peer.home.neighbours.record_history(now.wall_ms)
         _record_check_time(peer)
     report.problems += [
         f"{row.name} is revoked: a steward withdrew its key, so its signatures are no longer valid"

@@ -1,4 +1,4 @@
-"""Health checks that a peer runs on itself: disk space and missed ticks.
+"""Health checks that a peer runs on itself, such as that of its disk space.
 
 A check is a function without arguments that returns health issues. It never makes a tick fail. An
 issue's text is published, so it must not contain local paths. `peer.kernel.health.alerts` publishes
@@ -15,14 +15,11 @@ from typing import NamedTuple
 
 from peer.kernel.base.local_peer import HealthCheck, LocalPeer
 from peer.kernel.base.safe_call import call_safely
-from peer.kernel.platform.dates import format_utc
 from soma_protocol.health_issues import HealthIssue, validate_issue
 from soma_protocol.records import replace
 
 DISK_CRITICAL_PERCENT = 97
 DISK_CRITICAL_FREE_MIB = 100
-MISSED_TICKS_THRESHOLD = 4
-MAX_COUNTED_SLOTS = 1_000
 SHARE_USAGE_TIMEOUT_S = 5.0
 _SHARE_DISK_KEY = "disk/share"
 _MIB = 1 << 20
@@ -30,10 +27,7 @@ _MIB = 1 << 20
 
 def enable_builtin_checks(peer: LocalPeer) -> None:
     """Make the peer run the built-in checks in its ticks."""
-    peer.checks = {
-        "disk": lambda: check_disk_space(peer),
-        "ticks": lambda: check_missed_ticks(peer),
-    }
+    peer.checks = {"disk": lambda: check_disk_space(peer)}
 
 
 class CheckResult(NamedTuple):
@@ -139,38 +133,3 @@ def _is_designated_reporter(peer: LocalPeer) -> bool:
     return not any(
         row.state == "alive" and row.lifecycle != "left" and row.name < peer.name for row in rows
     )
-
-
-def check_missed_ticks(peer: LocalPeer) -> list[HealthIssue]:
-    """Return an issue if too many scheduled ticks were missed since the last completed one.
-
-    Elapsed time comes from a monotonic clock, so a wrong date causes no false alert. The latest
-    scheduled time belongs to the current tick and is not counted.
-    """
-    elapsed_ms = peer.since_last_tick_ms
-    # A link-only peer is allowed to be offline.
-    if elapsed_ms < 2 * peer.next_tick_ms or peer.identity.for_link:
-        return []
-    now_ms = peer.clock.wall_ms()
-    missed = _count_due_ticks(peer, now_ms - elapsed_ms, now_ms) - 1
-    if missed < MISSED_TICKS_THRESHOLD:
-        return []
-    count = f"more than {MAX_COUNTED_SLOTS}" if missed >= MAX_COUNTED_SLOTS else str(missed)
-    text = f"{count} ticks were missed since {_format_utc_minute(now_ms - elapsed_ms)}"
-    outage = peer.home.problems.get_outage()
-    if outage is not None:
-        text += f"; the shared folder was unavailable since {_format_utc_minute(outage.since_ms)}"
-    remedy = "check whether the machine was off, then run `peer config schedule`"
-    return [HealthIssue("missed", "warn", text, remedy)]
-
-
-def _format_utc_minute(at_ms: int) -> str:
-    return format_utc(at_ms, "%Y-%m-%d %H:%M UTC")
-
-
-def _count_due_ticks(peer: LocalPeer, after_ms: int, until_ms: int) -> int:
-    """Count the ticks due in (after_ms, until_ms], stopping just above `MAX_COUNTED_SLOTS`."""
-    count = 0
-    while count <= MAX_COUNTED_SLOTS and (after_ms := peer.schedule.next_ms(after_ms)) <= until_ms:
-        count += 1
-    return count

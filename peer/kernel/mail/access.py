@@ -23,7 +23,7 @@ from peer.trust.policy import Action, ReceivedMessage, find_allowed_ids
 from soma_protocol.errors import NotFoundError
 from soma_protocol.page import ALL
 
-STEWARD_KINDS = ("escalation", "request", "digest")  # A steward reads these in person.
+STEWARD_KINDS = ("escalation", "request")  # A steward reads these in person.
 
 
 def find_readable_ids(peer: LocalPeer, messages: Collection[ReceivedMessage]) -> set[str]:

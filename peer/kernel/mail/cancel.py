@@ -68,7 +68,4 @@ def _explain_too_late(message: StoredMessage, short_id: str) -> str:
         status = "was already received"
     else:
         status = "was already signed and sent"
-    return (
-        f"{status}; send a correction with `--reply-to {short_id}`, and use `--expires` for "
-        "messages that must not arrive late"
-    )
+    return f"{status}; send a correction with `--reply-to {short_id}`"

@@ -29,11 +29,10 @@ POLL_TIMEOUT_S = 2.0
 ALL = "all"
 RESTRICTED = "restricted"
 REPLY_KINDS = ("note", "question", "answer")
-ANNOUNCEMENT = "announcement"
 _STEWARD = "steward"
 _MAX_SCANNED_MESSAGES = 200  # Messages that are grouped into conversations per call.
 _TRUSTED_KEY_STATES = ("own", "admitted", "retired")
-_SESSION_FIELDS = ("agent", "to_session", "to_squad", "from_session", "repository", "wake_depth")
+_SESSION_FIELDS = ("agent", "to_session", "from_session", "repository", "wake_depth")
 # The displayed fields of the usual messages, which spare `peer inbox` the import of all kinds.
 _COMMON_KIND_FIELDS: dict[str, tuple[str, ...]] = {
     "note": ("text",),
@@ -43,6 +42,7 @@ _COMMON_KIND_FIELDS: dict[str, tuple[str, ...]] = {
 }
 _OPTIONAL_BODY_FIELDS = (
     "topics",
+    "goals",
     "severity",
     "evidence",
     "insights",
@@ -253,12 +253,10 @@ class Mailbox:
             steward=trust in _TRUSTED_KEY_STATES and stored.author in self._stewards and is_by_user,
             priority=value.get("priority", 2),
             re=value.get("re"),
-            expires=None if value.get("expires") is None else format_timestamp(value["expires"]),
             understood=understood,
             erased=stored.state == "erased",
             attachments=tuple(map(_describe_attachment, value.get("attachments") or ())),
-            details=self._build_extra_fields(stored, kind, body)
-            | self._describe_sessions(stored, value)
+            details=self._build_extra_fields(stored, body) | self._describe_sessions(stored, value)
             if understood
             else {"body": value.get("body")},
         )
@@ -270,7 +268,7 @@ class Mailbox:
         )
         return is_relayed_mail or self.home.documents.is_encrypted(self.identity.network)
 
-    def _build_extra_fields(self, stored: StoredMessage, kind: str, body: Row) -> Row:
+    def _build_extra_fields(self, stored: StoredMessage, body: Row) -> Row:
         """Return the fields that only some kinds of message have."""
         fields = _extract_optional_fields(body)
         if body.get("asker"):
@@ -279,7 +277,7 @@ class Mailbox:
             bridges = self.home.knowledge.get_bridges([stored.id]).get(stored.id, [])
             fields["via"] = list(map(self._shorten, bridges))
             fields["unverified"] = bool(bridges) and self.is_author_unverified(stored)
-        return fields | (self._describe_goals(stored.author, body) if kind == ANNOUNCEMENT else {})
+        return fields
 
     def is_author_unverified(self, stored: StoredMessage) -> bool:
         """Return whether the roster of its author's cluster lacks a forwarded item's key."""
@@ -297,20 +295,10 @@ class Mailbox:
         session = "" if stored.is_local else get_routing(self.home, stored.id).session
         return fields | ({"session": session} if session else {})
 
-    def _describe_goals(self, author: str, body: Row) -> Row:
-        """Return the goals that an announcement serves, and a warning if they are not current."""
-        from peer.trust.governance.goals import load_policy
-
-        goal_ids = body.get("goals") or []
-        policy = load_policy(self.home, self.identity.network, author)
-        return {"goals": goal_ids, "goal_warning": policy.check_goals(goal_ids)}
-
     def _render_text(self, author: str, kind: str, body: Row) -> str:
         """Return the display text of a body of any kind, with quoted text marked by `>`."""
         if not body:  # It was erased.
             return ""
-        if kind == "digest":
-            return "\n".join(body["lines"])
         if kind != "request":
             return _extract_text(body)
         held_item = body["item"]  # Only its type has been validated.

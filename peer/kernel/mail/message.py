@@ -49,7 +49,6 @@ class Message(JsonModel):
     steward: bool
     priority: int
     re: str | None
-    expires: str | None
     understood: bool
     erased: bool
     attachments: tuple[Row, ...]

@@ -1,7 +1,7 @@
 """Queue insights and retractions for the local peer's feed, inside the caller's transaction.
 
 The caller can therefore store an item's id together with the item, which makes publishing happen
-exactly once. Policy and budgets apply as they do in `send_items`. The next tick, or `flush_feed`,
+exactly once. Policy applies as it does in `send_items`. The next tick, or `flush_feed`,
 writes the items to the shared folder.
 """
 
@@ -58,21 +58,13 @@ def queue_publication(
     if restriction:
         store_restricted(peer, item)
         return item.id
-    decision = charter_rules.evaluate_policy(peer, body.kind, ALL, by_user=not is_automatic)
-    if decision.verdict == "forbidden":
-        raise HumanNeededError(f"{decision.rule}; only a steward can change that")
-    if not decision.exempt and (
-        reason := charter_rules.find_exceeded_budget(peer, decision.effect, 1)
-    ):
-        raise SomaError(reason)
+    decision = charter_rules.require_not_forbidden(peer, item, ALL)
     if decision.verdict == "approve":
         if reason := signed.find_refusal_reason(peer, item):
             raise SomaError(reason)
         signed.hold_for_approval(peer, item, ALL, decision)
         signed.send_requests(peer)
         return item.id
-    if decision.verdict == "notice":
-        peer.home.outgoing.count_action("notice", decision.effect, decision.kind)
     peer.home.sent.add([item], ALL, peer.clock.wall_ms())
     ingest.ingest_knowledge(peer, item, ALL)
     return item.id

@@ -1,4 +1,4 @@
-"""Resolve the recipients of a message: `PEER`, `PEER/PROGRAM`, `PEER/SESSION` or `squad:NAME`.
+"""Resolve the recipients of a message: `PEER`, `PEER/PROGRAM` or `PEER/SESSION`.
 
 `MailHooks` resolves the names of local sessions, which take precedence over those of members. An
 agent reaches its user under the name of their peer.
@@ -16,14 +16,11 @@ from peer.kernel.mail.hooks import MailHooks, get_routing
 from peer.kernel.mail.sender import load_readable_head
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.trust.governance.authorization import Authorization
-from peer.trust.governance.squads import list_squad_members
 from peer.trust.policy import is_hidden_from_caller
 from soma_protocol import limits, names
 from soma_protocol.errors import NotFoundError, RuleError, UsageError
 from soma_protocol.page import ALL
 from soma_protocol.records import record
-
-SQUAD_PREFIX = "squad:"  # A peer's name cannot contain a colon.
 
 
 @record
@@ -33,12 +30,10 @@ class Recipient:
     Attributes:
         address: A peer's full address, or `all`. The sender's own stands for its home.
         session: The name of the session that should receive the message, or None.
-        squad: The squad as whose member the peer gets the message, or None.
     """
 
     address: str
     session: str | None = None
-    squad: str | None = None
 
 
 def is_own_address(peer: LocalPeer, text: str) -> bool:
@@ -69,8 +64,7 @@ def resolve_recipients(
     Args:
         peer: The sender.
         authorization: Its effective documents.
-        texts: Short names or full addresses, each with an optional `/SESSION`; `squad:NAME` for
-            the other members of a squad; or `all`.
+        texts: Short names or full addresses, each with an optional `/SESSION`, or `all`.
         parent: The message that is replied to. A reply to its author names the session that wrote
             it, unless another session is given.
 
@@ -78,34 +72,7 @@ def resolve_recipients(
         UsageError: A name is malformed or ambiguous, or the sender addresses itself.
         NotFoundError: There is no such member, no link to its cluster, or no such local session.
     """
-    recipients: dict[tuple[str, str | None], Recipient] = {}
-    for text in texts:
-        squad = text.removeprefix(SQUAD_PREFIX) if text.startswith(SQUAD_PREFIX) else None
-        members = () if squad is None else list_other_squad_members(peer, squad)
-        for name in [*map(peer.full_address, members)] or [text]:
-            resolved = _resolve_text(peer, authorization, name, parent)
-            recipient = Recipient(resolved.address, resolved.session, squad)
-            recipients.setdefault((recipient.address, recipient.session), recipient)
-    return list(recipients.values())
-
-
-def list_other_squad_members(peer: LocalPeer, squad: str) -> list[str]:
-    """Return the short names of the peers that a message to a squad goes to (SQUAD-6).
-
-    Raises:
-        NotFoundError: The squad has no member besides the local peer.
-    """
-    members = list_squad_members(peer, squad)
-    if not members:
-        raise NotFoundError(
-            f"no squad named {squad[:40]!r}; list the squads with `peer network show`"
-        )
-    if members == [peer.name]:
-        raise NotFoundError(
-            f"the squad {squad} has no other member; ask a steward to run `peer squad add {squad} "
-            "NAME`"
-        )
-    return [name for name in members if name != peer.name]
+    return list(dict.fromkeys(_resolve_text(peer, authorization, text, parent) for text in texts))
 
 
 def describe_unknown_sessions(peer: LocalPeer, recipients: Iterable[Recipient]) -> tuple[str, ...]:
@@ -219,11 +186,5 @@ def resolve_recipient(peer: LocalPeer, authorization: Authorization, name: str) 
             "network link add FOLDER`, where FOLDER is the shared folder of that cluster or of "
             "one linked to it"
         )
-    raise NotFoundError(f"no peer named {name} in {local_cluster}; {_suggest_address(peer, name)}")
-
-
-def _suggest_address(peer: LocalPeer, name: str) -> str:
-    """Return advice for an unknown peer name, which may be that of a squad or a session."""
-    if list_squad_members(peer, name):
-        return f"to reach the squad of that name, use {SQUAD_PREFIX}{name}"
-    return _get_advice(peer, name) or "list the members with `peer member list`"
+    advice = _get_advice(peer, name) or "list the members with `peer member list`"
+    raise NotFoundError(f"no peer named {name} in {local_cluster}", advice)

@@ -15,13 +15,11 @@ from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.access import filter_markable, may_read
 from peer.kernel.mail.cancel import Cancelled, cancel_message
 from peer.kernel.mail.mailbox import Mailbox
-from peer.kernel.mail.recipients import SQUAD_PREFIX
 from peer.kernel.mail.send import Sent, build_alert, send_items
 from peer.kernel.mail.sender import load_readable_head
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.trust.approvals.store import ApprovalStore
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.squads import list_own_squads
 from soma_protocol import canonical
 from soma_protocol.errors import (
     HumanNeededError,
@@ -47,8 +45,6 @@ def send_reply(
     prefix: str,
     text: str,
     *,
-    sender_only: bool = False,
-    to_squad: bool = False,
     is_notice: bool = False,
     priority: int = 2,
     in_transaction: Callable[[], None] | None = None,
@@ -62,8 +58,6 @@ def send_reply(
         peer: The local peer.
         prefix: The start of the message id.
         text: The text of the reply.
-        sender_only: Whether to answer only the referring peer.
-        to_squad: Whether to reply also to the squad to which the message was sent.
         is_notice: Whether it is an automatic note about the message, which stays unread.
         priority: From 0 (most urgent) to 4.
         in_transaction: See `send_items`.
@@ -92,15 +86,11 @@ def send_reply(
         and message.kind != Alert.kind
     ):
         return _publish_answer(peer, message, text, depth=depth, in_transaction=in_transaction)
-    recipients, target_id = (
-        ([message.author], message.id) if sender_only else _resolve_reply_target(peer, message)
-    )
+    recipients, target_id = _resolve_reply_target(peer, message)
     if len(recipients) > 1 and peer.home.knowledge.get(target_id) is None:
         # The referring peer's copy of the question cannot be verified, so quote it in the answer.
         text += _quote_question(peer, message)
         validate_text(text)
-    if to_squad:
-        recipients = [_get_squad_address(peer, message), *recipients]
     is_answer = message.kind == "question" and not is_notice
     body: Body = Answer(text=text) if is_answer else Note(text=text)
     is_to_agent = get_authorization(peer).get_host(peer.short_name(message.author))
@@ -121,14 +111,6 @@ def send_reply(
         with peer.home.transaction():
             peer.home.messages.mark_read([message.row_id], read_ms)
     return sent
-
-
-def _get_squad_address(peer: LocalPeer, message: StoredMessage) -> str:
-    """Return the address of the squad to which a message was sent, or raise UsageError."""
-    head = load_readable_head(message)
-    if head is None or head.to_squad not in list_own_squads(peer):
-        raise UsageError(f"{message.id[:8]} was not sent to one of your squads; remove --squad")
-    return f"{SQUAD_PREFIX}{head.to_squad}"
 
 
 def _publish_answer(

@@ -29,7 +29,7 @@ from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import classify
 from soma_protocol import canonical, limits
-from soma_protocol.errors import HumanNeededError, RuleError, ShareError, SomaError, UsageError
+from soma_protocol.errors import HumanNeededError, RuleError, ShareError, UsageError
 from soma_protocol.messages import (
     RESTRICTED_KINDS,
     Body,
@@ -83,16 +83,9 @@ def store_restricted(peer: LocalPeer, item: Item) -> None:
         HumanNeededError: The charter forbids the publication of its kind.
         SomaError: A budget is exhausted, or the item is too large.
     """
-    by_user = item.head.is_by_user
-    decision = charter_rules.evaluate_policy(peer, item.head.kind, ALL, by_user=by_user)
-    if decision.verdict == "forbidden":
-        raise HumanNeededError(f"{decision.rule}; only a steward can change that")
-    if not decision.exempt and (reason := charter_rules.find_exceeded_budget(peer, "publish", 1)):
-        raise SomaError(reason)
+    charter_rules.require_not_forbidden(peer, item, ALL)
     if len(item.data) >= _MAX_COPIED_BYTES:
         raise UsageError(f"the item has {len(item.data)} bytes; shorten it, or share it in parts")
-    if decision.verdict == "notice":
-        peer.home.outgoing.count_action("notice", decision.effect, decision.kind)
     peer.home.restricted.add_own(item, peer.clock.wall_ms())
     ingest.ingest_knowledge(peer, item, RESTRICTED)
     audiences.apply_sharing(peer, item, peer.signer.key)

@@ -8,7 +8,7 @@ at once, its page number are committed in one transaction. Items that cannot be 
 queued, and every tick retries them. Several processes of one identity may send concurrently.
 
 A message to a session of the local peer is put straight into the home's inbox. It obeys halts, but
-not the charter's rules and budgets, which govern the items that leave a home.
+not the charter's rules, which govern the items that leave a home.
 
 `peer send` must start quickly, so rarely used modules are imported inside functions.
 """
@@ -216,10 +216,8 @@ class ItemOptions:
     Attributes:
         re: The id of the item that they reply to.
         priority: From 0 (most urgent) to 4.
-        ttl_ms: The time to live, or None for the default.
         depth: The number of automatic replies since a user wrote; 0 if a user is writing.
         to_session: The recipient's session that should receive them.
-        to_squad: The squad to whose members they are sent.
         sender: The sending session, its repository and its wake depth.
         restriction: Their readers, if they are published for fewer than all members.
     """
@@ -227,11 +225,9 @@ class ItemOptions:
     re: str | None = None
     thread: str | None = None
     priority: int = 2
-    ttl_ms: int | None = None
     files: tuple[Attachment, ...] = ()
     depth: int = 0
     to_session: str | None = None
-    to_squad: str | None = None
     sender: SenderFields = SenderFields()
     restriction: Restriction | None = None
 
@@ -267,13 +263,11 @@ def _build_head(peer: LocalPeer, body: Body, options: ItemOptions) -> ItemHead:
         at=now_ms,
         auto=options.depth > 0,
         depth=options.depth,
-        expires=None if options.ttl_ms is None else now_ms + options.ttl_ms,
         priority=options.priority,
         re=options.re,
         thread=options.thread,
         attachments=options.files,
         to_session=options.to_session,
-        to_squad=options.to_squad,
         agent=options.sender.agent,
         from_session=options.sender.from_session,
         repository=options.sender.repository,
@@ -330,7 +324,6 @@ def send_items(
     re: str | None = None,
     thread: str | None = None,
     priority: int = 2,
-    expires_ms: int | None = None,
     files: Sequence[AttachmentSource] = (),
     encrypt: bool = False,
     depth: int = 0,
@@ -343,12 +336,11 @@ def send_items(
 
     Args:
         peer: The sender.
-        to: Short names or full addresses, each with an optional `/SESSION`; `squad:NAME`; or `all`.
+        to: Short names or full addresses, each with an optional `/SESSION`, or `all`.
         bodies: The item bodies.
         re: The id of the item that they reply to.
         thread: The id of their thread.
         priority: From 0 (most urgent) to 4.
-        expires_ms: The time to live. Defaults to 30 days.
         files: Attachments for every item.
         encrypt: Whether to insist on encryption for single recipients, which permits credentials.
         depth: The number of automatic replies since a user wrote; 0 if a user is writing.
@@ -385,7 +377,6 @@ def send_items(
                 re=re,
                 thread=thread,
                 priority=priority,
-                ttl_ms=expires_ms,
                 files=_store_files(peer, files, recipients, encrypt),
                 depth=depth,
                 sender=SenderFields() if depth else describe_sender(peer, is_message=is_message),
@@ -526,30 +517,20 @@ def _compose_all(
     *,
     encrypt: bool,
 ) -> dict[Recipient, list[Item]]:
-    """Build one item for each recipient and body. The copies for a squad share one thread."""
-    squad_threads: dict[int, str] = {}  # By the position of the body.
+    """Build one item for each recipient and body."""
     detector = SecretDetector(peer)
 
-    def compose(position: int, body: Body, recipient: Recipient) -> Item:
+    def compose(body: Body, recipient: Recipient) -> Item:
         if recipient.address == peer.address and not isinstance(body, _MESSAGE_BODIES):
             raise UsageError(f"a peer cannot send an item of kind {body.kind} to itself")
         addressed = replace(options, to_session=recipient.session) if recipient.session else options
-        if recipient.squad:
-            thread = options.thread or squad_threads.get(position)
-            addressed = replace(addressed, to_squad=recipient.squad, thread=thread)
         is_public = not encrypt and recipient.address != peer.address
         body = screen_body(
             peer, body, is_automatic=options.depth > 0, is_public=is_public, detector=detector
         )
-        composed = compose_item(peer, body, addressed)
-        if recipient.squad:
-            squad_threads.setdefault(position, composed.id)
-        return composed
+        return compose_item(peer, body, addressed)
 
-    return {
-        recipient: [compose(position, body, recipient) for position, body in enumerate(bodies)]
-        for recipient in recipients
-    }
+    return {recipient: [compose(body, recipient) for body in bodies] for recipient in recipients}
 
 
 def _send_composed(
@@ -571,7 +552,9 @@ def _send_composed(
     audiences = list(composed)
     with peer.home.db.pin_data_version():
         _check_cross_cluster_size(peer, composed)
-        _check_forbidden(peer, composed)
+        for audience, items in composed.items():
+            for item in items:
+                charter_rules.require_not_forbidden(peer, item, audience)
         full_windows = _list_full_windows(peer, audiences)
     warnings = _check_remote_addresses(peer, audiences, refresh=reachable)
     if options.re is None:  # A reply waits for its session, and its writer did not type the name.
@@ -580,12 +563,11 @@ def _send_composed(
     if reachable:
         for address in audiences:
             scans[address] = _scan_before_signing(peer, address, address in full_windows, errors)
-    due_ms = peer.expiry_age_ms(options.ttl_ms)
     with peer.home.transaction():
         if in_transaction is not None:
             in_transaction()  # Runs first, so that an item it erases cannot enter a page.
         _store_internal_items(peer, internal_items)
-        pages, complete, held_ids = _store_items(peer, composed, scans, due_ms)
+        pages, complete, held_ids = _store_items(peer, composed, scans)
         for hooks in list_hooks(MailHooks):
             for item in all_items:
                 hooks.record_sent(peer, item)
@@ -677,7 +659,6 @@ def _store_items(
     peer: LocalPeer,
     composed_by_audience: dict[str, list[Item]],
     scans: dict[str, _FolderScan | None],
-    due_ms: int | None,
 ) -> tuple[dict[str, list[SentPage]], bool, tuple[str, ...]]:
     """Store all items, and build pages for the reachable recipients. Call inside a transaction.
 
@@ -690,15 +671,13 @@ def _store_items(
     complete = True
     sent_store = peer.home.sent
     for audience, composed in composed_by_audience.items():
-        # Feeds have their own retention limits.
-        audience_due_ms = None if audience == ALL else due_ms
-        held = _hold_for_approval(peer, audience, composed, audience_due_ms)
+        held = _hold_for_approval(peer, audience, composed)
         held_ids += held
         items = [item for item in composed if item.id not in held]
         if items and scans[audience] is None:
-            sent_store.add(items, audience, peer.clock.wall_ms(), due_ms=audience_due_ms)
+            sent_store.add(items, audience, peer.clock.wall_ms())
         elif items:
-            pages[audience], unpaged = build_pages(peer, audience, items, audience_due_ms)
+            pages[audience], unpaged = build_pages(peer, audience, items)
             complete = complete and not unpaged
         for item in items:
             if not isinstance(item.body, Note):  # Notes are not knowledge.
@@ -733,38 +712,15 @@ def _check_cross_cluster_size(peer: LocalPeer, composed_by_audience: dict[str, l
         )
 
 
-def _evaluate_items(
-    peer: LocalPeer, composed: list[Item], audience: str
-) -> list[charter_rules.PolicyDecision]:
-    by_user = all(item.head.is_by_user for item in composed)
-    kinds = [item.head.kind for item in composed]
-    return charter_rules.evaluate_policy_batch(peer, kinds, audience, by_user=by_user)
-
-
-def _check_forbidden(peer: LocalPeer, composed_by_audience: dict[str, list[Item]]) -> None:
-    """Count the attempt and raise `HumanNeededError` if policy forbids any of the items."""
-    for audience, composed in composed_by_audience.items():
-        for decision in _evaluate_items(peer, composed, audience):
-            if decision.verdict == "forbidden":
-                with peer.home.transaction(durable=False):
-                    peer.home.outgoing.count_action("forbidden", decision.effect, decision.kind)
-                raise HumanNeededError(f"{decision.rule}; only a steward can change that")
-
-
 def _hold_for_approval(
-    peer: LocalPeer, audience: str, composed: list[Item], due_ms: int | None
+    peer: LocalPeer,
+    audience: str,
+    composed: list[Item],
 ) -> list[str]:
-    """Hold the items that need approval and return their ids; raise if a budget is exceeded."""
-    decisions = _evaluate_items(peer, composed, audience)
-    budgeted_count = sum(not decision.exempt for decision in decisions)
-    if budgeted_count and (
-        reason := charter_rules.find_exceeded_budget(peer, decisions[0].effect, budgeted_count)
-    ):
-        raise SomaError(reason)
+    """Hold the items that need approval and return their ids."""
     held_ids = []
-    for item, decision in zip(composed, decisions, strict=True):
-        if decision.verdict == "notice":
-            peer.home.outgoing.count_action("notice", decision.effect, decision.kind)
+    for item in composed:
+        decision = charter_rules.require_not_forbidden(peer, item, audience)
         if decision.verdict != "approve":
             continue
         from peer.trust.approvals import signed
@@ -775,7 +731,7 @@ def _hold_for_approval(
                 if signed.is_request_queue_full(peer)
                 else SomaError(reason)
             )
-        signed.hold_for_approval(peer, item, audience, decision, due_ms=due_ms)
+        signed.hold_for_approval(peer, item, audience, decision)
         held_ids.append(item.id)
     return held_ids
 

@@ -1,8 +1,4 @@
-"""Store the latest heartbeat of each neighbour, and a liveness history for display.
-
-The history covers four weeks, with one symbol per six hours for the worst state seen. A space means
-that the local peer did not check. No decision depends on the history.
-"""
+"""Store the latest heartbeat of each neighbour."""
 
 from __future__ import annotations
 
@@ -71,35 +67,8 @@ _UPSERT_NEIGHBOUR = (
 )
 
 
-SLOT_MS = 6 * 3_600_000
-HISTORY_SLOTS = 112
-STATE_SYMBOLS = {"alive": "|", "late": ":", "halted": "-", "suspect": "x", "dead": "x"}
-_SEVERITY_ORDER = " |:-x"  # If a slot has two symbols, the later one in this string wins.
-_SYMBOL_CASES = " ".join(
-    f"WHEN '{state}' THEN '{symbol}'" for state, symbol in STATE_SYMBOLS.items()
-)
-_IS_WORSE = (
-    f"instr('{_SEVERITY_ORDER}', excluded.symbols) > instr('{_SEVERITY_ORDER}', substr(symbols, "
-    "-1))"
-)
-# A new slot appends a symbol. Otherwise, also if the clock was set back, the last symbol can only
-# get worse.
-_UPSERT_HISTORY = f"""
-    INSERT INTO liveness_history SELECT name, ?1, CASE state {_SYMBOL_CASES} END AS symbol
-    FROM neighbour WHERE symbol IS NOT NULL
-    ON CONFLICT (name) DO UPDATE SET slot = ?1, symbols = CASE
-        WHEN ?1 > slot THEN substr(
-            symbols || substr('{" " * HISTORY_SLOTS}', 1, min(?1 - slot - 1, {HISTORY_SLOTS}))
-                || excluded.symbols,
-            -{HISTORY_SLOTS})
-        WHEN {_IS_WORSE} THEN substr(symbols, 1, length(symbols) - 1) || excluded.symbols
-        ELSE symbols END
-    WHERE slot <> ?1 OR {_IS_WORSE}
-"""
-
-
 class NeighbourStore(Store):
-    """Neighbours and their liveness history, in the tables `neighbour` and `liveness_history`.
+    """Neighbours and their liveness, in the table `neighbour`.
 
     Writes require a transaction.
     """
@@ -108,7 +77,6 @@ class NeighbourStore(Store):
         super().__init__(db)
         self._stamp: ChangeStamp | None = None
         self._rows: dict[str, Neighbour] = {}
-        self._last_recorded: tuple[ChangeStamp | None, int] | None = None
 
     def all(self) -> dict[str, Neighbour]:
         """Return all neighbours that ever sent a heartbeat, by name. Do not modify the result."""
@@ -131,26 +99,6 @@ class NeighbourStore(Store):
         rows = self.all()
         self._db.write_many("UPDATE neighbour SET state = ? WHERE name = ?", states)
         self._update_cache(rows, [rows[name]._replace(state=state) for state, name in states])
-
-    def record_history(self, now_ms: int) -> None:
-        """Add the neighbours' current liveness to the history, unless it is already recorded."""
-        rows = self.all()
-        slot = now_ms // SLOT_MS
-        if self._last_recorded != (self._stamp, slot):
-            self._db.write(_UPSERT_HISTORY, slot)
-            self._update_cache(rows, ())
-            self._last_recorded = (self._stamp, slot)
-
-    def get_history(self, now_ms: int) -> dict[str, str]:
-        """Return `HISTORY_SLOTS` liveness symbols per neighbour, the last one for the present."""
-        slot = now_ms // SLOT_MS
-        history = {}
-        for name, last_slot, symbols in self._db.read(
-            "SELECT name, slot, symbols FROM liveness_history"
-        ):
-            unchecked = " " * min(max(slot - last_slot, 0), HISTORY_SLOTS)
-            history[name] = (symbols + unchecked)[-HISTORY_SLOTS:].rjust(HISTORY_SLOTS)
-        return history
 
     def _update_cache(self, rows: dict[str, Neighbour], changed: Iterable[Neighbour]) -> None:
         """Apply a write to the cached rows, so that they need not be read again."""

@@ -314,14 +314,6 @@ CREATE TABLE neighbour (
     agent             TEXT NOT NULL DEFAULT ''
 ) WITHOUT ROWID;
 
--- Liveness history. `symbols` has one symbol per six hours (see `peer.kernel.storage.neighbours`), and
--- `slot` is the number since 1970 of the period that the last symbol describes.
-CREATE TABLE liveness_history (
-    name    TEXT PRIMARY KEY,
-    slot    INTEGER NOT NULL,
-    symbols TEXT NOT NULL
-) WITHOUT ROWID;
-
 -- Proofs of misbehaviour. They fade with the home's age, so changing the clock forgives nothing.
 CREATE TABLE misbehaviour (
     offender  TEXT NOT NULL,
@@ -394,15 +386,6 @@ CREATE TABLE approval (
 );
 CREATE INDEX approval_id ON approval (id);
 CREATE INDEX approval_state ON approval (state);
-
--- Counts of the reportable and forbidden actions since the last digest.
-CREATE TABLE action_count (
-    verdict     TEXT NOT NULL,
-    effect      TEXT NOT NULL,
-    kind        TEXT NOT NULL,
-    occurrences INTEGER NOT NULL,
-    PRIMARY KEY (verdict, effect, kind)
-) WITHOUT ROWID;
 
 
 -- === Problems ====================================================================================

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
 from peer.kernel.storage.database import Database
 from soma_protocol import DAY_MS
 
@@ -84,42 +82,3 @@ def count_unacknowledged_messages(db: Database) -> dict[str, int]:
         "delivered": paged.get(1, 0),
         "expired": expired,
     }
-
-
-def get_item_position(db: Database, row_id: int) -> tuple[str, int] | None:
-    """Return the (epoch, seq) of the page that contains an item, or None if it has no page.
-
-    The epoch identifies the author's database instance, and `seq` is the page's number.
-    """
-    row = db.read_one(
-        "SELECT coalesce(item.epoch, incoming_stream.epoch), item.seq FROM item"
-        " LEFT JOIN incoming_stream ON incoming_stream.row_id = item.stream_row_id"
-        " WHERE item.row_id = ?",
-        row_id,
-    )
-    return None if row is None or None in row else (row[0], row[1])
-
-
-class OpenPagePosition(NamedTuple):
-    """The position of a message's page in the queue of unacknowledged pages.
-
-    Attributes:
-        rank: The position, starting at 1 for the oldest page.
-        in_outbox: Whether the page is in the local outbox, for the recipient to pull.
-    """
-
-    rank: int
-    in_outbox: bool
-
-
-def get_open_page_positions(db: Database, audience: str) -> dict[int, OpenPagePosition]:
-    """Return the queue position of each unacknowledged message to a recipient, by row id."""
-    rows = db.read(
-        "SELECT item.row_id, page.rank, page.in_outbox FROM"
-        " (SELECT epoch, audience, seq, in_outbox, row_number() OVER (ORDER BY row_id) AS rank"
-        " FROM outgoing_page WHERE audience = ? AND acknowledged_at IS NULL) AS page"
-        " JOIN item ON item.is_local = 1 AND item.epoch = page.epoch"
-        " AND item.audience = page.audience AND item.seq = page.seq",
-        audience,
-    )
-    return {row_id: OpenPagePosition(rank, bool(in_outbox)) for row_id, rank, in_outbox in rows}

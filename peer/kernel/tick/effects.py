@@ -9,7 +9,7 @@ These rules guarantee that every chain of automatic items ends:
 - Sends to one peer are rate limited to `MAX_AUTO_SENDS_PER_HOUR`. The user is notified the first
   time that a limit is hit.
 
-The stewards' policy applies to every effect except those that notify a human. An effect that is
+The stewards' policy applies to every effect that sends an item. An effect that is
 refused or held for approval is reported, and its item still counts as processed.
 """
 
@@ -76,10 +76,8 @@ def apply_effects(peer: LocalPeer, effects: list[Effect], received: Received) ->
     queue = deque(effects)
     while queue:
         effect = queue.popleft()
-        reason = (
-            _validate_effect(peer, effect, received)
-            or _check_rate_limits(peer, effect, received)
-            or _check_local_policy(peer, effect)
+        reason = _validate_effect(peer, effect, received) or _check_rate_limits(
+            peer, effect, received
         )
         if reason is not None:
             problems.append(f"{effect.name} for item {item.id[:8]} refused: {reason}")
@@ -91,16 +89,6 @@ def apply_effects(peer: LocalPeer, effects: list[Effect], received: Received) ->
         else:
             _apply_local_effect(peer, effect, item, received.audience)
     return problems
-
-
-def _check_local_policy(peer: LocalPeer, effect: Effect) -> str | None:
-    """Return the policy rule that forbids storing an item, or None."""
-    if not isinstance(effect, StoreKnowledge | RecordEvidence):
-        return None
-    decision = charter_rules.evaluate_local_effect(peer, effect.name)
-    if decision.verdict != "allowed":
-        peer.home.outgoing.count_action(decision.verdict, decision.effect, decision.kind)
-    return decision.rule if decision.verdict == "forbidden" else None
 
 
 def _queue_reply(
@@ -115,8 +103,6 @@ def _queue_reply(
     label = f"{effect.name} for item {item.id[:8]}"
     audience = effect.to if isinstance(effect, Send) else ALL
     decision = charter_rules.evaluate_policy(peer, effect.body.kind, audience)
-    if decision.verdict in ("forbidden", "notice"):
-        peer.home.outgoing.count_action(decision.verdict, decision.effect, decision.kind)
     if decision.verdict == "forbidden":
         return False, [f"{label} refused: {decision.rule}"]
     cause = _hash_cause(effect, item)
@@ -124,10 +110,6 @@ def _queue_reply(
         kind="item", subject=cause
     ):
         return False, []
-    if not decision.exempt and (
-        reason := charter_rules.find_exceeded_budget(peer, decision.effect, 1)
-    ):
-        return False, [f"{label} refused: {reason}"]
     try:
         head = _build_reply_head(peer, effect.body, _get_reply_target(effect, received))
         reply = build_item(head, screen_body(peer, effect.body, is_automatic=True))

@@ -45,7 +45,6 @@ from peer.trust.governance.authorization import (
     get_authorization,
 )
 from peer.trust.governance.escalations import send_escalations
-from peer.trust.governance.goals import unflag_announcements
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, ShareUnavailableError
 from soma_protocol.governance.documents import describe_halts
@@ -381,8 +380,6 @@ _PHASES = (
     Job("preflight", lambda tick: _run_preflight_checks(tick.peer, tick.report), acts=False),
     Job("receive", _receive, acts=False),
     Job("admissions", _admit_joiners, lambda tick: has_open_tickets(tick.peer), acts=False),
-    Job("turn", lambda tick: pushes.assign_turn(tick.peer), acts=False),
-    Job("goals", lambda tick: unflag_announcements(tick.peer)),
     Job("handlers", _process, lambda tick: tick.peer.home.received.count_ready_items()),
     Job("extensions", lambda tick: tick.run_stage("processed"), acts=False),
     Job("self-checks", lambda tick: run_self_checks(tick.peer, tick.report), in_pools=False),

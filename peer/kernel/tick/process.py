@@ -26,7 +26,6 @@ from peer.knowledge.questions.lookup import find_answering_insight
 from peer.trust.approvals import signed
 from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import get_authorization, list_live_members
-from peer.trust.governance.goals import load_policy
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import Goal
@@ -62,10 +61,6 @@ class HomeView:
     def goals(self) -> tuple[Goal, ...]:
         """The charter goals that apply to the local peer."""
         return get_authorization(self._peer).policy.goals
-
-    def get_goals(self, address: str) -> tuple[Goal, ...]:
-        """Return the charter goals that apply to the peer with this full address."""
-        return load_policy(self._peer.home, self._peer.identity.network, address).goals
 
     @property
     def is_mailbox(self) -> bool:

@@ -292,10 +292,10 @@ class _FollowUp:
         """
         peer = self._peer
         decision = charter_rules.evaluate_policy(peer, body.kind, audience)
-        if decision.verdict not in ("allowed", "notice"):
+        if decision.verdict != "allowed":
             return False
         is_within_limit = charter_rules.is_within_auto_send_limit(peer, audience)
-        if not is_within_limit or charter_rules.find_exceeded_budget(peer, decision.effect, 1):
+        if not is_within_limit:
             self._is_blocked = True
             return False
         head = question.node.item.head
@@ -305,8 +305,6 @@ class _FollowUp:
         )
         item = compose_item(peer, screen_body(peer, body, is_automatic=True), options)
         with peer.home.transaction():
-            if decision.verdict == "notice":
-                peer.home.outgoing.count_action("notice", decision.effect, decision.kind)
             peer.home.sent.add([item], audience, peer.clock.wall_ms())
             ingest.ingest_knowledge(peer, item, audience)
         question.reload()

@@ -1,6 +1,6 @@
 """Delete old data from the home and the shared folder, so that neither grows without bound.
 
-Retention runs once per day of the home's age. A message with its own time to live expires in the
+Retention runs once per day of the home's age. A message whose attachment is lost expires in the
 first tick after its deadline. An expired message is no longer resent. Its sender is notified then,
 and also after a week without a receipt.
 
@@ -36,7 +36,7 @@ from soma_registry import inbox, layout, outbox
 from soma_registry.batch import get_batching
 from soma_registry.layout import PageName
 
-DEFAULT_TTL_DAYS = 30  # For messages without their own time to live.
+DEFAULT_TTL_DAYS = 30
 UNDELIVERED_WARNING_DAYS = 7
 RECEIVED_PAGE_DAYS = 60  # Acknowledged pages are kept for a recipient that loses its home.
 FEED_PAGE_DAYS = 90
@@ -55,7 +55,7 @@ def apply_retention(tick: Tick) -> None:
     in them are published again first.
     """
     peer, report = tick.peer, tick.report
-    _expire_by_ttl(peer, report)
+    _expire_overdue(peer, report)
     retention = peer.home.retention
     day = peer.home.state.age_days
     if day <= peer.home.state.get(state_keys.LAST_RETENTION_DAY):
@@ -139,8 +139,8 @@ def _expire_old_messages(
         _delete_pages(peer, retention, overdue)
 
 
-def _expire_by_ttl(peer: LocalPeer, report: TickReport) -> None:
-    """Expire the messages whose own time to live has ended. Runs in every tick."""
+def _expire_overdue(peer: LocalPeer, report: TickReport) -> None:
+    """Expire the messages that were given a deadline. Runs in every tick."""
     expiry = peer.home.expiry
     age_ms = peer.age_ms
     if peer.home.retention.has_lagging_floor():

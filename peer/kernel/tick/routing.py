@@ -15,7 +15,6 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.health.handlers import handle_alert
 from peer.knowledge.handlers import answer_question, record_opinion, report_overlap, store_knowledge
 from peer.trust.governance.handlers import (
-    flag_announcement_without_goal,
     record_escalation_topic,
 )
 from soma_protocol.handler import Handler, HandlerView, Received, combine_handlers
@@ -26,16 +25,13 @@ HANDLERS: dict[str, Handler] = {
     "question": combine_handlers(store_knowledge, answer_question),
     "answer": store_knowledge,
     "insight": store_knowledge,
-    "announcement": combine_handlers(
-        combine_handlers(store_knowledge, flag_announcement_without_goal), report_overlap
-    ),
+    "announcement": combine_handlers(store_knowledge, report_overlap),
     "endorsement": record_opinion,
     "dispute": record_opinion,
     "retraction": store_knowledge,
     "alert": handle_alert,
     "escalation": record_escalation_topic,
     "request": record_escalation_topic,
-    "digest": record_escalation_topic,
 }
 
 

@@ -161,7 +161,7 @@ class Link:
 
     def may_publish(self, kind: str) -> bool:
         """Return whether the destination's charter allows publishing this kind without approval."""
-        return charter_rules.evaluate_policy(self.peer, kind, ALL).verdict in ("allowed", "notice")
+        return charter_rules.evaluate_policy(self.peer, kind, ALL).verdict == "allowed"
 
     def publish(self, bundles: Iterable[RelayBundle], extra_items: Iterable[Item] = ()) -> None:
         """Publish forwarded pages (relays) and other items in the destination cluster.

@@ -117,7 +117,6 @@ def _route_relay(link: Link, relay: Item, key: str) -> bool:
         fetch_remote_roster(peer, cluster_of(mail.author), peer.address)
     if mail.encrypted.ciphertext is None and destination != local_cluster:
         cross_cluster.refresh_remote_roster(peer, mail.to)  # The author needs the recipient's key.
-    expires_ms = relay.head.expires
     cross_cluster.queue_relay(
         peer,
         _select_next_hop(link, next_hops, mail_key),
@@ -126,7 +125,6 @@ def _route_relay(link: Link, relay: Item, key: str) -> bool:
         card=relay.body.card,
         files=relay.head.attachments,
         thread=thread,
-        ttl_ms=None if expires_ms is None else max(expires_ms - relay.head.at, 1),
     )
     return True
 

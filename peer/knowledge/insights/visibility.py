@@ -209,7 +209,6 @@ def is_blocked_by_charter(peer: LocalPeer, author: str, kind: str) -> bool:
     if author != peer.address and not is_external(peer, author):
         policies.append(load_policy(peer.home, peer.identity.network, author))
     return any(
-        not policy.has_network_charter
-        or policy.evaluate("forward", kind).verdict not in ("allowed", "notice")
+        not policy.has_network_charter or policy.evaluate("forward", kind).verdict != "allowed"
         for policy in policies
     )

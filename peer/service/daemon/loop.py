@@ -288,7 +288,6 @@ class DaemonLoop:
         started_ms = self._now_ms()
         wall_ms = peer.clock.wall_ms()
         peer.next_tick_ms = peer.schedule.compute_max_wait_ms(wall_ms)
-        peer.next_tick_ms += pushes.get_max_turn_wait_ms(peer.home)
         is_retry = bool(self._outage_backoff_ms)
         has_started = False
         try:

@@ -6,10 +6,9 @@ import json
 from contextlib import closing
 from http.client import HTTPConnection, HTTPException
 
-from peer.kernel.base.shared_folder import get_stream_info, probe_stream_consumers
+from peer.kernel.base.shared_folder import get_stream_info
 from peer.kernel.storage.paths import Identity
 from peer.service.findings import Findings, finding_critical, finding_ok, finding_warn
-from soma_protocol.errors import ShareDeniedError, ShareError
 
 MONITOR_PORT_OFFSET = 4_000  # By convention, a server on port 4222 is monitored on port 8222.
 
@@ -17,7 +16,7 @@ MONITOR_PORT_OFFSET = 4_000  # By convention, a server on port 4222 is monitored
 def check_nats_stream(identity: Identity) -> Findings:
     """Check that the NATS stream that serves as the shared folder is set up not to lose data.
 
-    This covers its size limits, its consumers and its retention, replication and sync settings.
+    This covers its size limits, and its retention, replication and sync settings.
     """
     check = f"{identity.name}: stream"
     info = get_stream_info(identity.share)
@@ -26,7 +25,6 @@ def check_nats_stream(identity: Identity) -> Findings:
     name = config["name"]
     replicas = config["num_replicas"]
     yield from _check_record_limits(check, name, info["small_limits"])
-    yield from _check_consumers(identity, name)
     may_lose_data = (
         config["retention"] != "limits" or config["storage"] != "file" or config["max_age"] > 0
     )
@@ -75,29 +73,6 @@ def check_nats_stream(identity: Identity) -> Findings:
                 "writes"
             )
             yield finding_warn(check, text, remedy)
-
-
-def _check_consumers(identity: Identity, stream: str) -> Findings:
-    check = f"{identity.name}: consumers"
-    effect = "so each tick requests every member's heartbeat"
-    try:
-        probe_stream_consumers(identity.share)
-    except ShareDeniedError:
-        yield finding_warn(
-            check,
-            f"the NATS permissions forbid consumers, {effect}",
-            "ask the server's administrator to allow publishing to "
-            f"$JS.API.CONSUMER.CREATE.{stream} and $JS.API.CONSUMER.MSG.NEXT.{stream}.*",
-        )
-    except ShareError as error:
-        yield finding_warn(
-            check,
-            f"{error}, {effect}",
-            "ask the server's administrator to check that all servers are running, and the limits "
-            "`max_consumers` and `max_request_batch`",
-        )
-    else:
-        yield finding_ok(check, "NATS consumers are available")
 
 
 def _check_record_limits(check: str, stream: str, small_limits: dict[str, int]) -> Findings:

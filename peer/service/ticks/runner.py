@@ -26,7 +26,6 @@ from peer.kernel.base.clock import Clock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.shared_folder import WatchdogShare
 from peer.kernel.base.tick_report import TickReport
-from peer.kernel.delivery import pushes
 from peer.kernel.health.log import PeerLog
 from peer.kernel.health.self_checks import enable_builtin_checks
 from peer.kernel.storage import Home, open_home, state_keys
@@ -159,7 +158,6 @@ def announce_next_tick(peer: LocalPeer) -> None:
     if not is_served(peer.folder):
         step_ms = JOB_INTERVAL_MS if has_mark(peer.folder, SCHEDULED) else 1
         interval_ms = peer.schedule.compute_max_wait_ms(peer.clock.wall_ms(), step_ms)
-        interval_ms += pushes.get_max_turn_wait_ms(peer.home)
         agent_count = len(list_agent_folders(find_host_folder(peer.folder)))
         peer.next_tick_ms = stretch_interval_ms(interval_ms, agent_count)
 

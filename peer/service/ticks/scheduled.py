@@ -6,7 +6,7 @@ import os
 from contextlib import closing, suppress
 
 from peer.kernel.base.config.settings import load_settings
-from peer.kernel.base.push_turns import compute_jitter_ms, get_turn_wait_ms
+from peer.kernel.base.push_turns import compute_jitter_ms
 from peer.kernel.base.schedule import Schedule
 from peer.kernel.storage import open_home_in, state_keys
 from peer.kernel.storage.paths import Identity
@@ -33,8 +33,7 @@ def find_tick_delay_ms(folder: str, identity: Identity, now_ms: int) -> int | No
         has_failed = home.state.get(state_keys.LAST_TICK_RESULT) == "failed"
         if last_ms and not has_failed and not schedule.is_due(last_ms, now_ms):
             return None
-        wait_ms = get_turn_wait_ms(home, now_ms)
-        return compute_jitter_ms(identity) if wait_ms is None else wait_ms
+        return compute_jitter_ms(identity)
     return 0
 
 

@@ -309,7 +309,7 @@ class HaltChecker(Checker):
 
 
 # Peers can always reach a human and vote (SPEC 13).
-ALWAYS_ALLOWED_KINDS = ("escalation", "request", "digest", "erasure", "vote")
+ALWAYS_ALLOWED_KINDS = ("escalation", "request", "erasure", "vote")
 
 
 @record

@@ -150,7 +150,6 @@ APPROVAL_POLICIES = (
     (Rule(effect="publish", kind="insight", verdict="approve"),),
     (Rule(effect="send", kind="answer", verdict="approve"),),
     (
-        Rule(effect="publish", kind="question", verdict="notice"),
         Rule(effect="send", verdict="approve"),
         Rule(effect="publish", verdict="approve"),
     ),

@@ -76,7 +76,6 @@ def hold_for_approval(
     audience: str,
     decision: PolicyDecision,
     *,
-    due_ms: int | None = None,
     subject: str = "",
 ) -> None:
     """Store an outgoing item without sending it, and request a steward's approval for it.
@@ -86,11 +85,10 @@ def hold_for_approval(
         item: The fully composed item.
         audience: The recipient's full address, or `ALL` for a broadcast.
         decision: The policy decision that requires approval.
-        due_ms: The home's monotonic age at which the item expires, or None if it has no expiry.
         subject: The name under which the caller finds the request again; by default the item's id.
     """
-    peer.home.sent.add([item], audience, peer.clock.wall_ms(), due_ms=due_ms, state="held")
-    _create_request(peer, item.id, item.data, audience, decision, due_ms, subject or item.id)
+    peer.home.sent.add([item], audience, peer.clock.wall_ms(), state="held")
+    _create_request(peer, item.id, item.data, audience, decision, subject or item.id)
 
 
 def _create_request(
@@ -99,13 +97,11 @@ def _create_request(
     data: bytes,
     audience: str,
     decision: PolicyDecision,
-    due_ms: int | None,
     subject: str,
 ) -> Approval:
-    """Store or reopen a request that expires with the item or after `REQUEST_TTL_DAYS`."""
+    """Store or reopen a request that expires after `REQUEST_TTL_DAYS`."""
     now = peer.clock.wall_ms()
-    latest_age_ms = peer.age_ms + REQUEST_TTL_DAYS * DAY_MS
-    due_ms = latest_age_ms if due_ms is None else min(latest_age_ms, due_ms)
+    ttl_ms = REQUEST_TTL_DAYS * DAY_MS
     request = Approval(
         item_id,
         RUN_EFFECT if decision.effect == RUN_EFFECT else "item",
@@ -118,8 +114,8 @@ def _create_request(
             "effect": decision.effect,
             "policy_kind": decision.kind,
             "rule": decision.rule,
-            "deadline_ms": now + due_ms - peer.age_ms,
-            "due_ms": due_ms,
+            "deadline_ms": now + ttl_ms,
+            "due_ms": peer.age_ms + ttl_ms,
             "mailboxes": [],
         },
     )
@@ -255,8 +251,6 @@ def _apply_decision(peer: LocalPeer, request: Approval) -> None:
     elif is_open and is_approved:
         _release_item(peer, request, "approved", "")
     elif is_open and evaluation.verdict != "approve" and peer.age_ms < request.details["due_ms"]:
-        if evaluation.verdict == "notice":
-            peer.home.outgoing.count_action("notice", evaluation.effect, evaluation.kind)
         _release_item(peer, request, "withdrawn", NO_LONGER_NEEDED)
 
 
@@ -269,8 +263,6 @@ def close_request(peer: LocalPeer, request: Approval, state: str, reason: str = 
 def forbid_request(peer: LocalPeer, request: Approval, rule: str) -> None:
     """Drop the item or fail the task of a request that `rule` now forbids."""
     close_request(peer, request, "forbidden", rule)
-    details = request.details
-    peer.home.outgoing.count_action("forbidden", details["effect"], details["policy_kind"])
     _report_rejection(peer, request, rule)
 
 
@@ -320,7 +312,6 @@ def _reevaluate_queued_item(peer: LocalPeer, item: UnpagedItem) -> None:
     if evaluation.verdict == "forbidden":
         peer.home[ApprovalStore].close(item.id, "forbidden", evaluation.rule)
         peer.home.outgoing.drop_item(item.id)
-        peer.home.outgoing.count_action("forbidden", evaluation.effect, evaluation.kind)
         peer.home.problems.open_or_update(
             "forbidden_item",
             "warn",
@@ -331,9 +322,7 @@ def _reevaluate_queued_item(peer: LocalPeer, item: UnpagedItem) -> None:
         )
     elif evaluation.verdict == "approve" or _is_denied(peer, item):
         peer.home.outgoing.hold_item(item.id)
-        request = _create_request(
-            peer, item.id, item.data, item.audience, evaluation, item.due_ms, item.id
-        )
+        request = _create_request(peer, item.id, item.data, item.audience, evaluation, item.id)
         _apply_decision(peer, request)
 
 

@@ -1,4 +1,4 @@
-"""Send steward mailboxes the critical problems and the daily digests.
+"""Send steward mailboxes the critical problems.
 
 Each topic is sent to each mailbox once. While it stays open it is repeated once a day (by the
 home's monotonic age), up to `MAX_REPORTS` times, and its resolution is sent once. A mailbox sends
@@ -16,7 +16,6 @@ from collections.abc import Iterator
 
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.kernel.storage.governance.escalations import SentEscalation
 from peer.kernel.storage.problems import Problem
 from peer.trust.governance.authorization import get_authorization
@@ -27,7 +26,6 @@ from soma_protocol.messages import (
     Alert,
     Attachment,
     Body,
-    Digest,
     Escalation,
     Item,
     ItemHead,
@@ -55,7 +53,6 @@ _COMMON_PROBLEMS: frozenset[str] = frozenset(
         "withheld_overflow",
     )
 )
-_VERDICT_SUFFIXES = {"notice": "", "forbidden": ", blocked by policy"}
 
 
 def send_escalations(peer: LocalPeer) -> None:
@@ -64,7 +61,6 @@ def send_escalations(peer: LocalPeer) -> None:
         _resolve_former_member_problems(peer)
         for mailbox, body, report in list(_find_due_escalations(peer)):
             _send_escalation(peer, mailbox, body, report)
-        _send_digest(peer)
 
 
 DueEscalation = tuple[str, Escalation, SentEscalation]
@@ -103,7 +99,7 @@ def _find_due_escalations(peer: LocalPeer) -> Iterator[DueEscalation]:
 def _needs_escalation(problem: Problem) -> bool:
     """Return whether a problem is critical, and the mailboxes do not open it by themselves."""
     is_published = problem.kind == "health_check" and problem.item is not None
-    return problem.severity == "critical" and problem.kind != "cluster_budget" and not is_published
+    return problem.severity == "critical" and not is_published
 
 
 def _select_problems(problems: list[Problem]) -> list[Problem]:
@@ -179,31 +175,6 @@ def _send_escalation(
         peer.home.escalations.delete_sent(report.key, mailbox)
     else:
         peer.home.escalations.record_sent(report)
-
-
-def _send_digest(peer: LocalPeer) -> None:
-    """Send every mailbox a daily count of the actions that policy reported or blocked."""
-    if not peer.home.outgoing.list_action_counts() or (
-        peer.age_ms - peer.home.state.get(state_keys.LAST_DIGEST_AGE_MS) < DAY_MS
-    ):
-        return
-    mailboxes = [peer.full_address(name) for name in get_authorization(peer).mailboxes]
-    if not mailboxes or not all(is_within_auto_send_limit(peer, mailbox) for mailbox in mailboxes):
-        return
-    body = Digest(lines=tuple(format_digest_lines(peer))[: limits.digest_lines_max])
-    for mailbox in mailboxes:
-        item = compose_automatic(peer, body)
-        peer.home.sent.add([item], mailbox, peer.clock.wall_ms())
-    peer.home.outgoing.clear_action_counts()
-    peer.home.state.put(state_keys.LAST_DIGEST_AGE_MS, peer.age_ms)
-
-
-def format_digest_lines(peer: LocalPeer) -> list[str]:
-    """Return the lines of the stewards' daily summary: counts of reported and blocked actions."""
-    return [
-        f"{times} × {effect} {kind}".rstrip() + _VERDICT_SUFFIXES.get(verdict, f", {verdict}")
-        for verdict, effect, kind, times in peer.home.outgoing.list_action_counts()
-    ]
 
 
 def compose_automatic(

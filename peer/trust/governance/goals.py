@@ -1,9 +1,4 @@
-"""Look up effective charters and goals, and re-check announcements that served no goal.
-
-A goal applies to the peers within its charter's scope. An announcement is therefore checked against
-its author's goals, not the recipient's. If a flagged announcement serves a goal that was added
-later, its problem is resolved. This module never accesses the shared folder.
-"""
+"""Look up the effective charters, goals and values that a home has stored."""
 
 from __future__ import annotations
 
@@ -15,14 +10,9 @@ from peer.kernel.base.effective_documents import (
     load_effective_documents,
     parse_readable_body,
 )
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.item_kinds import load_stored_item
-from peer.kernel.storage import Home, state_keys
-from peer.kernel.storage.mail.messages import StoredMessage
-from soma_protocol.errors import NotFoundError
+from peer.kernel.storage import Home
 from soma_protocol.governance.documents import CHARTER, Charter, scope_contains
-from soma_protocol.governance.effective import EffectiveDocuments, GoalWarning, Policy, build_policy
-from soma_protocol.messages import Announcement
+from soma_protocol.governance.effective import EffectiveDocuments, Policy, build_policy
 
 
 def load_effective_charters(
@@ -99,36 +89,3 @@ def list_values(charters: Iterable[Charter]) -> list[dict[str, Any]]:
         for charter in build_policy(list(charters)).charters
         for value_id, text in map(parse_value, charter.values)
     ]
-
-
-def unflag_announcements(peer: LocalPeer) -> None:
-    """Clear the "serves no goal" warning of each work announcement that now serves a goal."""
-    charters = load_effective_charters(peer.home, peer.identity.network)
-    goal_ids = " ".join(f"{row['scope']}/{row['id']}" for row in list_goals(charters))
-    if goal_ids == (peer.home.state.get(state_keys.GOAL_IDS) or ""):
-        return
-    now = peer.clock.wall_ms()
-    with peer.home.transaction(durable=False):
-        for problem in peer.home.problems.list_open("message"):
-            message = _find_announcement(peer, problem.subject)
-            if message is not None and not _evaluate_announcement(peer, message):
-                peer.home.problems.resolve("message", now, problem.subject, problem.author)
-        peer.home.state.put(state_keys.GOAL_IDS, goal_ids)
-
-
-def _find_announcement(peer: LocalPeer, item_id: str) -> StoredMessage | None:
-    """Return the item with this id if it is a readable announcement."""
-    try:
-        message = peer.home.messages.get(item_id)
-    except NotFoundError:
-        return None  # The message has expired from the home.
-    if message.kind != Announcement.kind or not message.understood or message.state == "erased":
-        return None
-    return message
-
-
-def _evaluate_announcement(peer: LocalPeer, message: StoredMessage) -> GoalWarning | None:
-    """Check an announcement against its author's goals and return the warning, if any."""
-    body = load_stored_item(message.data, understood=True).body
-    assert isinstance(body, Announcement)
-    return load_policy(peer.home, peer.identity.network, message.author).check_goals(body.goals)

@@ -177,19 +177,6 @@ def create_cluster_with_mailbox(signing: SigningSession, share_path: str, cluste
     join_network(signing.home, share_path, steward.name, root, signing.clock, signing.entropy)
 
 
-def mark_share_removable(home: str, name: str, share_path: str) -> None:
-    """Record that a peer's shared folder is on removable media, so its absence is not an error.
-
-    Args:
-        home: The `PEER_HOME` directory.
-        name: The peer's name.
-        share_path: The peer's shared folder.
-    """
-    for _, identity in list_identities(home, "peers", name):
-        if identity.share == share_path:
-            save_identity(home, "peers", replace(identity, for_link=True))
-
-
 def join_network(
     home: str,
     share_path: str,

@@ -1,7 +1,7 @@
 """Convert a charter to and from the TOML draft that stewards edit.
 
 `parse_draft` returns exactly what `render_charter` wrote. Any invalid input raises UsageError with
-the location and the expected value. Unknown states and verdicts, and budgets without a period, are
+the location and the expected value. Unknown words, and budgets without a period, are
 rejected, so that a typo such as `"aprove"` cannot become a rule. Unprintable characters are
 escaped, so a draft cannot control a terminal. Signing is in `charters`.
 """
@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import asdict, fields
 from typing import Annotated, Any, Final
 
@@ -18,32 +18,22 @@ import tomlkit
 from tomlkit.exceptions import TOMLKitError
 
 from peer.kernel.base.text import UNITS_MS, format_exact_duration
-from peer.kernel.delivery.spending import REPORTED_DAYS
+from peer.kernel.item_kinds import list_item_kinds
 from soma_protocol import limits, wire
 from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.governance.documents import (
-    CLUSTER_RESOURCES,
     Budget,
     Charter,
     Goal,
     Rule,
     VotableKey,
 )
-from soma_protocol.governance.effective import STRICTNESS
+from soma_protocol.governance.effective import RUN_EFFECT, STRICTNESS
 from soma_protocol.records import record
 from soma_protocol.wire import AtMost, Count, Line, Scope
 
 GOAL_STATES: Final = ("active", "retired")
 _RULE: Final = "AUTH-1"
-_MISSING: Final = object()
-# A rule or budget with a former name would restrict nothing.
-_RENAMED_EFFECTS: Final = {
-    "carry": "forward",
-    "engage": "handle-task",
-    "enter": "record-escalation",
-    "remember": "store-knowledge",
-    "settle": "resolve-alert",
-}
 
 
 @record(kw_only=True)
@@ -73,8 +63,7 @@ class CharterDraft:
 
 _FILE_HEADER = (
     "The charter sets the network's goals and what agents may do. Edit this file, then run:",
-    "  peer charter diff FILE    to see what would change",
-    "  peer charter sign FILE    to sign it with a steward's key",
+    "  peer charter sign FILE",
     "Every section is optional. Anything that no rule restricts is allowed.",
 )
 _SECTION_COMMENTS = {
@@ -85,14 +74,13 @@ _SECTION_COMMENTS = {
     ),
     "policy": (
         "Rules for agents. The first matching rule applies.",
-        "effect: send, publish, … or * for any. kind: note, insight, … or * for any.",
-        "verdict: allowed, notice (reported to stewards), approve (needs approval) or",
-        "forbidden. The effect run covers tasks; its kind is a method such as agent or shell.",
+        "effect: send, publish, forward, run or *. kind: note, insight, … or *.",
+        "verdict: allowed, approve (needs approval) or forbidden.",
+        "The effect run covers tasks; its kind is a method such as agent or shell.",
     ),
     "budgets": (
-        "Rate limits: at most `amount` in any period of length `per` (30m, 1h, 7d).",
-        "resource: an effect, tokens, or money (in millionths of a currency unit), for each peer;",
-        "cluster-tokens or cluster-money for all members of a cluster together.",
+        "Limits for each peer: at most `amount` in any period of length `per` (30m, 1h, 7d).",
+        "resource: tokens, or money (in millionths of a dollar).",
     ),
     "votable": (
         "Settings that the linked clusters of a region may vote on. Each cluster has one vote.",
@@ -103,7 +91,7 @@ _SECTION_COMMENTS = {
 _EXAMPLES: Final[dict[str, dict[str, Any]]] = {
     "goals": {"id": "clean-stock", "text": "Know what we have."},
     "policy": {"effect": "publish", "kind": "insight", "verdict": "approve"},
-    "budgets": {"resource": "send", "amount": 20, "per": "1h"},
+    "budgets": {"resource": "money", "amount": 5_000_000, "per": "1d"},
     "votable": {"key": "pace", "cluster": "eu", "roster": 1, "regional": True},
 }
 
@@ -160,31 +148,6 @@ def _escape_unprintable(char: str) -> str:
 
 
 _TABLES: Final = {"goals": Goal, "policy": Rule, "budgets": Budget, "votable": VotableKey}
-_WORD: Final = (
-    f"a word of at most {limits.word_chars_max} characters from a-z, 0-9 and . _ / - that starts "
-    "with a letter or digit"
-)
-_LINE: Final = f"one line of at most {limits.line_chars_max} characters"
-# The expected value of each key, for error messages.
-_EXPECTED_VALUES: Final = {
-    **dict.fromkeys(("id", "resource", "key"), _WORD),
-    **dict.fromkeys(("effect", "kind"), f"* or {_WORD}"),
-    "reason": _LINE,
-    "values": f'a list of lines such as ["Honesty."], each {_LINE}',
-    **dict.fromkeys(("amount", "replaces"), "an integer of at least 0"),
-    "roster": "an integer of at least 1",
-    "text": f"a text of at most {limits.text_chars_max} characters",
-    "state": f"one of {', '.join(GOAL_STATES)}",
-    "verdict": f"one of {', '.join(STRICTNESS)}",
-    "per": 'a duration such as "30m", "1h" or "7d"',
-    "cluster": "the address of a cluster, such as lab.eu",
-    "scope": "*, a cluster or region such as lab.eu, or a peer such as core@lab.eu",
-    "goals": f"at most {limits.goals_max} tables, each starting with [[goals]]",
-    **{
-        name: f"at most {limits.rules_max} tables, each starting with [[{name}]]"
-        for name in ("policy", "budgets", "votable")
-    },
-}
 
 
 def parse_draft(text: str) -> CharterDraft:
@@ -206,19 +169,10 @@ def parse_draft(text: str) -> CharterDraft:
     try:
         draft = wire.validate(CharterDraft, encoded.encode(), _RULE)
     except RuleError as error:
-        raise _explain_validation_error(json.loads(encoded), error) from error
+        raise UsageError(_sanitize_excerpt(error.reason), "correct that entry") from error
     inconsistency = Charter(network="", version=1, at=0, **draft.sections).find_inconsistency()
     if inconsistency is not None:
         raise UsageError(inconsistency)
-    for budget in draft.budgets:
-        if (
-            budget.resource in CLUSTER_RESOURCES
-            and budget.window_ms > REPORTED_DAYS * UNITS_MS["d"]
-        ):
-            raise UsageError(
-                f"members report only their last {REPORTED_DAYS} days; give the budget "
-                f"{budget.resource} a `per` of at most {REPORTED_DAYS}d"
-            )
     return draft
 
 
@@ -242,17 +196,22 @@ def _convert_table(location: str, row: Any, allowed_keys: list[str]) -> Any:
     if not isinstance(row, dict):
         return row
     _check_keys(location, row, ["per" if name == "window_ms" else name for name in allowed_keys])
-    for key, choices in (("state", GOAL_STATES), ("verdict", STRICTNESS)):
-        if key in row and row[key] not in choices:
-            raise _make_value_error(location, key, row[key])
-    effect = str(row.get("effect", row.get("resource")))
-    if current := _RENAMED_EFFECTS.get(effect):
-        raise UsageError(f"{location}the effect `{effect}` was renamed; write `{current}`")
-    if "per" not in row:
+    choices: dict[str, Sequence[str]] = {
+        "state": GOAL_STATES,
+        "verdict": STRICTNESS,
+        "effect": ("send", "publish", "forward", RUN_EFFECT, "*"),
+        "resource": ("tokens", "money"),
+    }
+    if row.get("effect") != RUN_EFFECT:  # Users name their own task methods.
+        choices["kind"] = (*list_item_kinds(), "*")
+    for key, values in choices.items():
+        if key in row and row[key] not in values:
+            raise UsageError(f"{location}invalid `{key}`", f"choose from {', '.join(values)}")
+    if "window_ms" not in allowed_keys:
         return row
-    per = re.fullmatch(r"([0-9]{1,16})(ms|s|m|h|d)", str(row["per"]))
+    per = re.fullmatch(r"([0-9]{1,16})(ms|s|m|h|d)", str(row.get("per")))
     if per is None or not int(per[1]):
-        raise _make_value_error(location, "per", row["per"])
+        raise UsageError(f"{location}`per` is not a duration", 'write "30m", "1h" or "7d"')
     return {**row, "window_ms": int(per[1]) * UNITS_MS[per[2]]}
 
 
@@ -264,30 +223,6 @@ def _check_keys(location: str, row: Mapping[str, Any], allowed_keys: list[str]) 
                 f"{location}unknown key `{_sanitize_excerpt(key)}`; expected one of "
                 f"{', '.join(allowed_keys)}"
             )
-
-
-def _explain_validation_error(value: Any, error: RuleError) -> UsageError:
-    """Convert a protocol validation error to one that names the key and the expected value."""
-    path = [str(step) for step in error.field_path]
-    if not path or path[0] not in value:
-        return UsageError(_sanitize_excerpt(error.reason))
-    location = f"{path[0]}, entry {int(path[1]) + 1}: " if len(path) > 1 else ""
-    if path[-1] == "window_ms":  # Report the duration as it was typed.
-        path[-1] = "per"
-    for step in path:
-        value = value[int(step)] if isinstance(value, list) else value.get(step, _MISSING)
-    key = path[-1]
-    return _make_value_error(location, key if key in _EXPECTED_VALUES else path[0], value)
-
-
-def _make_value_error(location: str, key: str, value: Any) -> UsageError:
-    """Build the error for a key that is missing or has an invalid value."""
-    if value is _MISSING:
-        return UsageError(f"{location}`{key}` is missing")
-    return UsageError(
-        f"{location}invalid `{key}` {_sanitize_excerpt(repr(value))}; expected "
-        f"{_EXPECTED_VALUES[key]}"
-    )
 
 
 def _sanitize_excerpt(text: str) -> str:

@@ -13,7 +13,6 @@ from typing import Any
 from peer.trust.governance.goals import parse_value
 from peer.trust.stewards.catalog import DocumentCatalog
 from peer.trust.stewards.charter_toml import CharterDraft
-from peer.trust.stewards.describe import describe_document
 from peer.trust.stewards.signing import SigningSession
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import NotFoundError, UsageError
@@ -162,36 +161,6 @@ def build_charter_from_draft(
 def make_empty_charter(scope: str) -> Charter:
     """Return an unsigned version 0 placeholder for a scope that has no charter yet."""
     return Charter(network="", scope=scope, version=0, at=0)
-
-
-def compare_charters(
-    draft: CharterDraft, current: Charter | None, network: str, scope: str
-) -> dict[str, Any]:
-    """Describe what signing a draft would change, as printed by `peer charter diff --json`.
-
-    Args:
-        draft: The new content.
-        current: The effective charter, or None if the scope has none.
-        network: The network id.
-        scope: The scope that the charter applies to.
-    """
-    base = current or make_empty_charter(scope)
-    body = Charter(
-        network=network,
-        scope=scope,
-        version=base.version + 1,
-        at=0,
-        skills=base.skills,
-        **draft.sections,
-    )
-    return {
-        "scope": scope,
-        "version": body.version,
-        "changed": current is None
-        or any(getattr(current, name) != value for name, value in draft.sections.items()),
-        "stale": draft.replaces not in (None, base.version),
-        "lines": describe_document(body, current),
-    }
 
 
 def _get_sections(base: StewardDocument) -> dict[str, Any]:

@@ -25,7 +25,6 @@ from peer.trust.stewards.catalog import DocumentCatalog, build_catalog
 from peer.trust.stewards.describe import (
     describe_admissions,
     describe_document,
-    describe_new_version,
     format_title,
 )
 from peer.trust.stewards.known_admissions import read_local_revocations
@@ -562,13 +561,12 @@ class SigningSession:
 
 def _describe_for_signing(body: StewardBody, catalog: DocumentCatalog) -> list[str]:
     """Describe a document that is about to be signed, and the admissions that a roster absorbs."""
-    current = catalog.get_effective(body.type, body.cluster) if isinstance(body, Roster) else None
-    if current is None or getattr(body, "prev", None) != current.hash:
-        return describe_new_version(body, catalog.documents.values())
-    assert isinstance(current.body, Roster)
-    before = catalog.apply_admissions(current.body)
+    previous = catalog.documents.get(getattr(body, "prev", None) or "")
+    if previous is None or not isinstance(previous.body, Roster):
+        return describe_document(body, previous.body if previous else None)
+    before = catalog.apply_admissions(previous.body)
     after = catalog.apply_admissions(body)
-    return [*describe_document(after, before), *describe_admissions(current.body, before)]
+    return [*describe_document(after, before), *describe_admissions(previous.body, before)]
 
 
 def load_current_roster(signing: SigningSession) -> StewardDocument:

@@ -14,7 +14,6 @@ from collections.abc import Collection
 from typing import Any
 
 from peer.kernel.base.effective_documents import apply_revocations
-from peer.kernel.base.text import format_duration
 from peer.kernel.base.validation import validate_name
 from peer.trust.stewards.admission import add_role, change_roles, remove_role
 from peer.trust.stewards.signing import SigningSession, get_roster_and_draft
@@ -32,9 +31,6 @@ from soma_protocol.governance.tickets import build_invited_member
 from soma_protocol.peer_documents import Heartbeat, verify_heartbeat
 from soma_protocol.records import replace
 from soma_registry import peer_folder
-
-# Ten minutes, plus the minute by which jitter may delay a tick.
-_MAX_COORDINATOR_INTERVAL_MS = 11 * 60_000
 
 
 def load_draft_roster(signing: SigningSession) -> Roster:
@@ -73,7 +69,12 @@ def describe_squads(roster: Roster) -> dict[str, dict[str, Any]]:
 
 
 def update_squad(
-    signing: SigningSession, squad: str, member_names: Collection[str], *, add: bool
+    signing: SigningSession,
+    squad: str,
+    member_names: Collection[str],
+    *,
+    add: bool,
+    coordinator: str = "",
 ) -> tuple[list[str], bool]:
     """Sign a roster that adds members to a squad or removes them from it.
 
@@ -82,6 +83,7 @@ def update_squad(
         squad: The squad's name.
         member_names: The short names of the members.
         add: True to add them, False to remove them. A removed coordinator loses that role too.
+        coordinator: One of the added members, which becomes the only coordinator.
 
     Returns:
         The names of the members whose roles changed, and whether there were any.
@@ -91,7 +93,8 @@ def update_squad(
     """
     validate_name(squad, "squad")
     roster = include_invited(load_draft_roster(signing))
-    if add:
+    members = describe_squads(roster).get(squad, {}).get("members", ())
+    if add and set(member_names).difference(members):
         check_not_reserved(roster, squad)
     active_names = {member.name for member in roster.members if member.active}
     if add and (unknown := sorted({*member_names} - active_names)):
@@ -101,6 +104,8 @@ def update_squad(
         )
 
     def change_member(member: Member) -> Member:
+        if coordinator:
+            member = _assign_coordinator_role(member, squad, coordinator)
         if member.name not in member_names:
             return member
         if add:
@@ -109,33 +114,6 @@ def update_squad(
         return remove_role(member, SQUAD_ROLE_PREFIX + squad)
 
     return change_roles(signing, change_member)
-
-
-def set_coordinator(signing: SigningSession, squad: str, name: str) -> tuple[list[str], bool]:
-    """Sign a roster in which one member is a squad's only coordinator.
-
-    Args:
-        signing: The steward's session.
-        squad: The squad's name.
-        name: The short name of the coordinator.
-
-    Returns:
-        The names of the members whose roles changed, and whether there were any.
-
-    Raises:
-        NotFoundError: The peer is not an active member of the squad.
-    """
-    validate_name(squad, "squad")
-    member = include_invited(load_draft_roster(signing)).get_member(name)
-    if member is None or not member.active:
-        raise NotFoundError(
-            f"{name} is not a member of this cluster; list the members with `peer network show`"
-        )
-    if squad not in member.squads:
-        raise NotFoundError(
-            f"{name} is not in the squad {squad}; add it with `peer squad add {squad} {name}`"
-        )
-    return change_roles(signing, lambda entry: _assign_coordinator_role(entry, squad, name))
 
 
 def enrol_invited_member(
@@ -206,38 +184,6 @@ def enrol_own_machine(
         raise UsageError(f"{machine.name} already has an owner; name another member")
     changed = enrol_invited_member(draft, valid_roster, machine, owner, owner)
     return changed | {owner: add_role(changed.get(owner, mailbox), OWNER_ROLE)}
-
-
-def add_own_machine(signing: SigningSession, name: str) -> tuple[list[str], bool]:
-    """Sign a roster in which an admitted member is one of the steward's own machines.
-
-    Returns:
-        The names of the members whose roles changed, and whether there were any.
-
-    Raises:
-        UsageError: As for `enrol_own_machine`.
-    """
-    _, draft = get_roster_and_draft(signing, signing.load_catalog())
-    if name == signing.identity.name:
-        raise UsageError(f"{name} already has an owner; name another member")
-    machine = draft.get_member(name)
-    assert machine is not None
-    changed = enrol_own_machine(
-        draft, include_invited(load_draft_roster(signing)), machine, signing.identity.name
-    )
-    return change_roles(signing, lambda member: changed.get(member.name, member))
-
-
-def describe_unsuitable_coordinator(signing: SigningSession, name: str) -> str | None:
-    """Return a warning unless a peer ticks at least every ten minutes."""
-    remedy = "on its machine, run `peer config schedule 5m`"
-    heartbeat = read_member_heartbeat(signing, name)
-    if heartbeat is None:
-        return f"{name} has no valid heartbeat, so it may not be running; {remedy}"
-    if heartbeat.next_tick_ms > _MAX_COORDINATOR_INTERVAL_MS:
-        interval = format_duration(heartbeat.next_tick_ms / 1000)
-        return f"{name} ticks only every {interval}, which delays every step of a task; {remedy}"
-    return None
 
 
 def read_member_heartbeat(signing: SigningSession, name: str) -> Heartbeat | None:

@@ -269,10 +269,6 @@ class Rule:
     verdict: Word
 
 
-# The budgets that limit all members of a cluster together, and the resource of each.
-CLUSTER_RESOURCES: Final = {"cluster-money": "money", "cluster-tokens": "tokens"}
-
-
 @record(kw_only=True)
 class Budget:
     """A charter's limit on how much of a resource a peer may use in a sliding time window.

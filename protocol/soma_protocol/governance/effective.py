@@ -22,7 +22,6 @@ from itertools import chain
 from typing import Final, Literal, TypeVar
 
 from soma_protocol.governance.documents import (
-    CLUSTER_RESOURCES,
     DECISION,
     DELEGATION,
     ORDER,
@@ -281,9 +280,9 @@ def _load_body_as(document: DocumentSummary, body_type: type[T]) -> T:
     return body
 
 
-Verdict = Literal["allowed", "notice", "approve", "forbidden"]
+Verdict = Literal["allowed", "approve", "forbidden"]
 GoalWarning = Literal["no-goal", "unknown-goal"]
-STRICTNESS: Final[tuple[Verdict, ...]] = ("allowed", "notice", "approve", "forbidden")
+STRICTNESS: Final[tuple[Verdict, ...]] = ("allowed", "approve", "forbidden")
 
 
 @record
@@ -350,11 +349,6 @@ class Policy:
             for budget in charter.budgets
             if budget.resource == resource
         )
-
-    def list_cluster_budgets(self) -> tuple[Budget, ...]:
-        """Return the budgets that limit all members of the peer's cluster together."""
-        budgets = chain.from_iterable(map(self.get_budgets, CLUSTER_RESOURCES))
-        return tuple(dict.fromkeys(budgets))
 
     def list_votable_keys(self, cluster: str) -> tuple[VotableKey, ...]:
         """Return the settings that the charters let the region of a cluster decide by vote.

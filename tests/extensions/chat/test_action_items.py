@@ -26,7 +26,7 @@ from tests.support.tasks.network import make_governed_network, start_task
 from tests.support.views import assert_views_agree, read_as_agent
 
 PROBLEM_KINDS = """
-    auto_send_limit blocked_download cluster_budget conflicting_documents conflicting_root dead_peer
+    auto_send_limit blocked_download conflicting_documents conflicting_root dead_peer
     denied_command denied_item discarded_items document_quota ended_epoch engine_cooldown
     expired_messages feedback_limit forbidden_item forge forked_stream git_history health_check
     invalid_receipt joining junk_files knowledge_limit lost_attachments lost_tasks machine_fault

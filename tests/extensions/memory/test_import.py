@@ -16,10 +16,9 @@ from peer.extensions.memory.markdown.importing import ImportResult, import_path
 from peer.extensions.memory.operations.knowledge import export_files, import_files
 from peer.kernel.base.caller import Caller
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
-from soma_protocol.governance.documents import Budget
 from tests.support import homes
 from tests.support import network as networks
-from tests.support.network import DAY_MS, make_insight
+from tests.support.network import make_insight
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.repositories import run_git
 
@@ -218,19 +217,6 @@ def test_untrusted_insights_are_not_exported(tmp_path: Path) -> None:
     network.run_rounds(2)
     result = export_insights(network.peers["core"], str(tmp_path))
     assert (result.insights, result.untrusted) == (0, 1)
-
-
-@pytest.mark.integration
-def test_repeated_import_continues_when_the_budget_allows(notes: Path) -> None:
-    network = networks.make_network("core", "scout")
-    network.sign_charter(budgets=(Budget(resource="publish", amount=2, window_ms=DAY_MS),))
-    network.run_rounds(2)
-    core = network.peers["core"]
-    result = import_path(core, str(notes), None)
-    assert (result.added, result.interrupted is None) == (2, False)
-    network.run_rounds(2, hours=25)
-    assert count_changes(import_path(core, str(notes), None)) == (1, 0, 0, 2)
-    assert len(homes.list_nodes(core, "insight")) == 3
 
 
 def test_searches_and_exports_name_the_directory_of_a_rule(

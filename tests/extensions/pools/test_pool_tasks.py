@@ -39,7 +39,7 @@ from peer.kernel.delivery.spending import list_usage_by_member
 from peer.kernel.mail.send import build_insight, send_items
 from peer.trust.policy import list_own_machines
 from peer.trust.stewards.halts import sign_halt
-from peer.trust.stewards.squads import set_coordinator
+from peer.trust.stewards.squads import update_squad
 from peer.trust.stewards.tickets import cancel_ticket
 from soma_protocol.records import replace
 from soma_registry.layout import heartbeat_path
@@ -160,7 +160,7 @@ def test_pool_reports_a_silent_coordinator_until_another_is_named(pool: PoolSqua
     pool.tick("core", *STANDBYS, minutes=15)
     assert check_lease(worker) == "waiting"
     assert list_pools(pool["core"])[0]["problem"]
-    set_coordinator(pool.network.signing, "dev", "first")
+    update_squad(pool.network.signing, "dev", ["first"], add=True, coordinator="first")
     pool.tick("core", *STANDBYS, minutes=2)
     assert check_lease(worker) == "admitted"
     assert list_pools(pool["core"])[0]["problem"] is None

@@ -24,7 +24,7 @@ from peer.trust.membership.pending_join import JoinRefusedError
 from peer.trust.membership.tickets import build_request
 from peer.trust.stewards.delegation import revoke_key
 from peer.trust.stewards.key_rotation import rotate_cluster_key
-from peer.trust.stewards.squads import set_coordinator
+from peer.trust.stewards.squads import update_squad
 from peer.trust.stewards.tickets import cancel_ticket
 from soma_protocol import DAY_MS, HOUR_MS, canonical
 from soma_protocol.errors import RuleError, UsageError
@@ -166,7 +166,7 @@ def test_only_running_workers_are_renewed(team: Team, coordinator: str) -> None:
     """POOL-6, also after a change of the coordinator."""
     add_worker(team.network, team.token)
     team.sync()
-    set_coordinator(team.network.signing, "team", coordinator)
+    update_squad(team.network.signing, "team", [coordinator], add=True, coordinator=coordinator)
     for _ in range(7):
         team.sync(team.worker, after_ms=HOUR_MS // 3)
     assert [lease.name for lease in team.lease_list.leases] == [team.worker.name]

@@ -128,7 +128,7 @@ def test_charter_binds_a_stewards_agent_but_not_the_steward(network: Network) ->
     assert act_as(network.peers["kay"], "claude").ask("Two?").state == "held"
 
 
-@pytest.mark.parametrize(("verdict", "reaches_squad"), [("notice", True), ("approve", False)])
+@pytest.mark.parametrize(("verdict", "reaches_squad"), [("allowed", True), ("approve", False)])
 def test_charter_keeps_the_lesson_of_a_stewards_agent_from_a_squad(
     network: Network, verdict: str, reaches_squad: bool
 ) -> None:
@@ -146,7 +146,7 @@ def test_charter_keeps_the_lesson_of_a_stewards_agent_from_a_squad(
     assert any(b"rounded down" in item.data for item in received) == reaches_squad
 
 
-@pytest.mark.parametrize("verdict", ["notice", "approve", "forbidden"])
+@pytest.mark.parametrize("verdict", ["allowed", "approve", "forbidden"])
 @pytest.mark.parametrize("to", ["kay", "kay/claude"])
 def test_mail_that_the_charter_restricts_reaches_a_steward_but_no_agent(
     network: Network, open_session: SessionOpener, to: str, verdict: str
@@ -160,8 +160,8 @@ def test_mail_that_the_charter_restricts_reaches_a_steward_but_no_agent(
     act_as(core, "codex").send(to, "Deploy.")
     network.tick("kay")
     assert list_texts(act_as(kay)) == ["Deploy."]
-    assert bool(session.wake()) == bool(session.list_texts()) == (verdict == "notice")
-    assert predict_reason(core, "kay", "") == (None if verdict == "notice" else "charter")
+    assert bool(session.wake()) == bool(session.list_texts()) == (verdict == "allowed")
+    assert predict_reason(core, "kay", "") == (None if verdict == "allowed" else "charter")
 
 
 def test_every_command_that_signs_or_decides_needs_the_user() -> None:

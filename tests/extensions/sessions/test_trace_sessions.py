@@ -198,6 +198,4 @@ def test_message_within_one_peer_is_traced_without_the_shared_folder(team: Team)
     trace = team.scout.trace(item_id, check_share=True)
     events = [event.what for event in trace.events]
     assert events == ["delivered", "routed", "woken", "read", "answered"]
-    assert trace.share is not None
-    assert trace.share.facts == ()
     assert not team.scout.tick().problems

@@ -12,7 +12,6 @@ from peer.interfaces.views.action_items import list_action_items
 from peer.kernel.item_kinds import find_body_type
 from peer.trust.approvals.decisions import find_approval
 from peer.trust.approvals.mailbox import list_signed_requests
-from peer.trust.governance.escalations import format_digest_lines
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, RuleError, UsageError
 from soma_protocol.governance.documents import Budget
@@ -115,7 +114,7 @@ def test_strictest_charter_rule_applies_when_task_is_added_and_started() -> None
     network = make_governed_network(
         make_run_rule("echo", "forbidden"),
         make_run_rule("sleep", "approve"),
-        make_run_rule("*", "notice"),
+        make_run_rule("*", "allowed"),
     )
     core = network.peers["core"]
     rule = "forbidden by the charter of the whole network: run echo"
@@ -125,8 +124,6 @@ def test_strictest_charter_rule_applies_when_task_is_added_and_started() -> None
     submit.add_task(core, "noop")
     early = submit.add_task(core, "look about")
     assert run_ready_tasks(core) == ["noop", "look about"]
-    assert format_digest_lines(core)[0].endswith("run echo, blocked by policy")
-    assert "1 × run agent" in format_digest_lines(core)
     commands.retry_task(core, commands.cancel_task(core, submit.add_task(core, "look again").id).id)
     network.sign_charter(make_run_rule("agent", "forbidden"), make_run_rule("sleep", "approve"))
     network.run_rounds()

@@ -8,13 +8,10 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.tasks.budgets.limits import remaining_micro_usd
-from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
-from peer.extensions.tasks.views.tasks import summarize_task
 from peer.extensions.tasks.worker.agent_run import check_budget
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.interfaces.formatting.spending import format_cost, format_spending
@@ -22,14 +19,11 @@ from peer.interfaces.views.spending import collect_usage, summarize_spending
 from peer.kernel.base.config import settings
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery import spending
-from peer.kernel.delivery.cluster_budgets import EXHAUSTED_REASON, list_cluster_budgets
 from soma_protocol import DAY_MS, HOUR_MS, canonical, limits
-from soma_protocol.governance.documents import Budget
 from soma_protocol.peer_documents import Spending, SpendingGroup
 from tests.support.homes import tasks as homes
 from tests.support.network import Network
 from tests.support.tasks.network import (
-    ALLOW_NOOP,
     STUB_ENGINE_SETTINGS,
     dispatch_task,
     make_squad_network,
@@ -39,12 +33,8 @@ from tests.support.tasks.network import (
 DOLLAR = 1_000_000
 
 
-def make_budget(dollars: int, resource: str = "cluster-money") -> tuple[Budget, ...]:
-    return (Budget(resource=resource, amount=dollars * DOLLAR, window_ms=DAY_MS),)
-
-
-def make_team(charter_budgets: tuple[Budget, ...] = ()) -> Network:
-    return make_squad_network("core", "librarian", "scout", budgets=charter_budgets)
+def make_team() -> Network:
+    return make_squad_network("core", "librarian", "scout")
 
 
 def exchange(network: Network, *names: str) -> None:
@@ -89,10 +79,6 @@ def get_member_states(peer: LocalPeer) -> dict[str, str]:
     return {peer.short_name(row["peer"]): row["state"] for row in summarize(peer)["members"]}
 
 
-def is_exhausted(peer: LocalPeer) -> bool:
-    return any(budget.exhausted for budget in list_cluster_budgets(peer))
-
-
 @contextmanager
 def forge_reports(report: Spending) -> Iterator[None]:
     """Make the peers that tick inside the block sign a report."""
@@ -118,7 +104,7 @@ def test_every_member_sees_local_and_remote_tasks_counted_once() -> None:
 
 @pytest.mark.integration
 def test_newcomer_gets_the_report_of_an_offline_member_with_its_true_age() -> None:
-    network = make_team(make_budget(1))
+    network = make_team()
     spend(network.peers["scout"], DOLLAR)
     network.tick("scout")
     network.run_rounds(3, hours=24, only=("core",))
@@ -129,7 +115,6 @@ def test_newcomer_gets_the_report_of_an_offline_member_with_its_true_age() -> No
     network.tick("clerk")
     [scout] = [row for row in summarize(newcomer)["members"] if row["peer"] == "scout@lab.eu"]
     assert (scout["state"], scout["cost"], scout["age_s"] // 86_400) == ("stale", 1, 3)
-    assert not is_exhausted(newcomer)
 
 
 @pytest.mark.integration
@@ -204,105 +189,9 @@ def test_idle_ticks_leave_the_report_unchanged_until_it_expires() -> None:
     assert get_costs(network.peers["core"], days=90) == {}
 
 
-@pytest.mark.parametrize("skew_ms", [-3 * DAY_MS, 3 * DAY_MS])
-def test_report_from_a_wrong_clock_counts_for_one_window(skew_ms: int) -> None:
-    """SPEND-3."""
-    network = make_team(make_budget(1))
-    core = network.peers["core"]
-    network.clock.advance(60_000)
-    network.clock.shift_wall_clock(skew_ms)
-    spend(network.peers["scout"], DOLLAR)
-    network.tick("scout")
-    network.clock.shift_wall_clock(-skew_ms)
-    network.run_rounds(2, hours=11, only=("core",))
-    assert is_exhausted(core)
-    network.run_rounds(2, hours=8, only=("core",))
-    assert not is_exhausted(core)
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("resource", ["cluster-money", "cluster-tokens"])
-def test_exhausted_budget_stops_every_member_until_it_is_raised(resource: str) -> None:
-    """SPEND-5."""
-    amount = 2 * DOLLAR if resource == "cluster-money" else 200
-    network = make_team((Budget(resource=resource, amount=amount, window_ms=DAY_MS),))
-    core, librarian, scout = (network.peers[name] for name in ("core", "librarian", "scout"))
-    spend(scout, DOLLAR)
-    spend(librarian, DOLLAR)
-    local = submit.add_task(core, "write it")
-    assert run_agents(core) == 0, "the reports are exchanged without a tick"
-    remote = submit.add_task(core, "port it", options=TaskOptions(on="scout"))
-    exchange(network)
-    assert run_agents(scout) == 0
-    for peer, task in ((core, local), (core, remote), (scout, remote)):
-        shown = summarize_task(peer, homes.get_task(peer, task.id))
-        assert (shown.state, shown.awaiting_approval) == ("waiting", False)
-        assert EXHAUSTED_REASON in (shown.reason or "")
-    network.sign_charter(
-        ALLOW_NOOP, budgets=(Budget(resource=resource, amount=5 * amount, window_ms=DAY_MS),)
-    )
-    exchange(network)
-    assert (run_agents(core), run_agents(scout)) == (1, 1)
-    assert not any("budget" in key for name in network.peers for key in network.problem_keys(name))
-
-
-@pytest.mark.integration
-def test_running_agent_is_limited_to_the_remainder_and_stopped_by_others_spending() -> None:
-    """SPEND-5."""
-    network = make_team(make_budget(3))
-    core = network.peers["core"]
-    task = start_task(core)
-    spend(network.peers["scout"], DOLLAR)
-    exchange(network)
-    assert (remaining_micro_usd(core, task), check_budget(core, task)) == (2 * DOLLAR, None)
-    spend(network.peers["scout"], 2 * DOLLAR)
-    exchange(network)
-    outcome = check_budget(core, task)
-    assert outcome is not None
-    assert outcome.retry_at_ms is not None
-
-
-def test_waiting_task_starts_once_the_spending_has_left_the_window() -> None:
-    network = make_team(make_budget(1))
-    core = network.peers["core"]
-    spend(network.peers["scout"], DOLLAR)
-    network.run_rounds(hours=23.9)
-    submit.add_task(core, "write it")
-    assert run_agents(core) == 0
-    network.run_rounds(hours=0.2)
-    assert run_agents(core) == 1
-
-
-def test_task_that_is_declined_for_the_budget_never_fails() -> None:
-    """SPEND-5."""
-    core = make_team().peers["core"]
-    task = start_task(core)._replace(interruptions=transitions.MAX_INTERRUPTIONS)
-    transitions.requeue_declined_task(core, task, "scout@lab.eu", "no money", "cluster_budget")
-    assert homes.get_task(core, task.id).state == "waiting"
-
-
-@pytest.mark.integration
-def test_each_steward_is_told_once_and_gets_no_escalations() -> None:
-    network = make_team(make_budget(1))
-    network.add_mailboxes("lee")
-    exchange(network)
-    spend(network.peers["scout"], DOLLAR)
-    exchange(network)
-    problems = {name: homes.list_problems(peer) for name, peer in network.peers.items()}
-    network.run_rounds(3)
-    for name, level in (("kay", "critical"), ("lee", "critical"), ("core", "warn")):
-        [problem] = homes.list_problems(network.peers[name])
-        assert ([problem], problem.severity, "scout" in problem.text) == (
-            problems[name],
-            level,
-            True,
-        )
-        assert not network.messages(name)
-
-
-def test_overstated_report_is_attributed_and_removed_by_revocation() -> None:
+def test_overstated_report_is_removed_by_revocation() -> None:
     """SPEND-4."""
-    network = make_team(make_budget(5))
+    network = make_team()
     core = network.peers["core"]
     now_ms = network.clock.wall_ms()
     report = Spending(
@@ -312,8 +201,6 @@ def test_overstated_report_is_attributed_and_removed_by_revocation() -> None:
     with forge_reports(report):
         network.tick("scout")
     network.tick("core")
-    [budget] = list_cluster_budgets(core)
-    assert (budget.exhausted, budget.largest_spender) == (True, "scout")
     for by in ("model", "project"):
         text = "".join(format_spending(summarize(core, by), by, "7d"))
         assert not {"\u202e", "\u2066"} & set(text)
@@ -322,18 +209,7 @@ def test_overstated_report_is_attributed_and_removed_by_revocation() -> None:
     members["scout"] = dict.fromkeys(members["scout"], "compromised")
     network.sign_roster(members)
     network.tick("core")
-    assert not is_exhausted(core)
     assert (get_member_states(core)["scout"], summarize(core)["cost"]) == ("removed", 0)
-
-
-def test_report_of_a_stolen_key_stops_counting_when_the_member_gets_a_new_key() -> None:
-    """SPEND-4."""
-    network = make_team(make_budget(1))
-    spend(network.peers["scout"], DOLLAR)
-    exchange(network)
-    network.rekey("scout", "compromised")
-    network.tick("core")
-    assert not is_exhausted(network.peers["core"])
 
 
 @pytest.mark.parametrize(

@@ -13,11 +13,11 @@ from peer.extensions.tasks.submission.commands import submit_command
 from peer.kernel.mail.send import send_items
 from peer.knowledge.insights.trust import filter_trustworthy
 from soma_protocol import wire
-from soma_protocol.governance.documents import Budget, Rule
+from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Endorsement
 from tests.support.homes import tasks as homes
 from tests.support.insights import share_with_squad
-from tests.support.network import DAY_MS, Network
+from tests.support.network import Network
 from tests.support.tasks.lessons import LESSON, finish_tasks, list_lessons, recall
 from tests.support.tasks.network import (
     decide_request,
@@ -159,20 +159,12 @@ def test_secret_in_a_lesson_is_masked() -> None:
     assert token not in lesson["text"]
 
 
-def test_lesson_obeys_the_charter_and_waits_for_its_budget() -> None:
-    network = make_governed_network(
-        budgets=(Budget(resource="publish", amount=1, window_ms=DAY_MS),)
-    )
+def test_lesson_obeys_the_charter() -> None:
+    network = make_governed_network(Rule(effect="publish", kind="insight", verdict="forbidden"))
     core = network.peers["core"]
-    for lesson in ("Valves stick.", "Pipes leak.", "Taps drip."):
-        submit.add_task(core, "Repair it.")
-        finish_tasks(core, lesson=lesson)
-    assert len(list_lessons(core)) == 1
-    network.run_rounds(1, hours=25)
-    assert len(list_lessons(core)) == 2
-    network.sign_charter(Rule(effect="publish", kind="insight", verdict="forbidden"))
-    network.run_rounds(1, hours=25)
-    assert (len(list_lessons(core)), network.tick("core").problems) == (2, [])
+    submit.add_task(core, "Repair it.")
+    finish_tasks(core, lesson="Valves stick.")
+    assert (len(list_lessons(core)), network.tick("core").problems) == (0, [])
 
 
 def test_topics_come_from_labels_and_the_name_of_the_repository() -> None:

@@ -199,7 +199,7 @@ def laptop(tmp_path: Path) -> PeerCli:
 
 
 @pytest.mark.integration
-def test_first_own_machine_coordinates_and_a_guest_can_become_one(laptop: PeerCli) -> None:
+def test_first_own_machine_coordinates_and_a_guest_is_not_one(laptop: PeerCli) -> None:
     laptop("member", "invite", "lee", "--squad", "kay", code=2)
     invitations = {
         name: laptop("member", "invite", name, "--mine", "--json").json
@@ -212,9 +212,8 @@ def test_first_own_machine_coordinates_and_a_guest_can_become_one(laptop: PeerCl
     assert guest["mine"] is False
     laptop("join", "share", "--code", guest["code"], "--every", "never", "--home", "spare")
     laptop("squad", "add", "kay", "spare", code=2)
-    laptop("member", "admit", "spare", "--mine")
     members = laptop("network", "show", "--json").json["squads"]["kay"]["members"]
-    assert members == ["desktop", "kay", "server", "spare"]
+    assert members == ["desktop", "kay", "server"]
 
 
 @pytest.mark.integration

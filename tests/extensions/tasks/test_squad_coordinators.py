@@ -61,26 +61,26 @@ def test_roster_counts_only_first_active_squad_member_with_the_role() -> None:
 def test_naming_coordinator_replaces_the_previous_one(kay: PeerCli) -> None:
     """SQUAD-2."""
     assert find_coordinator_as_core(kay) == ""
-    kay("squad", "coordinator", "dev", "core")
-    changed = kay("squad", "coordinator", "dev", "scout", "--json").json["changed"]
+    kay("squad", "add", "--coordinator", "dev", "core")
+    changed = kay("squad", "add", "--coordinator", "dev", "scout", "--json").json["changed"]
     assert changed == ["core", "scout"]
     assert get_squad(kay) == {"members": ["core", "scout"], "coordinator": "scout"}
     assert find_coordinator_as_core(kay) == "scout@lab"
-    assert kay("squad", "coordinator", "dev", "scout", "--json").json["changed"] == []
+    assert kay("squad", "add", "--coordinator", "dev", "scout", "--json").json["changed"] == []
 
 
 @pytest.mark.integration
-def test_coordinator_must_be_active_member_of_the_squad(kay: PeerCli) -> None:
+def test_coordinator_must_be_an_active_member(kay: PeerCli) -> None:
     """SQUAD-2."""
     kay("member", "revoke", "scout")
-    for name in ("librarian", "nobody", "scout"):
-        kay("squad", "coordinator", "dev", name, code=3)
+    for name in ("nobody", "scout"):
+        kay("squad", "add", "--coordinator", "dev", name, code=3)
     assert get_squad(kay) == {"members": ["core"], "coordinator": None}
 
 
 def test_removed_coordinator_does_not_regain_role_when_added_again(kay: PeerCli) -> None:
     """SQUAD-2."""
-    kay("squad", "coordinator", "dev", "scout")
+    kay("squad", "add", "--coordinator", "dev", "scout")
     kay("squad", "remove", "dev", "scout")
     kay("squad", "add", "dev", "scout")
     assert get_squad(kay) == {"members": ["core", "scout"], "coordinator": None}
@@ -89,20 +89,12 @@ def test_removed_coordinator_does_not_regain_role_when_added_again(kay: PeerCli)
 @pytest.mark.integration
 def test_revoked_coordinator_loses_role_even_if_admitted_again(kay: PeerCli) -> None:
     """SQUAD-1, SQUAD-2."""
-    kay("squad", "coordinator", "dev", "scout")
+    kay("squad", "add", "--coordinator", "dev", "scout")
     kay("member", "revoke", "scout")
     assert find_coordinator_as_core(kay) == ""
     kay("join", "--rekey", "--as", "scout")
     kay("member", "admit", "scout", "--rekey")
     assert get_squad(kay) == {"members": ["core", "scout"], "coordinator": None}
-
-
-@pytest.mark.parametrize(("cron", "warns"), [("*/10 * * * *", False), ("*/15 * * * *", True)])
-def test_naming_coordinator_warns_if_it_ticks_rarely(kay: PeerCli, cron: str, warns: bool) -> None:
-    """SQUAD-4."""
-    kay("tick", "--as", "scout", env={"PEER_SCHEDULE_CRON": cron})
-    result = kay("squad", "coordinator", "dev", "scout", "--json").json
-    assert bool(result["warning"]) == warns
 
 
 @pytest.mark.integration
@@ -128,7 +120,6 @@ def test_first_peer_invited_to_squad_coordinates_it(laptop: PeerCli) -> None:
 
     laptop("member", "revoke", "server")
     assert get_squad(laptop) == {"members": ["desktop", "kay"], "coordinator": None}
-    assert laptop("squad", "coordinator", "dev", "desktop", "--json").json["warning"]
 
 
 @pytest.mark.integration
@@ -148,7 +139,6 @@ def test_peer_invited_to_squad_needs_no_settings(
     laptop("tick")
     assert server("join", "share", "--code", code, "--json").json["admitted"]
 
-    assert laptop("squad", "coordinator", "dev", "server", "--json").json["warning"] is None
     laptop("member", "invite", "desktop")  # This signature absorbs the server's admission.
     assert get_squad(laptop)["coordinator"] == "server"
     monkeypatch.setenv("PATH", str(tmp_path / "empty"))  # Schedulers use a short PATH.

@@ -41,29 +41,6 @@ def kay(tmp_path: Path) -> PeerCli:
 
 
 @pytest.mark.integration
-def test_message_to_a_squad_reaches_its_other_members_in_one_thread(kay: PeerCli) -> None:
-    """SQUAD-6."""
-    assert kay("send", "squad:dev", "hi", "--as", "core", "--json").json["to"] == ["scout"]
-    assert kay("inbox", "--as", "librarian", "--json").json == []
-    kay("send", "squad:ops", "hi", "--as", "core", code=3)
-    kay("squad", "add", "dev", "librarian")
-
-    sent = kay("send", "squad:dev,scout", "freeze", "--as", "core", "--json").json
-    assert sorted(sent["to"]) == ["librarian", "scout"]
-    [received] = kay("inbox", "--as", "librarian", "--json").json
-    assert received["to_squad"] == "dev"
-    assert kay("message", "reply", received["id"], "ok", "--as", "librarian", "--json").json[
-        "to"
-    ] == ["core"]
-    reply = kay(
-        "message", "reply", received["id"], "why?", "--squad", "--as", "librarian", "--json"
-    ).json
-    assert reply["to"] == ["core", "scout"]
-    inbox = kay("inbox", "--as", "scout", "--json").json
-    assert {message["thread"] for message in inbox if message["text"] != "hi"} == {sent["ids"][0]}
-
-
-@pytest.mark.integration
 def test_squad_insight_reaches_a_peer_only_while_it_is_a_member(kay: PeerCli) -> None:
     """SQUAD-7."""
     share = ("knowledge", "add", "--topic", "kiln", "--as", "core", "--json")

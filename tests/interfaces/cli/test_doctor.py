@@ -373,7 +373,7 @@ def test_quarantine_entry_can_be_listed_shown_and_retried(cli: PeerCli) -> None:
     assert (row["file"], row["author"]) == (f"peers/core/inbox/{message.name}", "scout@lab")
     entry_id = str(row["id"])
     listed = cli("message", "quarantine", "list", "--as", "core").stdout
-    for field in ("rule", "reason", "claimed_author", "content_summary", "remedy"):
+    for field in ("rule", "reason"):
         value = row[field].replace("\x1b", "<1b>")
         assert value in listed
     output = cli("message", "quarantine", "list", entry_id, "--as", "core").stdout

@@ -16,18 +16,6 @@ def peer(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
-def test_expires_option_is_validated_and_shown_to_recipient(peer: PeerCli) -> None:
-    """AGE-9."""
-    peer("send", "--as", "core", "scout", "soon over", "--expires", "90m")
-    peer("send", "--as", "core", "scout", "as usual")
-    peer.tick_all()
-    rows = peer("inbox", "--as", "scout", "--json").json
-    assert [row["expires"] is None for row in rows] == [False, True]
-    assert "expires 20" in peer("inbox", "--as", "scout").stdout
-    for invalid in ("soon", "0m", "-1d", "366d", "1.5h", "1000000m", ""):
-        peer("send", "--as", "core", "scout", "x", "--expires", invalid, code=2)
-
-
 def test_out_of_range_number_error_states_allowed_range(peer: PeerCli) -> None:
     for args, expected in (
         (
@@ -47,7 +35,6 @@ def test_cancelling_delivered_item_fails_and_suggests_alternatives(peer: PeerCli
     sent = peer("send", "--as", "core", "scout", "hello", "--json").json["ids"][0]
     stderr = peer("message", "erase", sent, "--as", "core", code=1).stderr
     assert "already signed and sent" in stderr
-    assert "--expires" in stderr
     assert "--reply-to" in stderr
     peer.tick_all(2)
     assert "already received" in peer("message", "erase", sent, "--as", "core", code=1).stderr

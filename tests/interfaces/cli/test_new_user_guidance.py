@@ -211,12 +211,6 @@ def test_terminal_wrapping_keeps_commands_whole_and_pipes_unwrapped(peer: PeerCl
     assert long_lines == [command]
 
 
-def test_squad_without_a_coordinator_suggests_naming_one(peer: PeerCli) -> None:
-    assert "peer squad coordinator dev" in peer("squad", "add", "dev", "scout").stdout
-    peer("squad", "coordinator", "dev", "scout")
-    assert "coordinator" not in peer("squad", "add", "dev", "core").stdout
-
-
 @pytest.mark.integration
 def test_replacement_machine_is_told_to_install_the_sandbox(peer: PeerCli, laptop: PeerCli) -> None:
     laptop.env |= FakeSchedulerTools(laptop.base / "tools").environment

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -15,8 +14,6 @@ from peer.kernel.base.local_peer import open_peer
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import select_identity
 from peer.kernel.tick.phases import run_tick
-from soma_protocol import peer_documents
-from soma_protocol.peer_documents import verify_receipt
 from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
 
@@ -174,39 +171,19 @@ def list_stages(rows: list[dict[str, str]]) -> list[str]:
     return [row["what"] for row in rows]
 
 
-def test_trace_shows_sender_events_recipient_events_and_shared_folder_state(peer: PeerCli) -> None:
+def test_trace_shows_the_events_of_the_sender_or_the_recipient(peer: PeerCli) -> None:
     item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
     trace = peer("message", "trace", "--as", "core", item, "--json").json
     assert trace["state"] == "delivered"
-    assert trace["other_peers"] == [{"peer": "librarian", "events": []}]
-    assert list_stages(trace["share"]["facts"]) == ["present", "unconfirmed"]
     peer("tick", "--as", "librarian")
     trace = peer("message", "trace", "--as", "core", item, "--json").json
     assert list_stages(trace["events"]) == ["queued", "delivered"]
-    assert list_stages(trace["other_peers"][0]["events"]) == ["received", "processed"]
-    assert list_stages(trace["share"]["facts"]) == ["processed"]
-    text = peer("message", "trace", "--as", "core", item).stdout
-    assert "librarian reports" in text
-    assert "received and processed" in text
     peer("tick", "--as", "core")
     peer("message", "show", "--as", "librarian", item)
     trace = peer("message", "trace", "--as", "core", item, "--json").json
     assert trace["state"] == "processed"
-    assert "read" not in list_stages(trace["other_peers"][0]["events"])
     recipient_trace = peer("message", "trace", "--as", "librarian", item, "--json").json
     assert recipient_trace["state"] == "read"
-    assert recipient_trace["other_peers"][0]["peer"] == "core"
-    assert list_stages(recipient_trace["other_peers"][0]["events"])[0] == "queued"
-    assert list_stages(recipient_trace["share"]["facts"]) == ["processed"]
-
-
-def test_trace_reports_that_a_deleted_message_file_will_be_written_again(peer: PeerCli) -> None:
-    item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
-    for page in (peer.share / "peers" / "librarian" / "inbox").glob("core.*"):
-        page.unlink()
-    facts = peer("message", "trace", "--as", "core", item, "--json").json["share"]["facts"]
-    assert list_stages(facts) == ["missing", "unconfirmed"]
-    assert "will write it again" in facts[0]["text"]
 
 
 def test_trace_shows_local_events_when_shared_folder_is_missing(peer: PeerCli) -> None:
@@ -214,15 +191,14 @@ def test_trace_shows_local_events_when_shared_folder_is_missing(peer: PeerCli) -
     os.rename(peer.share, f"{peer.share}.away")
     trace = peer("message", "trace", "--as", "core", item, "--json").json
     assert list_stages(trace["events"]) == ["queued", "delivered"]
-    assert trace["share"]["error"]
-    assert trace["share"]["error"] in peer("message", "trace", "--as", "core", item).stdout
+    assert peer("message", "trace", "--as", "core", item).stderr
 
 
 @pytest.mark.integration
 def test_expired_message_is_reported_by_trace_and_status_until_it_is_cancelled(
     peer: PeerCli,
 ) -> None:
-    item = peer("send", "--as", "core", "librarian", "hello", "--expires", "1m").stdout.strip()
+    item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
     core = open_peer(*select_identity(str(peer.home), "peers", "core", None))
     homes.make_overdue(core, item)
     core.home.close()
@@ -230,7 +206,6 @@ def test_expired_message_is_reported_by_trace_and_status_until_it_is_cancelled(
     trace = peer("message", "trace", "--as", "core", item, "--json").json
     assert trace["state"] == "expired"
     assert list_stages(trace["events"]) == ["queued", "expired"]
-    assert list_stages(trace["share"]["facts"]) == ["removed"]
     assert "next tick" not in peer("message", "trace", "--as", "core", item).stdout
     problem = "1 message to librarian expired before librarian had received it"
     assert problem in peer("status", "--as", "core").stdout
@@ -240,7 +215,6 @@ def test_expired_message_is_reported_by_trace_and_status_until_it_is_cancelled(
     trace = peer("message", "trace", "--as", "core", item, "--json").json
     assert trace["state"] == "cancelled"
     assert list_stages(trace["events"]) == ["queued", "expired", "cancelled"]
-    assert trace["share"]["facts"] == []
     assert problem not in peer("status", "--as", "core").stdout
 
 
@@ -260,38 +234,3 @@ def test_commands_report_a_cancelled_message_differently_from_an_unknown_id(peer
     assert "peer inbox --all" in peer("message", "trace", "zzzzzz", "--as", "core", code=3).stderr
     peer("tick", "--as", "core")
     assert peer("message", "trace", "--as", "core", "--json").json == []
-
-
-def test_trace_rejects_receipt_signed_with_wrong_key(peer: PeerCli) -> None:
-    item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
-    peer("tick", "--as", "librarian")
-    scout = open_peer(*select_identity(str(peer.home), "peers", "scout", None))
-    librarian = open_peer(*select_identity(str(peer.home), "peers", "librarian", None))
-    name = "peers/librarian/receipts/lab/core.json"
-    path = peer.share / name
-    data = librarian.share.read(name, path.stat().st_size)
-    genuine = verify_receipt(data, scout.identity.network, "librarian@lab", "core@lab")
-    librarian.share.write(
-        name,
-        peer_documents.sign_peer_document(replace(genuine, key=scout.signer.key), scout.signer),
-    )
-    librarian.home.close()
-    scout.home.close()
-    *_, fact = peer("message", "trace", "--as", "core", item, "--json").json["share"]["facts"]
-    assert fact["what"] == "refused"
-    assert "does not belong to the recipient" in fact["text"]
-    path.write_bytes(b"nonsense")
-    *_, fact = peer("message", "trace", "--as", "core", item, "--json").json["share"]["facts"]
-    assert fact["what"] == "refused"
-
-
-def test_trace_of_published_item_shows_every_local_recipient(peer: PeerCli) -> None:
-    item = peer(
-        "knowledge", "add", "--as", "core", "renames are slow", "--topic", "nfs", "--json"
-    ).json["ids"][0]
-    peer("tick", "--all")
-    peer("tick", "--all")
-    trace = peer("message", "trace", "--as", "core", item, "--json").json
-    assert [side["peer"] for side in trace["other_peers"]] == ["librarian", "scout"]
-    assert all("received" in list_stages(side["events"]) for side in trace["other_peers"])
-    assert trace["share"]["facts"] == []

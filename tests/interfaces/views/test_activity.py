@@ -5,16 +5,9 @@ from __future__ import annotations
 import pytest
 
 from peer.interfaces.views.activity import MAX_ENTRIES, summarize_activity
-from peer.kernel.storage.neighbours import HISTORY_SLOTS
 from peer.trust.stewards.halts import sign_halt
 from soma_protocol.messages import Alert, Question
-from tests.support import homes
 from tests.support.network import SIX_HOURS_MS, Network, make_insight, make_network
-
-
-def get_history(network: Network, observer: str, neighbour: str) -> str:
-    peer = network.peers[observer]
-    return homes.get_liveness_history(peer, peer.clock.wall_ms())[neighbour]
 
 
 def summarize(network: Network, since_ms: int, name: str = "core") -> list[tuple[str, str]]:
@@ -23,46 +16,10 @@ def summarize(network: Network, since_ms: int, name: str = "core") -> list[tuple
     ]
 
 
-def test_liveness_history_keeps_worst_state_per_six_hours() -> None:
-    network = make_network("core", "scout")
-    before = len(get_history(network, "core", "scout").strip())
-    network.run_rounds(3)
-    assert get_history(network, "core", "scout").strip()[before:] == "|||"
-    for _ in range(30):
-        network.clock.advance(SIX_HOURS_MS)
-        network.tick("core")
-    history = get_history(network, "core", "scout")
-    assert len(history) == HISTORY_SLOTS
-    assert history.endswith("xxxx")
-    network.run_rounds(2, hours=1)
-    assert get_history(network, "core", "scout")[-1] == "x", "a period keeps its worst state"
-
-
-def test_liveness_history_is_blank_for_periods_without_ticks_and_drops_old_periods() -> None:
-    network = make_network("core", "scout")
-    network.run_rounds()
-    network.clock.advance(5 * SIX_HOURS_MS)
-    assert get_history(network, "core", "scout").endswith("|     ")
-    network.run_rounds()
-    assert get_history(network, "core", "scout")[-7:-1] == "|     "
-    network.clock.advance(2 * HISTORY_SLOTS * SIX_HOURS_MS)
-    assert get_history(network, "core", "scout") == " " * HISTORY_SLOTS
-
-
-def test_tick_does_not_rewrite_unchanged_liveness_history() -> None:
-    network = make_network("core", "scout")
-    network.run_rounds()
-    home = network.peers["core"].home
-    before = homes.get_change_stamp(home, "liveness_history")
-    network.run_rounds(2, hours=0.01)
-    assert homes.get_change_stamp(home, "liveness_history") == before
-
-
-def test_halt_appears_in_liveness_history_and_activity() -> None:
+def test_halt_appears_in_activity() -> None:
     network = make_network("core", "scout")
     sign_halt(network.signing, "scout@lab.eu", "a test")
     network.run_rounds(1)
-    assert get_history(network, "core", "scout")[-1] == "-"
     assert summarize(network, 0)[-1] == ("a steward halted scout", "a test")
 
 

@@ -8,7 +8,6 @@ from peer.kernel.mail.attachments import AttachmentSource
 from peer.simulation.batching import BatchingView
 from peer.simulation.drive import Drive
 from peer.simulation.rng import SeededRng
-from soma_protocol import HOUR_MS
 from soma_protocol.errors import ShareUnavailableError
 from tests.support import homes
 from tests.support.network import Network, fail_always, make_network
@@ -32,8 +31,8 @@ def tick_with_failing_batches(network: Network, stage: str = "flush") -> None:
 def test_expired_message_is_withdrawn_after_a_dropped_batch() -> None:
     network = make_network()
     network.run_rounds()
-    network.send("core", "scout", "outdated", expires_ms=HOUR_MS)
-    network.clock.advance(2 * HOUR_MS)
+    (item_id,) = network.send("core", "scout", "outdated").ids
+    homes.make_overdue(network.peers["core"], item_id)
     (page,) = network.list_files("peers/scout/inbox")
     tick_with_failing_batches(network)
     network.tick("core")

@@ -6,19 +6,14 @@ import os
 import shlex
 import shutil
 import subprocess
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from peer.kernel.base.git_remote.access import check_move_destination
-from peer.kernel.storage import open_home_in, state_keys
-from peer.kernel.storage.paths import Identity, read_identity
-from peer.service import marks
-from peer.service.ticks.scheduled import find_tick_delay_ms
+from peer.kernel.storage.paths import Identity
 from soma_protocol.errors import UsageError
 from soma_registry.git.url import DEFAULT_REF
-from tests.support import homes
 from tests.support.git_team import INIT_OPTIONS, GitTeam, list_texts, make_machine
 from tests.support.peer_cli import PeerCli
 from tests.support.servers.git_servers import HttpsGitServer, SshGitServer
@@ -281,12 +276,3 @@ def test_join_after_a_move_keeps_the_given_protocol_and_the_trusted_root(
     assert (joined["share"], joined["pinned"]) == (ssh_url, True)
     team.scout("tick")
     assert team.scout("status", "--json").json["share"] == ssh_url
-
-
-def test_scheduled_tick_waits_for_its_turn(team: GitTeam) -> None:
-    """GIT-12."""
-    [folder] = map(str, team.scout.home.glob("peers/scout*"))
-    with closing(open_home_in(folder)) as home:
-        homes.set_value(home, state_keys.TURN_OFFSET_MS, 135_000)
-    marks.set_mark(folder, marks.SCHEDULED)
-    assert find_tick_delay_ms(folder, read_identity(folder), 301_000) == 134_000

@@ -13,11 +13,11 @@ from peer.simulation.drive import Killed
 from peer.trust.approvals.mailbox import list_signed_requests
 from peer.trust.stewards.halts import sign_halt
 from soma_protocol import canonical
-from soma_protocol.governance.documents import Budget, Rule
+from soma_protocol.governance.documents import Rule
 from soma_protocol.health_issues import MAX_ALERTS, HealthIssue
 from soma_protocol.messages import Alert, Note
 from tests.support import homes
-from tests.support.network import DAY_MS, Network, make_network
+from tests.support.network import Network, make_network
 
 SLOW = HealthIssue("slow", "warn", "answers take 40 s")
 GONE = HealthIssue("slow", "critical", "no response")
@@ -182,22 +182,6 @@ def test_alert_blocked_by_policy_goes_to_the_steward_without_an_approval_request
         assert harness.list_problems("core") == harness.list_problems("kay") == []
 
 
-def test_alert_over_the_publishing_rate_limit_is_published_once_the_limit_allows() -> None:
-    """CHECK-5."""
-    harness = CheckHarness(make_network())
-    harness.network.sign_charter(budgets=(Budget(resource="publish", amount=1, window_ms=DAY_MS),))
-    harness.network.run_rounds()
-    harness.run_rounds(1, HealthIssue("a", "warn", "a"), HealthIssue("b", "warn", "b"))
-    assert [alert["body"]["text"] for alert in harness.alerts] == ["a"]
-    assert len(harness.list_problems("core")) == 2
-    harness.run_rounds(4, HealthIssue("b", "warn", "b"))
-    assert [alert["body"]["text"] for alert in harness.alerts] == ["a", "resolved: a"]
-    assert harness.list_problems("core") == [("warn", "b")]
-    harness.run_rounds(4, HealthIssue("b", "warn", "b"))
-    assert [alert["body"]["text"] for alert in harness.alerts][2:] == ["b"]
-    assert harness.list_problems("core") == [("warn", "b")]
-
-
 @pytest.mark.integration
 def test_health_issue_is_resolved_only_locally_if_policy_now_forbids_alerts() -> None:
     harness = CheckHarness(make_network())
@@ -208,18 +192,6 @@ def test_health_issue_is_resolved_only_locally_if_policy_now_forbids_alerts() ->
     assert harness.severities == ["warn"]
     assert harness.list_problems("core") == []
     assert not homes.list_failed_checks(harness.network.peers["core"])
-
-
-def test_alert_under_a_problem_policy_is_published_and_counted_for_the_stewards_summary() -> None:
-    """ASK-12."""
-    harness = CheckHarness(make_network())
-    harness.network.sign_charter(Rule(effect="publish", kind="alert", verdict="notice"))
-    harness.network.run_rounds()
-    harness.run_rounds(1, SLOW)
-    assert harness.severities == ["warn"]
-    assert ("notice", "publish", "alert", 1) in homes.list_action_counts(
-        harness.network.peers["core"]
-    )
 
 
 def test_health_issue_on_a_stewards_own_peer_is_shown_locally_but_not_broadcast() -> None:

@@ -10,14 +10,14 @@ from types import SimpleNamespace
 
 import pytest
 
-from peer.kernel.base.config.settings import CheckSettings, ScheduleSettings, Settings
+from peer.kernel.base.config.settings import CheckSettings, Settings
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.health import self_checks
 from peer.kernel.health.self_checks import run_check
 from soma_protocol.errors import HomeError
 from soma_protocol.health_issues import HealthIssue
 from tests.support import homes
-from tests.support.network import DAY_MS, SIX_HOURS_MS, Network, make_network
+from tests.support.network import Network, make_network
 
 MIB = 1 << 20
 
@@ -40,7 +40,7 @@ def configure_checks(peer: LocalPeer, **settings: str | int) -> None:
 def test_builtin_checks_find_no_issues_on_healthy_peer(core: LocalPeer) -> None:
     self_checks.enable_builtin_checks(core)
     configure_checks(core, disk_warn_percent=0)
-    assert [list(check()) for check in core.checks.values()] == [[], []]
+    assert [list(check()) for check in core.checks.values()] == [[]]
 
 
 def test_health_issue_keys_are_prefixed_with_the_name_of_their_check() -> None:
@@ -178,47 +178,3 @@ def test_disk_check_finds_no_issue_if_usage_is_unknown_or_the_check_is_disabled(
     core.folder = None
     configure_checks(core)
     assert self_checks.check_disk_space(core) == []
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize(("days", "missed"), [(0.25, 0), (1, 0), (1.25, 4), (3, 11)])
-def test_missed_ticks_are_counted_from_the_schedule(
-    network: Network, core: LocalPeer, days: float, missed: int
-) -> None:
-    """With a six-hour interval, a day has three missed ticks and the current one."""
-    network.clock.advance(round(days * DAY_MS))
-    issues = self_checks.check_missed_ticks(core)
-    assert [issue.text.split()[0] for issue in issues] == ([str(missed)] if missed else [])
-
-
-def test_wrong_date_does_not_inflate_missed_tick_count(network: Network, core: LocalPeer) -> None:
-    network.clock.shift_wall_clock(400 * DAY_MS)
-    assert self_checks.check_missed_ticks(core) == []
-    network.clock.reboot(400 * DAY_MS)
-    (issue,) = self_checks.check_missed_ticks(core)
-    assert issue.text.startswith("27 ticks"), "at most a week is counted across a reboot"
-
-
-def test_inactive_hours_do_not_count_as_missed_ticks(network: Network, core: LocalPeer) -> None:
-    hours = ScheduleSettings(cron="0 8-11 * * *", zone="UTC")
-    core.settings = Settings(schedule=hours)
-    core.next_tick_ms = SIX_HOURS_MS // 6
-    network.clock.advance(DAY_MS)
-    assert self_checks.check_missed_ticks(core) == [], (
-        "there are four slots, including the current one"
-    )
-
-
-@pytest.mark.integration
-def test_missed_ticks_warning_mentions_the_folder_outage_and_caps_the_count_at_1000(
-    network: Network, core: LocalPeer
-) -> None:
-    core.settings = Settings(schedule=ScheduleSettings(cron="* * * * *"))
-    core.next_tick_ms = 60_000
-    with core.home.transaction():
-        homes.record_outage(core, network.clock.wall_ms(), "away", is_logged=True)
-    network.clock.advance(3 * DAY_MS)
-    (issue,) = self_checks.check_missed_ticks(core)
-    assert "more than 1000" in issue.text
-    assert issue.text.count("2026-") == 2, "the first missed tick and the outage are dated"
-    assert "unavailable" in issue.text

@@ -8,10 +8,10 @@ import pytest
 
 from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.pending import list_pending_messages
-from peer.kernel.mail.trace import trace_message
+from peer.kernel.mail.trace import build_trace
 from peer.kernel.storage import state_keys
 from peer.kernel.tick import retention
-from soma_protocol import DAY_MS, HOUR_MS
+from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError
 from soma_protocol.page import ALL, Stream
 from soma_registry import layout
@@ -263,7 +263,7 @@ def test_acknowledged_message_can_be_traced_after_its_page_is_pruned() -> None:
     assert homes.list_pages(network.peers["core"]) == []
     assert list_pending_messages(core) == []
     message = homes.get_message(core, sent.ids[0], cancelled=True)
-    events = [event.what for event in trace_message(core.home, core.identity, message).events]
+    events = [event.what for event in build_trace(core.home, core.identity, message).events]
     assert events == ["queued", "acknowledged"]
     run_days(network, 320)
     assert (
@@ -291,10 +291,10 @@ def test_expired_page_stays_in_database_until_it_can_be_removed_from_shared_fold
 
 @pytest.mark.integration
 def test_undeletable_page_does_not_block_removal_of_other_pages() -> None:
-    """AGE-2, AGE-4, AGE-8."""
+    """AGE-2, AGE-4."""
     network = make_network("core", "scout", "smith")
-    network.send("core", "scout", "stays", expires_ms=DAY_MS)
-    network.send("core", "scout", "goes", expires_ms=DAY_MS)
+    network.send("core", "scout", "stays")
+    network.send("core", "scout", "goes")
     for number in range(3):
         network.send("core", "all", f"news {number}")
     message, _ = network.list_files("peers/scout/inbox")
@@ -478,8 +478,8 @@ def test_new_message_with_reused_row_id_is_not_treated_as_old(
 def test_cancelled_message_loses_its_text_and_its_record_is_deleted_after_a_year() -> None:
     """AGE-4."""
     network = make_network("core", "scout", "smith")
-    network.send("core", "scout", "forget me", expires_ms=HOUR_MS)
-    run_days(network, 2, "core", "smith")
+    network.send("core", "scout", "forget me")
+    run_days(network, 34, "core", "smith")
     home = network.peers["core"].home
     (message,) = homes.list_unacknowledged(home)
     with home.transaction():

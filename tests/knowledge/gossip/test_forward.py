@@ -15,7 +15,7 @@ from peer.kernel.delivery.local_epochs import load_epoch_history, start_new_epoc
 from peer.kernel.mail.erase import erase_item
 from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.mail.send import send_items
-from peer.kernel.mail.trace import trace_message
+from peer.kernel.mail.trace import build_trace
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.simulation.drive import Killed
 from peer.trust.stewards.halts import sign_halt
@@ -61,7 +61,7 @@ def test_insight_is_forwarded_across_two_bridges_with_its_original_author() -> N
     assert (node.author, node.text) == ("ada@lab", "the valve sticks below 4 °C")
     assert not plant.quarantined("core")
     core = plant.peers["core"]
-    route = trace_message(core.home, core.identity, homes.get_message(core, insight_id)).route
+    route = build_trace(core.home, core.identity, homes.get_message(core, insight_id)).route
     assert route == ("ada@lab", "to-lab@eu", "to-eu")
 
 

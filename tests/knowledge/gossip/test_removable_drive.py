@@ -145,21 +145,6 @@ def test_weekly_drive_swap_delivers_mail_and_insights_without_problems(
         assert [problem.text for problem in homes.list_problems(region.peers[name])] == []
 
 
-@pytest.mark.integration
-def test_stewards_own_peer_reports_unplugged_drive_as_unavailable_without_failing(
-    tmp_path: Path,
-) -> None:
-    site = Site(tmp_path / "one")
-    site.create_cluster("lab", "kay")
-    site("network", "create", "stick", "--cluster", "region", "--parent", "share", "--removable")
-    site("network", "link", "add", "stick")
-    site("tick", "--all")
-    site.stick.rename(tmp_path / "pocket")
-    assert site("tick", "--all").stdout.count("unavailable:") == 2
-    assert "is unavailable" in site("doctor").stdout
-    assert "peer member leave" not in site("network", "show").stdout
-
-
 def test_unused_forwarding_allowance_accumulates_for_at_most_seven_days(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

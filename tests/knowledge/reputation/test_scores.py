@@ -592,7 +592,7 @@ def test_automatic_referred_and_broadcast_questions_are_not_referred(kind: str) 
     assert [message for message in questions if message.audience == to_address("smith")] == []
 
 
-def test_referred_question_shows_claimed_asker_and_reply_can_skip_that_asker() -> None:
+def test_referred_question_shows_claimed_asker() -> None:
     """ASKED-4."""
     network = make_trusting_network(*FIVE_PEERS)
     body = Question(text="why?", asker=to_address("core"))
@@ -606,10 +606,7 @@ def test_referred_question_shows_claimed_asker_and_reply_can_skip_that_asker() -
     for (row,) in (mailbox.to_messages([message]), mailbox.list_thread(message)):
         assert row.details["asker"] == "core"
         assert "for core, according to librarian" in format_message(row)[0]
-    sent = send_reply(smith, message.id, "so it is", sender_only=True)
-    assert sent.to == ("librarian",)
-    answer = canonical.decode(homes.get_message(smith, sent.ids[0]).data)
-    assert answer["re"] == message.id
+
     assert send_reply(smith, message.id, "so it is").to == ("core", "librarian")
 
 

@@ -19,7 +19,6 @@ CREATE = ("--cluster", "lab", "--steward", "kay")
 RULES = (
     Rule(effect="publish", kind="insight", verdict="approve"),
     Rule(effect="publish", kind="announcement", verdict="forbidden"),
-    Rule(effect="publish", kind="alert", verdict="notice"),
 )
 
 

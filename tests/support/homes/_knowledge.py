@@ -40,11 +40,6 @@ def list_approvals(owner: HomeOwner) -> list[Approval]:
     return _get_home(owner)[ApprovalStore].select(decider="steward")
 
 
-def list_action_counts(owner: HomeOwner) -> list[tuple[str, str, str, int]]:
-    """Return (verdict, effect, kind, count) for the actions in the next stewards' digest."""
-    return _get_home(owner).outgoing.list_action_counts()
-
-
 def get_node(owner: HomeOwner, item_id: str) -> KnowledgeNode | None:
     """Return the knowledge node for an item id, or None."""
     return _get_home(owner).knowledge.get(item_id)
@@ -94,11 +89,6 @@ def add_knowledge(
     """Add an item to the knowledge graph directly."""
     with _get_home(owner).db.atomic():
         _get_home(owner).knowledge.add(item, audience, topics, day)
-
-
-def get_liveness_history(owner: HomeOwner, now_ms: int) -> dict[str, str]:
-    """Return each neighbour's liveness symbols up to a time, by name."""
-    return _get_home(owner).neighbours.get_history(now_ms)
 
 
 def put_neighbours(owner: HomeOwner, neighbours: Sequence[Neighbour]) -> None:

@@ -151,7 +151,7 @@ class Planter:
                     salt = canonical.encode_base32(author.entropy.random_bytes(16))
                     head = {"author": author.address, "kind": kind, "salt": salt, "at": given["at"]}
                     head |= {"re": parent, "thread": parent} if parent else {}
-                    head |= {"to_session": None, "to_squad": None} if audience == ALL else {}
+                    head |= {"to_session": None} if audience == ALL else {}
                     has_file = is_full and not is_direct
                     head["attachments"] = self._attach(kind) if has_file else None
                     fields = self.fill(ItemHead, kind, head, is_full=is_full) | {"body": body}

@@ -19,12 +19,12 @@ from peer.trust.approvals.mailbox import list_signed_requests
 from peer.trust.approvals.store import Approval
 from peer.trust.stewards.decisions import sign_decision
 from soma_protocol import canonical, limits
-from soma_protocol.effect import Effect, Publish, Send
+from soma_protocol.effect import Effect, Publish
 from soma_protocol.errors import HumanNeededError, NotFoundError, RuleError, SomaError, UsageError
 from soma_protocol.governance import verify
 from soma_protocol.governance.documents import Budget, Decision, Rule
 from soma_protocol.governance.request import compute_request_hash, parse_request
-from soma_protocol.messages import Answer, Insight, Question, Request
+from soma_protocol.messages import Insight, Question, Request
 from soma_protocol.signing import Signer
 from soma_registry import layout
 from tests.support import homes
@@ -420,64 +420,17 @@ def test_approved_item_is_dropped_if_new_charter_forbids_it_before_sending() -> 
     assert get_request(network).state == "forbidden"
 
 
-def test_forbidden_publish_is_refused_and_counted_in_steward_digest() -> None:
+def test_forbidden_publish_is_refused() -> None:
     """ASK-10."""
     network = make_governed_network(FORBID)
     rule = "forbidden by the charter of the whole network: publish insight"
     with pytest.raises(HumanNeededError, match=rule):
         network.send("core", "all", make_insight("no"))
-    assert homes.list_action_counts(network.peers["core"]) == [
-        ("forbidden", "publish", "insight", 1)
-    ]
     with _handle_questions_with(_publish_twice):
         network.send("scout", "core", Question(text="what is new?"))
         report = network.run_rounds(only=["core"])[0]
     assert any("forbidden by the charter" in line for line in report.problems)
     network.send("core", "scout", "messages are free")
-    network.tick("kay")
-    (digest,) = [message for message in network.messages("kay") if message.kind == "digest"]
-    assert canonical.decode(digest.data)["body"]["lines"] == [
-        "3 × publish insight, blocked by policy"
-    ]
-
-
-def test_send_budget_limits_both_user_and_handler_messages() -> None:
-    """ASK-11."""
-    network = make_governed_network(
-        budgets=(Budget(resource="send", amount=2, window_ms=3_600_000),)
-    )
-    network.send("core", "scout", "one")
-    network.send("core", "scout", "two")
-    with pytest.raises(SomaError, match="2 × send in 1 h; try again"):
-        network.send("core", "scout", "three")
-    network.send("core", "kay", "a human is always reachable")
-    network.clock.advance(3_600_001)
-    network.send("core", "scout", "again")
-
-    def send_five(received: routing.Received, view: routing.HandlerView) -> list[Effect]:
-        return [
-            Send(to=received.item.head.author, body=Answer(text=str(number))) for number in range(5)
-        ]
-
-    with _handle_questions_with(send_five):
-        network.send("scout", "core", Question(text="?"))
-        network.clock.advance(3_600_001)
-        report = network.tick("core")
-    assert sum("budget" in line for line in report.problems) == 3
-
-
-def test_actions_that_policy_only_reports_succeed_and_appear_in_daily_digest() -> None:
-    """ASK-12."""
-    network = make_governed_network(Rule(effect="publish", kind="insight", verdict="notice"))
-    for number in range(3):
-        network.send("core", "all", make_insight(f"fact {number}"))
-    network.run_rounds(8)
-    assert len(list_from_core(network)) == 3
-    digests = [message for message in network.messages("kay") if message.kind == "digest"]
-    assert [canonical.decode(message.data)["body"]["lines"] for message in digests] == [
-        ["3 × publish insight"]
-    ]
-    assert homes.list_action_counts(network.peers["core"]) == []
 
 
 def test_approval_request_reaches_each_steward_once_including_those_added_later() -> None:
@@ -562,18 +515,6 @@ def test_denial_with_broader_scope_overrides_approval(scope: str) -> None:
     publish_decision(network, network.steward, decision="deny", scope=scope, salt="b" * 26)
     network.run_rounds(2)
     assert (get_request(network).state, list_from_core(network)) == ("denied", [])
-
-
-def test_approval_request_expires_together_with_its_message() -> None:
-    """ASK-6, AGE-8."""
-    network = make_governed_network(Rule(effect="send", kind="note", verdict="approve"))
-    sent_at = network.clock.wall_ms()
-    network.send("core", "scout", "lunch?", expires_ms=DAY_MS)
-    network.run_rounds(3)
-    assert get_request(network).state == "open"
-    assert get_request(network).details["deadline_ms"] == sent_at + DAY_MS
-    network.run_rounds(2)
-    assert get_request(network).state == "expired"
 
 
 @pytest.mark.integration

@@ -280,22 +280,6 @@ def test_messages_to_and_from_a_steward_are_exempt_from_charter_policy() -> None
     assert len(list_escalations(network)) == 1
 
 
-@pytest.mark.parametrize("verdict", ["forbidden", "approve"])
-def test_charter_can_forbid_storing_received_knowledge(verdict: str) -> None:
-    """The effect sends no item, so it cannot be approved either (ASK-13)."""
-    network = make_network_with_mailboxes()
-    network.sign_charter(Rule(effect="store-knowledge", verdict=verdict))
-    network.run_rounds(2)
-    network.send("core", "all", make_insight("copper conducts"))
-    reports = network.run_rounds(2)
-    assert any(
-        "store-knowledge" in line and "refused" in line
-        for report in reports
-        for line in report.problems
-    )
-    assert homes.list_nodes_on_topic(network.peers["scout"], "metal") == []
-
-
 def test_issue_that_recurs_between_ticks_is_escalated_as_new() -> None:
     """BOX-5."""
     network = make_network_with_mailboxes()

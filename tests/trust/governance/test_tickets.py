@@ -22,7 +22,7 @@ from peer.trust.stewards.admission import absorb_admissions, link_cluster
 from peer.trust.stewards.delegation import revoke_key
 from peer.trust.stewards.key_rotation import rotate_cluster_key
 from peer.trust.stewards.signing import load_current_roster
-from peer.trust.stewards.squads import set_coordinator, update_squad
+from peer.trust.stewards.squads import update_squad
 from peer.trust.stewards.tickets import cancel_ticket, issue_ticket
 from soma_protocol import DAY_MS, canonical, wire
 from soma_protocol.errors import HumanNeededError, ShareError, UsageError
@@ -396,7 +396,7 @@ def test_revoked_admitter_with_the_code_admits_no_peer(invitation: Invitation) -
 def test_roles_that_were_withdrawn_after_inviting_are_not_granted(invitation: Invitation) -> None:
     invitation.code = invitation.invite(squad="dev")
     update_squad(invitation.signing, "dev", ["scout"], add=True)
-    set_coordinator(invitation.signing, "dev", "scout")
+    update_squad(invitation.signing, "dev", ["scout"], add=True, coordinator="scout")
     invitation.join()
     member = invitation.get_roster().get_member("ann")
     assert member is not None

@@ -14,9 +14,8 @@ from peer.extensions.sessions.runtime.registry import REFRESH_INTERVAL_MS, list_
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery.tick_lock import SHARE_TIMEOUT_MS, run_with_tick_lock
 from peer.kernel.delivery.write_heartbeat import has_urgent_presence, publish_between_ticks
-from peer.kernel.tick.receiving import fetch_presence, receive_only
-from peer.trust.governance.authorization import get_authorization
-from soma_protocol.errors import HomeError, HumanNeededError, ShareError
+from peer.kernel.tick.receiving import receive_only
+from soma_protocol.errors import HumanNeededError, ShareError
 from soma_registry.batch import get_batching
 
 MIN_EXCHANGE_INTERVAL_MS = 2_000
@@ -72,7 +71,7 @@ def _has_busy_session(peer: LocalPeer) -> bool:
 
 
 def publish_presence(peer: LocalPeer) -> bool:
-    """Write a heartbeat now if the sessions, tasks or spending in the last one are out of date.
+    """Write a heartbeat now if the sessions or tasks in the last one are out of date.
 
     The checks that keep a tick from writing a heartbeat apply here too (SESS-21).
 
@@ -83,10 +82,3 @@ def publish_presence(peer: LocalPeer) -> bool:
     if not has_urgent_presence(peer):
         return True
     return run_with_tick_lock(peer, publish_between_ticks)
-
-
-def fetch_spending(peer: LocalPeer) -> None:
-    """Read the other members' latest spending if the cluster has a budget that depends on it."""
-    if get_authorization(peer).policy.list_cluster_budgets():
-        with suppress(HomeError):  # An agent's sandbox can read the home, but not write to it.
-            fetch_presence(peer)

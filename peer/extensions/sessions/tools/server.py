@@ -10,7 +10,6 @@ extensions add theirs. Every request of the model carries all tools, so their si
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from click import unstyle
@@ -49,8 +48,6 @@ from peer.interfaces.views.status import build_status
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.knowledge.insights.curation.similar import find_similar
 from peer.knowledge.insights.scope import describe_scope
-from peer.trust.governance.squads import is_owner_squad, list_own_squads
-from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
@@ -63,16 +60,13 @@ MAX_SESSIONS = 40
 
 def add_tools(toolbox: Toolbox) -> None:
     """Add the tools, resources and instructions of an interactive session."""
-    folder, identity = toolbox.locator.identity()  # Report an unknown peer at start-up.
+    _, identity = toolbox.locator.identity()  # Report an unknown peer at start-up.
     runner = toolbox.runner
     runner.on_open = _identify_session
     toolbox.name = identity.address
     toolbox.instructions = SESSION_INSTRUCTIONS
     toolbox.add(InboxReader(runner).read_inbox, ResultReader(runner).read_result)
     toolbox.add(send_message, read_message, share_insight, rate_insight, recall, status)
-    with suppress(SomaError), Peer(folder, identity) as peer:  # Each call reports a broken home.
-        if any(not is_owner_squad(peer.local, name) for name in list_own_squads(peer.local)):
-            toolbox.notes[send_message.__name__] = " Address a squad as squad:NAME."
 
 
 def _identify_session(peer: Peer) -> None:

@@ -7,7 +7,7 @@ A worker reports its usage only when its attempt ends. Each attempt therefore ge
 these budgets, which is reserved while it runs. Usage that is never reported is not counted, so a
 crash can exceed a budget, and during a partition each side may spend the remainder.
 
-The charter's budgets limit each peer or the whole cluster. Nothing of them is reserved.
+The charter's budgets limit each peer. Nothing of them is reserved.
 """
 
 from __future__ import annotations
@@ -23,7 +23,6 @@ from peer.extensions.tasks.wire.task_messages import ForgeOrigin
 from peer.extensions.tasks.wire.tasks import ReasonCode
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_usd
-from peer.kernel.delivery.cluster_budgets import find_exhausted_reason, list_remaining_micro_usd
 from peer.kernel.extension_points import list_hooks
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import list_squad_workers
@@ -68,8 +67,6 @@ class Budget:
 def find_exhausted_budget(peer: LocalPeer, task: Task) -> Budget | None:
     """Return an exhausted budget that blocks a task's agent, or None if the agent may run."""
     budgets = list(_list_task_budgets(peer, task))
-    if reason := find_exhausted_reason(peer):
-        budgets.insert(0, Budget(0, reason, refills=True, reason_code="cluster_budget"))
     if task.runs_here or task.is_own:
         budgets += list_charter_budgets(peer)
     exhausted = (budget for budget in budgets if budget.remaining <= 0)
@@ -80,7 +77,7 @@ def remaining_micro_usd(peer: LocalPeer, task: Task) -> int:
     """Return how much a task's local agent may still spend, or 0 if that is unlimited."""
     budgets = (*list_charter_budgets(peer), *_list_task_budgets(peer, task))
     amounts = [budget.remaining for budget in budgets if budget.resource == "money"]
-    return min([*amounts, *list_remaining_micro_usd(peer)], default=0)
+    return min(amounts, default=0)
 
 
 def list_charter_budgets(peer: LocalPeer) -> Iterator[Budget]:

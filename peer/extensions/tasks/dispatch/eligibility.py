@@ -43,7 +43,7 @@ def can_assign_to(peer: LocalPeer, to: str) -> bool:
         else evaluate_policy(peer, TaskSubmission.kind, peer.full_address(to), by_user=True).verdict
     )
     is_member = "@" in peer.short_name(to) or get_authorization(peer).admits(peer.full_address(to))
-    return is_member and verdict in ("allowed", "notice")
+    return is_member and verdict == "allowed"
 
 
 def is_halted(peer: LocalPeer, name: str) -> bool:

@@ -19,7 +19,7 @@ def is_announcing(peer: LocalPeer) -> bool:
     """Return whether the local peer's settings and the charter let it announce tasks."""
     if peer.settings[WORK].announce != "yes":
         return False
-    return evaluate_policy(peer, Announcement.kind, ALL).verdict in ("allowed", "notice")
+    return evaluate_policy(peer, Announcement.kind, ALL).verdict == "allowed"
 
 
 def load_tasks(peer: LocalPeer, name: str) -> list[AnnouncedTask]:

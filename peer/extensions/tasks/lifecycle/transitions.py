@@ -45,7 +45,7 @@ _EMPTY_LESSONS = ("", "-", "n/a", "no", "none", "nothing", "nothing new", "null"
 _DECLINE_DELAY_STEP_MS = 2 * 60_000
 _MAX_DECLINE_DELAY_MS = 60 * 60_000
 _MAX_COOLDOWN_MS = 7 * DAY_MS  # An engine that reports a later reset time is retried anyway.
-_TEMPORARY_REASONS: tuple[ReasonCode, ...] = ("engines_paused", "cluster_budget")
+_TEMPORARY_REASONS: tuple[ReasonCode, ...] = ("engines_paused",)
 MAX_INTERRUPTIONS = 20  # A task fails permanently after this many interrupted attempts.
 # The two halves of the error for an action that does not apply to a task's state.
 _STATE_DESCRIPTIONS: dict[State, str] = {

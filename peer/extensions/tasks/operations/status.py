@@ -34,7 +34,6 @@ def report_work(
         hours: Number of hours to cover.
     """
     # `peer status` may load this module.
-    from peer.extensions.sessions.runtime.exchange import fetch_spending
     from peer.extensions.tasks.syncing import refresh_results, sync_tasks
     from peer.extensions.tasks.views.report import build_report
     from peer.trust.governance.refresh import read_local_documents
@@ -42,7 +41,6 @@ def report_work(
     warning = sync_tasks(peer)
     refresh_results(peer)
     read_local_documents(peer)
-    fetch_spending(peer)
     report = build_report(peer, hours, with_changes=True, sync_warning=warning)
     return Result(report, _wrap_quoted_lines(report.lines()))
 

@@ -161,10 +161,8 @@ def check_predecessors(peer: LocalPeer, parent: Task, predecessors: Sequence[Tas
 
 
 def _reject_if_forbidden(peer: LocalPeer, decision: PolicyDecision) -> None:
-    """Count the attempt and raise HumanNeededError if policy forbids it."""
+    """Raise HumanNeededError if policy forbids a task."""
     if decision.verdict == "forbidden":
-        with peer.home.db.atomic():
-            peer.home.outgoing.count_action("forbidden", RUN_EFFECT, decision.kind)
         raise HumanNeededError(f"{decision.rule}; only a steward can change that")
 
 
@@ -399,9 +397,6 @@ def authorize_start(peer: LocalPeer, task: Task) -> bool:
         _require_worker(peer, task)
         decision = _evaluate_task(peer, task)
         _reject_if_forbidden(peer, decision)
-        if decision.verdict == "notice" and task.attempt == 1:
-            with home.transaction(durable=False):
-                home.outgoing.count_action("notice", RUN_EFFECT, decision.kind)
         if decision.verdict != "approve" or is_approved(peer, task):
             return True
         with home.transaction():

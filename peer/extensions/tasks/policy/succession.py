@@ -97,7 +97,7 @@ def _list_candidates(peer: LocalPeer, options: TaskOptions) -> list[Rank]:
             and accepts_labels(
                 leases.get_advertised_capacity(neighbours[name]).labels, options.labels
             )
-            and decision.verdict in ("allowed", "notice")
+            and decision.verdict == "allowed"
         ):
             ranks.append(rank)
     return ranks

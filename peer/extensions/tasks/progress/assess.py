@@ -29,7 +29,6 @@ from peer.kernel.base import lock
 from peer.kernel.base.clock import read_clock
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_duration
-from peer.kernel.delivery.cluster_budgets import find_exhausted_reason
 from peer.kernel.delivery.heartbeat_age import estimate_silence_ms
 from peer.kernel.storage import state_keys
 from soma_protocol.records import replace
@@ -43,7 +42,6 @@ _BLOCKING_REASONS: dict[ReasonCode, str] = {
     "engines_paused": "every suitable agent is paused",
     "login_missing": "a login is missing",
     "engine_missing": "the engine is not available",
-    "cluster_budget": "a budget is used up",
     "daily_budget": "a budget is used up",
 }
 _PROGRESSING = Progress("progressing")
@@ -284,8 +282,6 @@ def _find_budget_obstacle(peer: LocalPeer, task: Task) -> Progress | None:
     from peer.extensions.tasks.budgets.limits import find_exhausted_budget
 
     stall = Progress("stalled", "budget", "", "a budget is used up", "see `peer status spend`")
-    if reason := find_exhausted_reason(peer):
-        return replace(stall, code="cluster_budget", detail=reason)
     if task.is_replica:
         return None
     budget = None if task.open_dependencies else find_exhausted_budget(peer, task)

@@ -502,7 +502,9 @@ def describe_limits(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
     for squad in sorted({task.options.squad for task in remote} - {""}):
         has_candidate = set(list_squad_members(peer, squad)) - {peer.name}
         if has_candidate and not find_squad_coordinator(peer, squad):
-            notes.append(f"to free this machine next time: `peer squad coordinator {squad} NAME`")
+            notes.append(
+                f"to free this machine next time: `peer squad add {squad} NAME --coordinator`"
+            )
     return notes
 
 

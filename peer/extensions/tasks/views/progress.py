@@ -30,7 +30,6 @@ from soma_protocol.records import replace
 # By progress code, the kinds of action items that already tell the user about the cause.
 _EXPLAINING_KINDS: dict[str, tuple[str, ...]] = {
     "approval": ("approval",),
-    "cluster_budget": ("cluster_budget",),
     "stopped_here": ("stopped", "paused"),
 }
 # The same, if the cause is on this machine.

@@ -58,7 +58,6 @@ from peer.kernel.base.text import (
     format_usd,
     one_line,
 )
-from peer.kernel.delivery.cluster_budgets import ClusterBudget, list_cluster_budgets
 from peer.kernel.extension_points import list_hooks
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import find_home_peers, has_agents, open_home_peer
@@ -99,7 +98,6 @@ class WorkReport(JsonModel):
             `tokens`, `cost`, and its numbers of `turns` and of `failed` ones, which are None for
             an agent of another machine.
         cost: The cost of the tasks and turns in US dollars.
-        budgets: The state of the budgets of the whole cluster, as in `Peer.spending`.
     """
 
     outdated: str | None
@@ -114,14 +112,13 @@ class WorkReport(JsonModel):
     unread: int
     tokens: int
     cost: float
-    budgets: tuple[Row, ...]
     incidents: tuple[Row, ...] = ()
     agents: tuple[Row, ...] = ()
 
     def lines(self) -> Iterator[str]:
         """Yield the report as lines of text."""
         yield from format_lag(self.outdated)
-        yield from (self._format_summary(), *map(_describe_budget, self.budgets))
+        yield self._format_summary()
         urgent = [item for item in self.action_items if _is_prominent(item)]
         title = summarize_action_items(self.action_items)
         unlisted = [item for item in urgent if not self._is_listed_below(item)]
@@ -406,7 +403,6 @@ def build_report(
         unread=peer.home.messages.count_inbox(),
         tokens=tokens + sum(agent["tokens"] for agent in agents),
         cost=micro_usd / 1_000_000 + sum(agent["cost"] for agent in agents),
-        budgets=tuple(budget.to_json() for budget in list_cluster_budgets(peer)),
     )
 
 
@@ -422,10 +418,6 @@ def _open_other_peers(peer: LocalPeer) -> Iterator[LocalPeer]:
 def _is_unknown_submission(peer: LocalPeer, task: Task) -> bool:
     """Return whether another peer in this home has submitted a task that is unknown to this one."""
     return task.is_own and not peer.home[TaskStore].exists(task.id)
-
-
-def _describe_budget(budget: Row) -> str:
-    return f"The cluster has spent {ClusterBudget(**budget).describe_use()}."
 
 
 def _list_task_rows(peer: LocalPeer, since_ms: int) -> Iterator[Row]:

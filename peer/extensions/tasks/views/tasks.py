@@ -18,7 +18,6 @@ from peer.extensions.tasks.lifecycle.merge_records import (
     is_stranded,
 )
 from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
-from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.lifecycle.states import ACTIVE_STATES
 from peer.extensions.tasks.policy.provenance import may_show_task
 from peer.extensions.tasks.progress.assess import assess_progress, assess_tasks
@@ -45,7 +44,6 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.lock import is_held
 from peer.kernel.base.text import Row, format_timestamp
 from peer.kernel.base.validation import format_label, parse_label
-from peer.kernel.delivery.cluster_budgets import find_exhausted_reason
 from peer.trust.governance.squads import describe_squad
 from soma_protocol import wire
 from soma_protocol.errors import HumanNeededError
@@ -213,9 +211,6 @@ def get_displayed_state(peer: LocalPeer, task: Task) -> tuple[str, str]:
     causes = (task.reason, task.not_before_ms, task.open_dependencies, task.awaiting_approval)
     if task.state == "waiting" and not any(causes) and task.code.needs_baseline:
         return "waiting", "waits for the initial check"
-    needs_budget = task.state == "open" and uses_agent(peer, task.method)
-    if needs_budget and (reason := find_exhausted_reason(peer)):
-        return "waiting", reason
     return task.state, task.reason
 
 

@@ -75,7 +75,6 @@ ReasonCode = Literal[
     "engine_missing",  # No eligible peer offers the task's engine.
     "machine_fault",  # The worker handed the attempt back because its machine cannot work.
     "limit_exceeded",  # The attempt was stopped at a limit of its machine, and is not retried.
-    "cluster_budget",  # A budget of the whole cluster is used up.
     "daily_budget",  # A daily budget is spent or reserved.
     "start_unconfirmed",  # The worker has yet to report whether it needs an approval.
     "result_sent",  # The local attempt's result or question was sent to the coordinator.

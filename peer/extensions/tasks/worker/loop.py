@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from peer.extensions.sessions.runtime.exchange import fetch_spending, publish_presence
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.dispatch import assign, assignee
 from peer.extensions.tasks.dispatch.launcher import (
@@ -52,8 +51,6 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.sleep import SleepInhibitor
 from peer.trust.approvals.kinds import withdraw_obsolete_requests
-from peer.trust.governance.authorization import get_authorization
-from soma_registry.batch import get_batching
 
 TaskRunner = Callable[[LocalPeer, Task], AttemptOutcome]
 _CHECK_INTERVAL_MS = 1_000
@@ -164,8 +161,6 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner) -> int:
         task = _claim_task(peer, slot)
         if task is None:
             return count
-        if uses_agent(peer, task.method):
-            fetch_spending(peer)
         if not permissions.authorize_start(peer, task):
             assign.sync_tasks(peer, [task], in_background=True)
             continue
@@ -175,9 +170,6 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner) -> int:
         assignee.report_start(peer, task)
         outcome = runner(peer, task)
         repeat_after_faults(peer, task, partial(commit_outcome, peer, task, outcome))
-        is_pushed_with_result = task.options.is_remote and get_batching(peer.share).is_rate_limited
-        if get_authorization(peer).policy.list_cluster_budgets() and not is_pushed_with_result:
-            publish_presence(peer)
         assign.sync_tasks(peer, [task], in_background=True)
         if task.leaves_lesson:
             lessons.publish_lessons_now(peer)

@@ -18,7 +18,6 @@ from peer.trust.approvals.decisions import decide, find_approval
 from peer.trust.approvals.kinds import load_kind
 from peer.trust.approvals.store import Approval
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.escalations import format_digest_lines
 from peer.trust.stewards.decisions import sign_decision
 from soma_protocol.errors import HumanNeededError, UsageError
 
@@ -77,7 +76,7 @@ def command(
 
 
 def list_requests(invocation: Invocation, peer: LocalPeer, *, include_all: bool) -> None:
-    """Print the open and invalid requests or all, and the next summary for stewards."""
+    """Print the open and invalid requests, or all."""
     states = ("open", "invalid")
     approvals = [each for each in describe_approvals(peer) if include_all or each.state in states]
 
@@ -89,8 +88,6 @@ def list_requests(invocation: Invocation, peer: LocalPeer, *, include_all: bool)
             yield from format_approval(approval, is_preview=approval.decider == "steward")
             if approval.state == "open":
                 yield f"    {suggest_decision(approval)}"
-        for line in format_digest_lines(peer):
-            yield f"in the next summary sent to stewards: {output.sanitize_line(line)}"
 
     output.print_result(invocation, approvals, format_lines)
 

@@ -131,7 +131,7 @@ def _format_names_to_review(names: list[str]) -> Iterator[str]:
 def _format_orphaned_squads(squads: list[str]) -> Iterator[str]:
     for squad in squads:
         yield f"the squad {squad} has lost its coordinator"
-        yield f"  name another with `peer squad coordinator {squad} NAME`"
+        yield f"  name another with `peer squad add {squad} NAME --coordinator`"
 
 
 def _cancel_ticket(signing: SigningSession, subject: str) -> Result[Row] | None:

@@ -23,17 +23,17 @@ EntryId = Annotated[int, Param(metavar="N", bounds=(1, 2**63 - 1))]
     examples=["peer message quarantine list", "peer message quarantine list 3"],
 )
 def list_entries(peer: PeerHandle, entry: EntryId | None = None) -> Result[list[Row]]:
-    """List the quarantined entries with suggested fixes.
+    """List the quarantined entries.
 
     Each entry names the rule of SPEC.md that was violated, and the claimed author. With N, only
     that entry is listed, with its stored content.
     """
     if entry is None:
-        rows = [_entry_to_json(each, peer.address) for each in peer.home.quarantine.list_all()]
+        rows = [_entry_to_json(each) for each in peer.home.quarantine.list_all()]
         return Result(rows, _format_entries(rows))
     stored = quarantine.get_entry(peer.home, entry)
     text = stored.data.decode("utf-8", "backslashreplace")
-    row = _entry_to_json(stored, peer.address) | {"content": text}
+    row = _entry_to_json(stored) | {"content": text}
     return Result([row], [*_format_entry(row), *_format_content(text)])
 
 
@@ -54,7 +54,7 @@ def retry_entry(peer: PeerHandle, entry: EntryId) -> Result[Row]:
     )
 
 
-def _entry_to_json(entry: QuarantineEntry, local_address: str) -> Row:
+def _entry_to_json(entry: QuarantineEntry) -> Row:
     return {
         "id": entry.row_id,
         "file": entry.file,
@@ -65,9 +65,6 @@ def _entry_to_json(entry: QuarantineEntry, local_address: str) -> Row:
         "size": entry.size,
         "occurrences": entry.occurrences,
         "item": entry.item,
-        "claimed_author": quarantine.get_claimed_author(entry),
-        "content_summary": quarantine.describe_content(entry),
-        "remedy": quarantine.suggest_remedy(entry, local_address),
     }
 
 
@@ -75,22 +72,21 @@ def _format_entries(rows: list[Row]) -> Iterator[str]:
     for row in rows:
         yield from _format_entry(row)
     if rows:
-        yield output.dim("peer message quarantine list N · retry N")
+        yield "These have no effect, and their authors rewrite damaged files by themselves."
+        yield output.dim("after an upgrade or an admission: peer message quarantine retry N")
     else:
         yield "Nothing in quarantine"
 
 
 def _format_entry(row: Row) -> Iterator[str]:
-    """Yield one entry's file, violated rule, origin and remedy."""
+    """Yield one entry's file, violated rule and origin."""
     repeats = f", {row['occurrences']} times" if row["occurrences"] > 1 else ""
     yield f"{output.bold(str(row['id']))}  {output.sanitize_line(row['file'])}"
     yield f"   {row['rule']}: {output.sanitize_line(row['reason'])}"
-    author = output.sanitize_line(row["claimed_author"])
+    author = output.sanitize_line(row["author"] or "an unknown author")
     yield output.dim(
         f"   {row['size']} bytes, allegedly from {author}, {format_minute(row['at'])} UTC{repeats}"
     )
-    yield f"   {output.sanitize_line(row['content_summary'])}"
-    yield f"   → {output.sanitize_line(row['remedy'])}"
 
 
 def _format_content(text: str) -> Iterator[str]:

@@ -44,8 +44,6 @@ def reply(
     id: Id,
     text: Text,
     *,
-    only: bool = False,
-    squad: bool = False,
     fyi: Annotated[bool, Param(is_hidden=True)] = False,
 ) -> Result[Sent]:
     """Reply to a message, and mark it as read.
@@ -53,8 +51,6 @@ def reply(
     If the sender forwarded another peer's question, the reply goes to both, unless you give --only.
 
     Args:
-        only: Reply only to the sender of a forwarded question.
-        squad: Reply also to the squad that got the message.
         fyi: Start no turn of an agent, unless this answers its question.
 
     Raises:
@@ -63,7 +59,7 @@ def reply(
             not a question.
     """
     priority = FYI_PRIORITY if fyi else 2
-    sent = send_reply(peer, id, text, sender_only=only, to_squad=squad, priority=priority)
+    sent = send_reply(peer, id, text, priority=priority)
     return report_sent(sent, explain=lambda: [] if fyi else explain_sent(peer, sent, is_reply=True))
 
 

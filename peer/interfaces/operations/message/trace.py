@@ -13,6 +13,7 @@ from peer.interfaces.parameters import Id
 from peer.kernel.base.text import format_count, format_minute, truncate
 from peer.kernel.mail.message import Message
 from peer.trust.policy import is_hidden_from_caller
+from soma_protocol.errors import ShareError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
@@ -36,8 +37,7 @@ def trace(peer: PeerHandle, id: Id | None = None) -> Result[Trace | list[Message
     """Show a message's delivery history, or list the pending ones.
 
     If an agent session received the message, the history says whether the session was woken, or why
-    not, and whether the message was read. If the recipient is in this home too, its side is shown
-    as well.
+    not, and whether the message was read.
 
     Without ID, list the messages that their recipients have not confirmed, oldest first, with
     reasons. A "queued" message is still in this home, a "delivered" one is in the shared folder, a
@@ -46,38 +46,43 @@ def trace(peer: PeerHandle, id: Id | None = None) -> Result[Trace | list[Message
     if id is None:
         messages = reading.list_outbox(peer)
         return Result(messages, _format_outbox(messages, peer.name))
-    history = trace_message(peer, id, check_share=True)
-    return Result(history, _format_trace(history))
+    warnings = []
+    try:
+        history = trace_message(peer, id, check_share=True)
+    except ShareError as error:
+        history = trace_message(peer, id)
+        warnings.append(f"this history is as of the last sync: {error}")
+    return Result(history, _format_trace(history), warnings)
 
 
 def trace_message(peer: PeerHandle, id: str, *, check_share: bool = False) -> Trace:
-    """Return an item's delivery state and history, as known to the identities in this home.
+    """Return an item's delivery state and history, as known to this peer.
 
     Args:
         peer: The sender or the recipient.
         id: The item's id or a prefix of it.
-        check_share: Also inspect the shared folder, and add the result to `details`. A sent
-            message then also has the latest events in its recipient's sessions.
+        check_share: Also read the latest events in the recipient's sessions from its receipt.
 
     Raises:
         NotFoundError: The id is unknown.
+        ShareError: `check_share` is set, and the shared folder cannot be read.
     """
-    from peer.kernel.mail.trace import build_full_trace, explain_trace
+    from peer.kernel.mail.trace import build_trace, explain_trace, fetch_reported_events
 
     message = peer.home.messages.get(id, cancelled=True)
-    history = build_full_trace(
+    reported = fetch_reported_events(peer.local, message) if check_share else []
+    history = build_trace(
         peer.home,
         peer.identity,
-        peer.folder,
         message,
-        check_folder=check_share,
-        is_hidden=lambda author: is_hidden_from_caller(peer.local, author),
+        reported,
+        lambda author: is_hidden_from_caller(peer.local, author),
     )
     if not check_share or message.author != peer.address or message.auto:
         return history
     sent = reading.open_mailbox(peer).to_message(message)
     to_session = sent.details.get("to_session", "")
-    if (sent.re and not to_session) or (history.share and history.share.error):
+    if sent.re and not to_session:
         return history  # A reply to a person is not meant to wake anybody.
     return replace(history, not_woken=explain_trace(peer.local, history, to_session))
 
@@ -96,10 +101,9 @@ def _format_recipient_messages(messages: list[Message]) -> Iterator[str]:
     """Yield one recipient's messages, showing each cause of delay once per run of messages."""
     last_cause = None
     for message in messages:
-        if (cause := (message.details["explanation"], message.details["next_step"])) != last_cause:
+        if (cause := message.details["explanation"]) != last_cause:
             last_cause = cause
-            yield f"  {output.sanitize_line(cause[0])}"
-            yield output.dim(f"    → {output.sanitize_line(cause[1])}")
+            yield f"  {output.sanitize_line(cause)}"
         text = truncate(output.sanitize_line(message.text[:200]), PREVIEW_CHARS)
         short_id = message.id[: output.ID_CHARS]
         state = "en route" if message.state == "delivered" and "@" in message.to else message.state
@@ -107,7 +111,7 @@ def _format_recipient_messages(messages: list[Message]) -> Iterator[str]:
 
 
 def _format_trace(trace: Trace) -> Iterator[str]:
-    """Yield the route, each side's events and the state of the shared folder."""
+    """Yield the route, the events, and any reason why no agent was woken."""
     route = " → ".join(map(output.sanitize_line, trace.route or (trace.sender, trace.to)))
     state = _EVENT_LABELS.get(trace.state, trace.state)
     yield f"{trace.id}  {route}  {output.bold(state)}"
@@ -117,19 +121,6 @@ def _format_trace(trace: Trace) -> Iterator[str]:
     if trace.wake_problem:
         problem = output.sanitize_line(trace.wake_problem)
         yield f"The session cannot be woken while it is idle: {problem}"
-    for side in trace.other_peers:
-        yield f"{output.bold(side.peer)} reports" + ("" if side.events else ": not received yet")
-        yield from _format_events(side.events)
-    if trace.share is None:
-        return
-    if trace.share.error:
-        error = output.sanitize_line(trace.share.error)
-        yield output.dim(f"Cannot read the shared folder: {error}")
-    elif trace.share.facts:
-        yield output.bold("shared folder") + " now"
-        yield from (
-            f"  {fact.what:<13} {output.sanitize_line(fact.text)}" for fact in trace.share.facts
-        )
 
 
 def _format_events(events: tuple[Event, ...]) -> Iterator[str]:

@@ -45,7 +45,6 @@ def spending(
         The total `tokens`, `cost` in US dollars, `runs`, and `unpriced_runs`, which reported no
         cost. `groups` lists the same figures for each group, whose name is untrusted text.
         `members` lists them for each peer, with the `state` and `age_s` of its report.
-        `budgets` has the state of each budget of the whole cluster.
     """
     period_ms = parse_duration_ms(since, "--since")
     try:

@@ -1,4 +1,4 @@
-"""Expire outgoing messages that have their own time to live.
+"""Expire outgoing messages early, because their attachments are lost.
 
 Deadlines are measured in the home's age (`LocalPeer.age_ms`), so a wrong wall clock never expires a
 message. Messages with the default time to live are handled by `peer.kernel.storage.mail.retention`,
@@ -19,20 +19,6 @@ class ExpiryStore(Store):
 
     Uses the `due_ms` columns of `item` and `outgoing_page`. Writes require a transaction.
     """
-
-    def set_page_deadline(self, page_id: int, row_ids: list[int], due_ms: int) -> None:
-        """Set a page's deadline, and give it to those of its items that have none.
-
-        Args:
-            page_id: The page's row id.
-            row_ids: The row ids of its items.
-            due_ms: The home's age at which the last of its items expires.
-        """
-        self._db.write("UPDATE outgoing_page SET due_ms = ? WHERE row_id = ?", due_ms, page_id)
-        self._db.write_many(
-            "UPDATE item SET due_ms = ? WHERE row_id = ? AND due_ms IS NULL",
-            [(due_ms, row_id) for row_id in row_ids],
-        )
 
     def get_next_deadline_ms(self) -> int | None:
         """Return the home's age at which the next message expires, or None."""

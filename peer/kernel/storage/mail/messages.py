@@ -112,7 +112,7 @@ _FORWARDED_COLUMNS = (
 # The kinds of `soma_protocol.messages` except `relay`. No other kind is shown as mail (ITEM-4).
 MAIL_KINDS_SQL = (
     "'note', 'question', 'research', 'answer', 'insight', 'announcement', 'alert', 'endorsement',"
-    " 'dispute', 'retraction', 'erasure', 'escalation', 'request', 'digest'"
+    " 'dispute', 'retraction', 'erasure', 'escalation', 'request'"
 )
 # The inbox holds direct messages and manual broadcasts. Escalations appear only in a steward's
 # mailbox, and only the latest per topic. Shared knowledge is shown by `peer knowledge search`.
@@ -120,7 +120,7 @@ IN_INBOX_SQL = (
     "item.is_local = 0 AND (item.audience <> 'all'"
     " OR (item.auto = 0 AND item.kind IN ('note', 'question', 'alert')))"
     f" AND item.kind IN ({MAIL_KINDS_SQL})"
-    " AND (item.kind NOT IN ('escalation', 'request', 'digest')"
+    " AND (item.kind NOT IN ('escalation', 'request')"
     " OR item.id IN (SELECT item FROM received_escalation))"
 )
 _PUBLISHED = (

@@ -24,11 +24,10 @@ if TYPE_CHECKING:
 
 
 class WaitingItem(NamedTuple):
-    """An outgoing item not yet put in a page. `due_ms` is the home's age at which it expires."""
+    """An outgoing item not yet put in a page."""
 
     row_id: int
     data: bytes
-    due_ms: int | None
 
 
 class OutgoingStream(NamedTuple):
@@ -95,7 +94,6 @@ class SentStore(Store):
         audience: str,
         now_ms: int,
         page: SentPage | None = None,
-        due_ms: int | None = None,
         state: str = "waiting",
     ) -> None:
         """Store new outgoing items.
@@ -105,7 +103,6 @@ class SentStore(Store):
             audience: The recipient's full address, or `all`.
             now_ms: The wall-clock time.
             page: The page that contains them, or None if they have none yet.
-            due_ms: The home's age at which they expire, or None for the default.
             state: The state of items without a page: `waiting`, or `held` if they need approval.
         """
         if not items:
@@ -114,8 +111,8 @@ class SentStore(Store):
         first_row_id = self._db.read_int(f"SELECT {NEXT_ITEM_ID_SQL}")
         self._db.write_many(
             "INSERT INTO item (row_id, id, is_local, author, audience, kind, thread, auto, depth,"
-            " understood, data, epoch, seq, state, position, stored_at, priority, due_ms)"
-            " VALUES (?, ?, 1, ?, ?, ?, ?, ?, ?, 1, ?, ?, ?, ?, ?, ?, ?, ?)",
+            " understood, data, epoch, seq, state, position, stored_at, priority)"
+            " VALUES (?, ?, 1, ?, ?, ?, ?, ?, ?, 1, ?, ?, ?, ?, ?, ?, ?)",
             [
                 (
                     first_row_id + position,
@@ -131,7 +128,6 @@ class SentStore(Store):
                     position,
                     now_ms,
                     item.head.priority,
-                    due_ms,
                 )
                 for position, item in enumerate(items)
             ],
@@ -214,7 +210,7 @@ class SentStore(Store):
     def list_waiting(self, audience: str, max_items: int) -> list[WaitingItem]:
         """Return the oldest items for a recipient (or `all`) that are not in a page yet."""
         rows = self._db.read(
-            "SELECT row_id, data, due_ms FROM item WHERE audience = ? AND state = 'waiting'"
+            "SELECT row_id, data FROM item WHERE audience = ? AND state = 'waiting'"
             " ORDER BY row_id LIMIT ?",
             audience,
             max_items,

@@ -22,7 +22,6 @@ RESULT = {
     "total_cost_usd": 1.5,
     "usage": {"input_tokens": 1_000},
 }
-BUDGET = '[[budgets]]\nresource = "cluster-money"\namount = {}_000_000\nper = "{}"\n'
 
 
 def install_engine(cli: PeerCli) -> None:
@@ -67,12 +66,6 @@ def show_task(cli: PeerCli, task_id: str) -> Any:
     return cli("task", "show", task_id, "--json").json
 
 
-def sign_budget(kay: PeerCli, dollars: int, per: str = "1d", code: int = 0) -> None:
-    draft = kay.base / "charter.toml"
-    draft.write_text(BUDGET.format(dollars, per))
-    kay("charter", "sign", str(draft), code=code)
-
-
 @pytest.mark.extensions("code")
 def test_steward_sees_the_local_and_remote_tasks_of_other_homes(
     team: tuple[PeerCli, PeerCli, PeerCli], tmp_path: Path
@@ -103,32 +96,6 @@ def test_steward_sees_the_local_and_remote_tasks_of_other_homes(
     assert all(
         len(line) <= 80 for line in kay("status", "spend", "--by", "peer").stdout.splitlines()
     )
-
-
-def test_budget_holds_another_members_task_until_the_steward_raises_it(
-    team: tuple[PeerCli, PeerCli, PeerCli],
-) -> None:
-    """SPEND-5."""
-    kay, core, scout = team
-    sign_budget(kay, 1, "90d", code=2)
-    sign_budget(kay, 1)
-    scout("do", "--wait", "port it")
-    scout("tick")
-    core("tick")
-    task_id = core("do", "write the guide").stdout.strip()
-    wait_until(lambda: show_task(core, task_id)["starts_at"])
-    assert (show_task(core, task_id)["state"], show_task(core, task_id)["cost"]) == ("waiting", 0)
-    kay("tick")
-    for command in ("show", "report"):
-        shown = kay("status", command, "--json").json
-        assert [(row["spent"], row["exhausted"]) for row in shown["budgets"]] == [(1.5, True)]
-        assert sum(item["kind"] == "cluster_budget" for item in shown["action_items"]) == 1
-        assert "$1.50" in kay("status", command).stdout
-    sign_budget(kay, 10)
-    core("tick")
-    wait_until(lambda: show_task(core, task_id)["state"] == "done")
-    kay("tick")
-    assert not kay("status", "--json").json["action_items"]
 
 
 def test_peers_of_one_home_are_counted_once(tmp_path: Path) -> None:

@@ -83,8 +83,6 @@ def test_insight_that_needs_approval_is_published_only_after_a_steward_approves(
     assert [row["state"] for row in core("steward", "approvals", "--json").json] == ["open"]
     assert core("knowledge", "feed", "--json").json == []
     assert core("status", "--json").json["awaiting_approval"] == 1
-    core("message", "alert", "a disk")
-    assert "1 × publish alert" in core("steward", "approvals").stdout
     kay("tick")
     listing = kay("steward", "approvals")
     assert "\x1b" not in listing.stdout

@@ -96,23 +96,16 @@ def test_home_without_steward_key_lists_goals_but_cannot_sign(peer: PeerCli) -> 
     assert "`peer steward create" in peer("charter", "goal", "add", "b", "B.", code=3).stderr
     peer("charter", "goal", "retire", "a", code=3)
     file = write_draft(peer, RULE, "--as", "core")
-    assert peer("charter", "diff", str(file), "--as", "core", "--json").json["changed"] is True
     peer("charter", "sign", str(file), code=3)
     peer("charter", "show", "--as", "core", "--scope", "A B", code=2)
     peer("charter", "show", "--as", "core", "--scope", "eu", code=3)
 
 
-def test_edited_charter_draft_can_be_compared_and_signed(peer: PeerCli) -> None:
+def test_edited_charter_draft_can_be_signed(peer: PeerCli) -> None:
     file = write_draft(peer, RULE)
-    diff = peer("charter", "diff", str(file), "--json").json
-    assert (diff["scope"], diff["version"]) == ("*", 2)
-    assert (diff["changed"], diff["stale"]) == (True, False)
-    assert "new: rule 1: publish insight: needs approval" in diff["lines"]
-    output = peer("charter", "diff", str(file)).stdout
-    assert all(line in output for line in diff["lines"])
     signed = peer("charter", "sign", str(file), "--json")
     assert signed.json == {"scope": "*", "version": 2, "changed": True}
-    assert "publish insight: needs approval" in signed.stderr, "GOAL-3: shown before signing"
+    assert "publish insight: approve" in signed.stderr, "GOAL-3: shown before signing"
     again = peer("charter", "sign", str(file), "--json")
     assert (again.json["changed"], again.stderr) == (False, "")
     assert "rule 1" in peer("charter", "show").stdout
@@ -125,7 +118,7 @@ def test_edited_charter_draft_can_be_compared_and_signed(peer: PeerCli) -> None:
         file.read_text().replace('"approve"', '"allowed"').replace("replaces = 1", "replaces = 2")
     )
     file.write_text(milder)
-    assert "WARNING: publish insight: allowed from now on; before: needs approval" in (
+    assert "removed: rule 1: publish insight: approve" in (
         peer("charter", "sign", str(file)).stderr
     )
 
@@ -133,8 +126,6 @@ def test_edited_charter_draft_can_be_compared_and_signed(peer: PeerCli) -> None:
 def test_charter_draft_based_on_an_outdated_version_cannot_be_signed(peer: PeerCli) -> None:
     file = write_draft(peer, RULE)
     peer("charter", "goal", "add", "a", "A.")
-    assert peer("charter", "diff", str(file), "--json").json["stale"] is True
-    assert "not based on the latest charter" in peer("charter", "diff", str(file)).stdout
     stderr = peer("charter", "sign", str(file), code=2).stderr
     assert "version 1" in stderr
     assert "version 2" in stderr
@@ -162,22 +153,21 @@ def test_invalid_charter_draft_is_rejected_naming_the_file(peer: PeerCli) -> Non
     file = peer.base / "x.toml"
     for text in ("goals = ", '[[policy]]\neffect = "send"\nverdict = "aprove"\n', "a = 1"):
         file.write_text(text)
-        for command in ("diff", "sign"):
-            assert "x.toml: " in peer("charter", command, str(file), code=2).stderr
+        assert "x.toml: " in peer("charter", "sign", str(file), code=2).stderr
     file.write_bytes(b"caf\xe9")
-    assert "UTF-8" in peer("charter", "diff", str(file), code=2).stderr
-    peer("charter", "diff", "missing.toml", code=2)
+    assert "UTF-8" in peer("charter", "sign", str(file), code=2).stderr
+    peer("charter", "sign", "missing.toml", code=2)
     peer("charter", "sign", code=2)
     peer("charter", "show", "--toml", "--json", code=2)
     file.write_bytes(b"\xef\xbb\xbf" + b'values = ["Honesty."]\r\n')
-    assert peer("charter", "diff", str(file), "--json").json["changed"] is True
+    assert peer("charter", "sign", str(file), "--json").json["changed"] is True
 
 
 def test_control_characters_in_charter_are_escaped(peer: PeerCli) -> None:
     file = peer.base / "x.toml"
     file.write_text('[[goals]]\nid = "a"\ntext = "\\u001b[2J\\u202enot"\n')
     printed = peer("charter", "sign", str(file)).stderr + peer("charter", "show").stdout
-    printed += peer("charter", "show", "--toml").stdout + peer("charter", "diff", str(file)).stdout
+    printed += peer("charter", "show", "--toml").stdout
     printed += peer("charter", "show").stdout + peer("network", "show").stdout
     assert "\x1b" not in printed
     assert "\u202e" not in printed
@@ -186,9 +176,9 @@ def test_control_characters_in_charter_are_escaped(peer: PeerCli) -> None:
 
 def test_signing_commands_preview_document_on_stderr(peer: PeerCli) -> None:
     """GOAL-3."""
-    assert "halts core@lab until it is resumed: x" in (peer("halt", "core", "--reason", "x").stderr)
+    assert "halts core@lab: x" in (peer("halt", "core", "--reason", "x").stderr)
     result = peer("resume", "--json")
-    assert "lifts the halt of core@lab: x" in result.stderr
+    assert "lifts the order" in result.stderr
     assert result.json["lifted"] == 1
     peer("join", str(peer.share), "--name", "new")
     admitted = peer("member", "admit", "new", "--json")

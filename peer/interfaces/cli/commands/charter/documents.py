@@ -1,4 +1,4 @@
-"""`peer charter`: show and compare charters, also in a home that cannot sign."""
+"""`peer charter show`: show a charter, also in a home that cannot sign."""
 
 from __future__ import annotations
 
@@ -14,11 +14,9 @@ from peer.interfaces.cli.signing import (
     scope_option,
 )
 from peer.interfaces.formatting import output
-from peer.interfaces.operations.charter import read_draft
-from peer.interfaces.parameters import parse_path
 from peer.trust.stewards.charter_toml import render_charter
-from peer.trust.stewards.charters import compare_charters, make_empty_charter
-from peer.trust.stewards.describe import WarningLine, describe_document
+from peer.trust.stewards.charters import make_empty_charter
+from peer.trust.stewards.describe import describe_document
 from soma_protocol import wire
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import Charter
@@ -59,27 +57,6 @@ def show_charter(invocation: Invocation, toml: bool, scope: str | None) -> None:
     output.print_result(invocation, value, lambda: _format_charter(charter, other_scopes))
 
 
-@group.command(
-    "diff",
-    callers=["agent"],
-    examples=["peer charter diff charter.toml", "peer charter diff lab.toml --json"],
-)
-@click.argument("file", type=parse_path)
-@scope_option
-def diff_charter(invocation: Invocation, file: str, scope: str | None) -> None:
-    """Show what signing FILE would change, without signing it.
-
-    Lines that start with WARNING mark changes that give agents more permissions.
-    """
-    draft = read_draft(file, scope)
-    charters, resolved_scope = load_charters(invocation, scope or draft.scope)
-    current = next((charter for charter in charters if charter.scope == resolved_scope), None)
-    comparison = compare_charters(
-        draft, current, invocation.find_reader_identity().network, resolved_scope
-    )
-    output.print_result(invocation, comparison, lambda: _format_diff(comparison))
-
-
 def _charter_to_json(charter: Charter, other_scopes: list[str]) -> Json:
 
     fields = wire.dump(charter)
@@ -98,15 +75,4 @@ def _format_charter(charter: Charter, other_scopes: list[str]) -> Iterator[str]:
         yield output.dim(
             f"other charters exist for {', '.join(other_scopes)}: peer charter show --scope "
             f"{other_scopes[0]}"
-        )
-
-
-def _format_diff(comparison: Json) -> Iterator[str]:
-    """Yield the changes of a draft, with warnings in red."""
-    for text in comparison["lines"]:
-        line = output.sanitize_line(text)
-        yield output.style_error(line) if isinstance(text, WarningLine) else line
-    if comparison["stale"]:
-        yield output.style_error(
-            "the draft is not based on the latest charter; redo it from `peer charter show --toml`"
         )

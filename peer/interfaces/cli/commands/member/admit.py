@@ -19,7 +19,6 @@ from peer.kernel.platform.terminal import is_terminal
 from peer.kernel.storage.paths import get_identity_dir
 from peer.trust.stewards.admission import admit_peer
 from peer.trust.stewards.describe import format_key_fingerprint
-from peer.trust.stewards.squads import add_own_machine, load_draft_roster
 from soma_protocol.errors import UsageError
 
 
@@ -46,7 +45,6 @@ from soma_protocol.errors import UsageError
 @click.option(
     "--steward", is_flag=True, help="Admit the peer that receives the messages of steward NAME"
 )
-@click.option("--mine", is_flag=True, help="NAME is your own machine: trust it and give it tasks")
 @passphrase_option
 def command(
     invocation: Invocation,
@@ -57,7 +55,6 @@ def command(
     compromised: bool,
     reuse: bool,
     steward: bool,
-    mine: bool,
     passphrase_file: str | None,
 ) -> None:
     """Admit the peer NAME as a member. `peer network show` lists those that have asked.
@@ -99,13 +96,10 @@ def command(
     }
     outcome = "is now a member" if changed else "is already a member"
     lines = [f"{output.bold(name)} {outcome}  {key_fingerprint}"]
-    if member.host:  # It has the owner of its host, so --mine adds nothing.
+    if member.host:
         value["host"] = member.host
         lines.append(f"it is an agent of {member.host}, and starts at that machine's next sync")
-    elif mine:
-        _, is_new = signing.retry_on_conflict(lambda: add_own_machine(signing, name))
-        value |= {"changed": changed or is_new, "roster": load_draft_roster(signing).version}
-        lines.append("it is one of your machines: it runs your tasks and can wake your sessions")
+
     signer = signing.identity
     folder = get_identity_dir(invocation.home, "peers", f"{name}@{signer.cluster}", signer.network)
     # Suggest a tick only if the peer is in this home.

@@ -41,7 +41,7 @@ from peer.kernel.extension_points import list_hooks
 from peer.kernel.platform.shell import quote_argument
 from peer.knowledge.gossip.status import list_unused_bridges
 from peer.trust.governance.pinning import format_root_fingerprint
-from peer.trust.membership.join import create_cluster_with_mailbox, mark_share_removable
+from peer.trust.membership.join import create_cluster_with_mailbox
 from peer.trust.stewards.confirmations import ConfirmationStatus, describe_confirmations
 from peer.trust.stewards.create_network import CreatedNetwork, check_not_a_network
 from peer.trust.stewards.move_network import move_network
@@ -66,9 +66,6 @@ from soma_protocol.governance.documents import describe_halt
     metavar="FOLDER",
     help="Add a cluster to the network in FOLDER, sharing its stewards and charters",
 )
-@click.option(
-    "--removable", is_flag=True, help="DIR is on removable media; its absence is not an error"
-)
 @NO_ENCRYPTION_OPTION
 @new_passphrase_options
 def create_network(
@@ -78,7 +75,6 @@ def create_network(
     cluster: str,
     steward: str | None,
     parent: str | None,
-    removable: bool,
     no_encryption: bool,
     no_passphrase: bool,
     passphrase_file: str | None,
@@ -116,8 +112,6 @@ def create_network(
             passphrase_file=passphrase_file,
             encrypted=not no_encryption,
         )
-    if removable:
-        mark_share_removable(invocation.home, value["mailbox"], share)
     output.print_committed(invocation, value, lambda: _format_next_steps(value))
 
 

@@ -3,7 +3,7 @@
 Work within a squad does not need a steward's approval. If the squad has a coordinator, its work
 continues while the submitter's machine is off.
 
-A squad also has an address (`peer send squad:dev TEXT`) and its own insights
+A squad also has its own insights
 (`peer knowledge add --squad dev TEXT`). `peer network show` lists the squads.
 """
 
@@ -14,6 +14,6 @@ group = PackageGroup(
     __doc__,
     examples=[
         "peer squad add dev core scout",
-        "peer squad coordinator dev scout",
+        "peer squad add dev scout --coordinator",
     ],
 )
