@@ -27,7 +27,6 @@ ALLOWED_MODULES = {
         "tasks/replication/replica",
         "tasks/replication/standby",
         "tasks/replication/takeover",
-        "tasks/submission/eligibility",
         "tasks/tools/team_tools",
     },
     # These add parties that no roster lists, or label and word a decision of the policy.

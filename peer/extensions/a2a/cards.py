@@ -5,14 +5,10 @@ The public card needs no token, so it has only the name and the URL that the rea
 
 from __future__ import annotations
 
-from collections import Counter
-
 from peer.extensions.a2a.ledger import Kind
-from peer.interfaces.api.peer import Peer
 from peer.kernel.base.text import Row
 
 PROTOCOL_VERSION = "1.0"
-_MAX_TOPICS = 10
 _SKILLS: dict[Kind, tuple[str, str]] = {
     "message": ("Answer a message", "Puts the text into the inbox, and returns the reply."),
     "task": ("Do a task", "Has an agent do the work in a sandbox, and returns its result."),
@@ -43,20 +39,10 @@ def build_public_card(name: str, url: str, default_kind: Kind) -> Row:
         "supportedInterfaces": [
             {"url": url, "protocolBinding": "JSONRPC", "protocolVersion": PROTOCOL_VERSION}
         ],
-        "capabilities": {"streaming": False, "pushNotifications": False, "extendedAgentCard": True},
+        "capabilities": {"streaming": False, "pushNotifications": False},
         "defaultInputModes": ["text/plain"],
         "defaultOutputModes": ["text/plain", "application/octet-stream"],
         "securitySchemes": {"bearer": {"httpAuthSecurityScheme": {"scheme": "Bearer"}}},
         "securityRequirements": [{"schemes": {"bearer": {}}}],
         "skills": skills,
-    }
-
-
-def extend_card(peer: Peer, card: Row) -> Row:
-    """Return a card for a client with a token, tagged with the member's most published topics."""
-    published = peer.feed(card["name"], limit=200)
-    counts = Counter(topic for item in published for topic in item.details.get("topics", ()))
-    topics = [topic for topic, _ in counts.most_common(_MAX_TOPICS)]
-    return card | {
-        "skills": [skill | {"tags": topics or skill["tags"]} for skill in card["skills"]]
     }

@@ -310,8 +310,6 @@ class Gateway:
     ) -> Row:
         """Return a call's result. `pause` runs between the checks of a call that waits."""
         member = endpoint.member
-        if call.method == "GetExtendedAgentCard":
-            return await self._use_peer(partial(cards.extend_card, card=self._build_card(endpoint)))
         if call.method == "SendMessage":
             entry = await self._use_peer(partial(self._submit_request, endpoint, call))
             end_states = (*tasks.TERMINAL_STATES, *tasks.INTERRUPTED_STATES)
@@ -374,11 +372,11 @@ def _check_call(call: Call, version: str) -> bool:
         raise RpcError(ErrorCode.PUSH_NOT_SUPPORTED, "push notifications are not supported")
     if get_field(options, "historyLength", 0) < 0:
         raise RpcError(ErrorCode.INVALID_PARAMS, "`historyLength` must not be negative")
-    if call.method in ("SendStreamingMessage", "SubscribeToTask"):
-        raise RpcError(ErrorCode.UNSUPPORTED_OPERATION, "streaming is not supported")
+    if call.method in ("SendStreamingMessage", "SubscribeToTask", "GetExtendedAgentCard"):
+        raise RpcError(ErrorCode.UNSUPPORTED_OPERATION, f"{call.method} is not supported")
     if call.method == "SendMessage":
         return not get_field(options, "returnImmediately", default=False)
-    if call.method not in ("GetTask", "ListTasks", "CancelTask", "GetExtendedAgentCard"):
+    if call.method not in ("GetTask", "ListTasks", "CancelTask"):
         raise RpcError(ErrorCode.METHOD_NOT_FOUND, "unknown method; use those of A2A 1.0")
     return call.method == "CancelTask"
 

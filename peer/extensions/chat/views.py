@@ -69,6 +69,4 @@ def _explain_absence(peer: LocalPeer, coordinator: str, *, has_shared_targets: b
         if has_shared_targets or has_own_targets(peer):
             return f"\n{name} has none of your targets; check them with `peer config show`"
         return "\nadd a target with `peer config set notify.urls URL`"
-    if notifiers.is_steward(peer, peer.address) and notifiers.is_unowned(peer, coordinator):
-        return f"\nif {name} is your machine, run `peer config set notify.urls URL` there"
     return f"\n{name} is not one of your machines, so it does not get your targets"

@@ -39,15 +39,11 @@ class TaskServiceHooks(ServiceHooks):
         return "tasks" if is_due else ""
 
     def diagnose(self, home: str, identities: Identities) -> Findings:
-        from peer.extensions.tasks.views.progress import check_progress
-        from peer.extensions.tasks.views.skills import check_skills
         from peer.extensions.tasks.views.sleep import check_sleep_inhibitor
 
         yield from check_sleep_inhibitor(
             home, [entry for entry in identities if not find_host_folder(entry[0])]
         )
-        yield from check_progress(identities)
-        yield from check_skills(identities)
 
     def describe_trusted_member(self, *, is_coordinator: bool) -> Iterable[str]:
         yield "It can wake your sessions, run your tasks with their code, and give you tasks."

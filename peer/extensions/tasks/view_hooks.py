@@ -15,7 +15,7 @@ from peer.interfaces.views.hooks import (
     StatusPlace,
     ViewHooks,
 )
-from peer.interfaces.views.models import ActionItem, RankedEntry, Status
+from peer.interfaces.views.models import ActionItem, Status
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.sections import Entry, Section
 from peer.kernel.base.text import Row, one_line
@@ -93,7 +93,7 @@ class TaskViewHooks(ViewHooks):
                 "tasks": {},
                 "may_sleep": False,
                 "start_summary": None,
-                "recent_tasks": {**counts, "tokens": 0, "cost": 0.0, "by_assignee": {}},
+                "recent_tasks": {**counts, "tokens": 0, "cost": 0.0},
             }
         from peer.extensions.tasks.progress.start import assess_start
         from peer.extensions.tasks.views.task_items import summarize_last_day
@@ -129,14 +129,6 @@ class TaskViewHooks(ViewHooks):
             title = one_line(task.text or task.method, _MAX_TITLE_CHARS)
             entries.append(Entry(f"{task.id[:8]} {state}", quote_untrusted(title)))
         return [Section("Your tasks, as of the last sync:", entries, 0, "peer task list --all")]
-
-    def list_activity(
-        self, peer: LocalPeer, since_ms: int, *, omit_current: bool
-    ) -> Iterable[RankedEntry]:
-        """Return the finished tasks."""
-        from peer.extensions.tasks.views.activity import summarize_finished_tasks
-
-        return () if omit_current else summarize_finished_tasks(peer, since_ms)
 
     def list_delegated_usage(self, peer: LocalPeer, since_ms: int) -> Iterable[tuple[str, Usage]]:
         """Return the usage of the user's tasks on other peers."""

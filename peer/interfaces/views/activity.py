@@ -11,13 +11,9 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator
 from typing import TypeVar
 
-from peer.interfaces.views.hooks import (
-    ViewHooks,
-)
 from peer.interfaces.views.models import ActivityEntry, RankedEntry
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_timestamp, one_line
-from peer.kernel.extension_points import list_hooks
 from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.mail.message import Message
 from peer.kernel.storage.problems import Problem
@@ -56,8 +52,6 @@ def summarize_activity(
         *_summarize_problems(peer, problems),
         *_summarize_halts(peer, since_ms),
     ]
-    for hooks in list_hooks(ViewHooks):
-        ranked += hooks.list_activity(peer, since_ms, omit_current=omit_current)
     ranked += _summarize_publications(peer, since_ms)
     ranked.sort(key=lambda row: (-row[0], -row[1]))
     return [entry for _, _, entry in sorted(ranked[:MAX_ENTRIES], key=lambda row: row[1])]

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 from peer.kernel.extension_points import list_hooks
 
 if TYPE_CHECKING:
-    from peer.interfaces.views.models import ActionItem, RankedEntry, Status
+    from peer.interfaces.views.models import ActionItem, Status
     from peer.kernel.base.local_peer import LocalPeer
     from peer.kernel.base.sections import Section
     from peer.kernel.base.text import Row
@@ -73,12 +73,6 @@ class ViewHooks:
 
     def list_briefing_sections(self, peer: LocalPeer) -> Iterable[Section]:
         """Return its sections of a session's briefing, with other peers' words quoted."""
-        return ()
-
-    def list_activity(
-        self, peer: LocalPeer, since_ms: int, *, omit_current: bool
-    ) -> Iterable[RankedEntry]:
-        """Return its events since a Unix time; see `summarize_activity`."""
         return ()
 
     def list_delegated_usage(self, peer: LocalPeer, since_ms: int) -> Iterable[tuple[str, Usage]]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 from peer.kernel.base.caller import get_agent_name, require_user
 from peer.kernel.base.local_peer import LocalPeer
@@ -95,7 +95,6 @@ def decide(
     *,
     approve: bool,
     reason: str = "",
-    parts: Sequence[str] = (),
 ) -> Approval:
     """Approve or deny a request as the user, and return it with its new state.
 
@@ -104,7 +103,6 @@ def decide(
         approval: The result of `find_approval`.
         approve: False denies it, which also revokes an approval of its subject.
         reason: The explanation of a denial.
-        parts: The parts of the subject to approve, if its kind has any. The default is all.
 
     Raises:
         HumanNeededError: The caller is an agent.
@@ -119,7 +117,7 @@ def decide(
         raise UsageError(approval.obstacle)
     decided = replace(approval, state="approved" if approve else "denied", reason=reason)
     kind = load_kind(peer, approval.kind)
-    kind.decide(decided, parts)
+    kind.decide(decided)
     kind.start_work()
     current = {(each.id, each.state): each for each in kind.list_requests()}
     return current.get((decided.id, decided.state), replace(decided, notes=tuple(kind.warnings)))

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from peer.kernel.base.caller import get_agent_name, require_user
@@ -32,10 +32,7 @@ class ApprovalKind:
 
     Attributes:
         warnings: The lines that `decide` has added, to be shown with the outcome.
-        has_parts: Whether the user can approve only some parts of a subject.
     """
-
-    has_parts = False
 
     def __init__(self, peer: LocalPeer) -> None:
         self.peer = peer
@@ -45,12 +42,11 @@ class ApprovalKind:
         """Return the result of `build_request` for the present content of each subject."""
         return ()
 
-    def decide(self, approval: Approval, parts: Sequence[str]) -> None:
+    def decide(self, approval: Approval) -> None:
         """Apply the user's decision, outside a transaction.
 
         Args:
             approval: The request, with the state `approved` or `denied` and the user's reason.
-            parts: The parts of the subject to which the user has limited an approval, if any.
         """
         store_decision(self.peer, approval)
 

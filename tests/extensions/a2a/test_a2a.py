@@ -257,9 +257,7 @@ def test_repeated_call_sends_no_duplicate_after_a_failure_or_restart(
         assert len(notes) + len(list_tasks(peer.local, everything=True)) == 2
 
 
-def test_public_card_needs_no_token_and_only_the_extended_card_has_topics(
-    cli: PeerCli, client: Client
-) -> None:
+def test_public_card_needs_no_token_and_reveals_only_a_name(cli: PeerCli, client: Client) -> None:
     """WEB-6."""
     with Peer.open(home=str(cli.home), name="core") as core:
         core.share("copper conducts", topics=["metal"])
@@ -268,7 +266,6 @@ def test_public_card_needs_no_token_and_only_the_extended_card_has_topics(
     assert response.json()["supportedInterfaces"][0]["url"] == f"http://{ADDRESS}/a2a/core"
     assert response.json()["securityRequirements"] == [{"schemes": {"bearer": {}}}]
     assert not any(word in response.text for word in ("metal", "@lab", "scout", "librarian"))
-    assert client.call("GetExtendedAgentCard")["skills"][0]["tags"] == ["metal"]
 
 
 def test_card_has_the_public_url_despite_forged_headers(cli: PeerCli) -> None:

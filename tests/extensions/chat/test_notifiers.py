@@ -33,9 +33,7 @@ PLAN = "".join(
 pytestmark = pytest.mark.integration
 
 
-@pytest.mark.parametrize(
-    ("configured", "awake"), [(("kay",), SERVERS), (("scout",), SERVERS), (ALL, ALL)]
-)
+@pytest.mark.parametrize(("configured", "awake"), [(("kay",), SERVERS), (ALL, ALL)])
 def test_finished_plan_is_sent_once(
     night: Night, tmp_path: Path, configured: tuple[str, ...], awake: tuple[str, ...]
 ) -> None:

@@ -48,7 +48,7 @@ def test_commands_draft_on_a_red_baseline_then_return_and_accept(shop: Repositor
     shown = cli("task", "show", task_id).stdout
     assert all(text in shown for text in ("Document the codes", "grep SAVE10", "sh test.sh"))
     web = WebClient(cli, "core").log_in()
-    assert f"/plans/{task_id}" in web.get(f"/tasks/{task_id}")
+    assert f"accept {task_id[:8]}" in web.get(f"/tasks/{task_id}")
     drafts.reject_draft(shop.peer, task_id, "Shorter.")
     cli("work")
     wait_until(lambda: homes.get_task(shop.peer, task_id).state == "review")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from pathlib import Path
 
@@ -10,9 +9,6 @@ import pytest
 
 from peer.extensions.code.merging.gate import list_findings
 from peer.extensions.code.web import changes, merging
-from peer.extensions.engines.base.transcript import append_transcript
-from peer.extensions.engines.programs.claude.engine import ClaudeEngine
-from peer.extensions.engines.programs.codex.engine import CodexEngine
 from peer.extensions.tasks.dispatch import launcher
 from peer.extensions.tasks.operations.task import list_tasks
 from peer.kernel.base.config.settings_editor import update_settings
@@ -60,7 +56,6 @@ def test_review_page_shows_the_change_and_returns_line_comments(
     assert_is_inert(page)
     text = ParsedPage(page).text
     assert all(part in text for part in ("price.txt", "wrong", "right", f"first\n{HOSTILE}"))
-    assert "Done." in page.partition('id="transcript"')[2].partition('id="output"')[0]
 
     comment = {re.findall(r'data-comment="([\w-]+)"', page)[-1]: "Name the currency."}
     path = f"/tasks/{task.id}/reject"
@@ -71,47 +66,10 @@ def test_review_page_shows_the_change_and_returns_line_comments(
     assert "\n| price.txt:1: right\nName the currency." in note.text
 
 
-def test_transcript_pairs_parallel_tool_calls_with_their_results(
-    shop: RepositoryPeer, web: WebClient
-) -> None:
-    task = shop.add_task()
-    calls = [{"type": "tool_use", "id": name, "name": name} for name in ("A", "B")]
-    results = [
-        {"type": "tool_result", "tool_use_id": "B", "content": [{"text": f"second {HOSTILE}"}]},
-        {"type": "tool_result", "tool_use_id": "A", "content": "first \ud800"},
-    ]
-    item = {"id": "C", "type": "command_execution", "command": "ls", "aggregated_output": "third"}
-    events = [
-        ClaudeEngine().parse_line(json.dumps({"type": kind, "message": {"content": blocks}}))
-        for kind, blocks in (("assistant", calls), ("user", results))
-    ] + [
-        CodexEngine().parse_line(json.dumps({"type": kind, "item": item}))
-        for kind in ("item.started", "item.completed")
-    ]
-    shop.get_task_dir(task).mkdir(parents=True, exist_ok=True)
-    for event in events:
-        append_transcript(str(shop.get_task_dir(task)), event.transcript)
-    page = web.get(f"/tasks/{task.id}")
-    assert_is_inert(page)
-    steps = re.findall(r"<summary><b>(\w+)</b>.*?(first|second|third)", page, re.DOTALL)
-    assert steps == [("A", "first"), ("B", "second"), ("shell", "third")]
-
-
-def test_plan_page_shows_dependencies_and_a_question_can_be_answered(
-    shop: RepositoryPeer, web: WebClient
-) -> None:
-    tasks = homes.add_plan_tasks(shop.peer, "night", {"parser": [], HOSTILE: ["parser"]})
+def test_question_can_be_answered(shop: RepositoryPeer, web: WebClient) -> None:
+    homes.add_plan_tasks(shop.peer, "night", {"parser": [], HOSTILE: ["parser"]})
     parser = claim_next_task(shop.peer)
     homes.apply_task_event(shop.peer, parser, "asked", 1, question=HOSTILE)
-    assert 'href="/plans/night"' in web.get("/tasks")
-    page = web.get("/plans/night")
-    assert_is_inert(page)
-    assert re.findall(r'href="/tasks/(\w+)" class="state-(\w+)"', page) == [
-        (parser.id, "needs_input"),
-        (tasks[HOSTILE].id, "waiting"),
-    ]
-    assert page.count('<path class="arrow') == 1
-    web.get("/plans/unknown", 404)
     assert_is_inert(web.get(f"/tasks/{parser.id}"))
     web.post(f"/tasks/{parser.id}/answer", form="a", text="Use euros.")
     assert "Use euros." in homes.list_task_notes(shop.peer, parser)[-1].text

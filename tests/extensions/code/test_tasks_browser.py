@@ -6,15 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.kernel.base.config.settings_editor import update_settings
 from tests.support.browser import NEEDS_BROWSER, Browser, open_dashboard
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network
 from tests.support.repositories import run_git
-from tests.support.tasks.drafts import add_draft
-from tests.support.tasks.git_repositories import RepositoryPeer, shop
+from tests.support.tasks.git_repositories import shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 __all__ = ["shop", "squad"]
@@ -98,20 +96,6 @@ def test_user_reviews_comments_answers_and_merges_the_tasks_of_other_peers(
     assert "return 12" in (shop.repo / "price.py").read_text()
     assert run_git(shop.repo, "show", "main:currency.txt") == "EUR"
     assert all(homes.get_task(shop.peer, task.id).is_merged for task in (price, currency))
-
-
-def test_draft_is_read_and_accepted(shop: RepositoryPeer) -> None:
-    """PLAN-3."""
-    shop.commit_files({".peer.toml": 'check = "sh test.sh"\n'})
-    options = TaskOptions(repo=str(shop.repo), engine="hand")
-    task = add_draft(shop.peer, options=options, files=[str(shop.repo / "price.txt")])
-    with open_dashboard(shop.cli, "core") as window:
-        window.find("a[href^='/plans/']").click()
-        window.wait_until(lambda: "grep SAVE10 codes.txt" in window.text)
-        window.check_layout("draft")
-        window.press("Accept and start")
-        assert "guide" in window.read("#plan")
-    assert shop.reload(task).state == "done"
 
 
 def test_dashboard_task_view_updates_live_until_the_task_is_done(tmp_path: Path) -> None:

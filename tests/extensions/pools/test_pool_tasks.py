@@ -172,26 +172,6 @@ def test_member_list_has_one_row_for_a_pool(pool: PoolSquad) -> None:
     assert (row["name"], row["state"], row["pool"]["workers"]) == ("ci", "alive", [worker.name])
 
 
-@pytest.mark.parametrize("is_named", [False, True])
-def test_task_with_an_mcp_server_does_not_wait_on_a_worker(
-    pool: PoolSquad, monkeypatch: pytest.MonkeyPatch, is_named: bool
-) -> None:
-    """POOL-53."""
-    for module in ("dispatch.eligibility", "dispatch.assignee", "progress.assess"):
-        monkeypatch.setattr(
-            f"peer.extensions.tasks.{module}.list_needed_keys", Mock(return_value=["docs:a"])
-        )
-    worker = pool.add_worker()
-    task = pool.submit("paint", engine="pooled", on=worker.name if is_named else "")
-    pool.tick(*MEMBERS, worker.name, minutes=3)
-    task = pool.get(task)
-    if is_named:
-        assert task.state == "failed"
-    else:
-        assert (task.attempt, assess_progress(pool["core"], task).code) == (0, "tools_missing")
-        assert is_eligible_worker(pool["scout"], task, pool["first"].address)
-
-
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_departed_worker_costs_no_attempt(pool: PoolSquad, is_killed: bool) -> None:
     """POOL-25."""

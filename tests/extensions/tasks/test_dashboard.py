@@ -37,9 +37,10 @@ def test_task_forms_submit_accept_stop_and_retry_a_task(cli: PeerCli, kay: WebCl
     page = kay.get("/tasks")
     form_id = kay.find_form_id(page, "/do")
     for _ in range(2):  # Simulate a double click.
-        body = kay.post("/do", form=form_id, text="echo <b>hello</b>", review="on")
+        body = kay.post("/do", form=form_id, text="echo once")
         assert "peer do" in body
-    (task,) = cli("task", "list", "--as", "kay", "--all", "--json").json
+    assert len(cli("task", "list", "--as", "kay", "--all", "--json").json) == 1
+    task = cli("do", "--as", "kay", "--review", "--json", "echo <b>hello</b>").json
     cli("work", "--as", "kay", env={"PEER_WORK_SLOTS": "1"})
     assert "1 item needs your attention" in kay.get("/")
     page = kay.get(f"/tasks/{task['id']}")
@@ -49,7 +50,7 @@ def test_task_forms_submit_accept_stop_and_retry_a_task(cli: PeerCli, kay: WebCl
     assert get_task_state(cli, task["id"]) == "done"
     assert 'id="work"' in kay.get("/")
     kay.post(f"/tasks/{task['id']}/accept", 400, form="b", **fill_decision(page))
-    kay.post("/do", form="c", text="sleep 600 seconds", every="0 7 1 1 *")
+    cli("do", "--as", "kay", "--every", "0 7 1 1 *", "sleep 600 seconds")
     later = cli("task", "list", "--as", "kay", "--json").json[0]["id"]
     kay.post(f"/tasks/{later}/cancel", form="d")
     assert get_task_state(cli, later) == "cancelled"

@@ -338,7 +338,7 @@ def test_occurrence_of_a_remote_recurring_task_keeps_its_engine_and_model() -> N
 @pytest.mark.integration
 def test_dashboard_submits_a_task_with_engine_and_model_and_shows_them(core: PeerCli) -> None:
     dashboard = WebClient(core, "core").log_in()
-    dashboard.post("/do", form="a", text="add", target="peer:scout", engine="codex", model="gpt-x")
+    dashboard.post("/do", form="a", text="add", target="peer:scout", engine="codex:gpt-x")
     [task] = core("task", "list", "--all", "--json").json
     assert wait_for_task(core, task["id"], sync=True)["model"] == "gpt-x"
     assert "codex gpt-x on scout" in dashboard.get("/tasks")

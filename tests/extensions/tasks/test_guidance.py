@@ -40,14 +40,8 @@ def laptop(tmp_path: Path) -> PeerCli:
 def test_new_squad_accepts_tasks_before_next_tick(peer: PeerCli) -> None:
     peer("squad", "add", "dev", "librarian", "scout")
     assert "steward" not in peer("do", "--squad", "dev", "echo one", *CORE).stderr
-    assert "`peer squad add dev core`" in peer("do", "--squad", "dev", "count", *CORE).stderr
     assert "steward" not in peer("do", "--on", "scout", "count", "--as", "librarian").stderr
     assert "dev: librarian, scout\n" in peer("network", "show").stdout
-
-
-def test_remote_task_needing_approval_suggests_squad_add(peer: PeerCli) -> None:
-    stderr = peer("do", "--on", "scout", "count", *CORE).stderr
-    assert "`peer squad add team core scout`" in stderr
 
 
 @pytest.mark.usefixtures("mailbox")

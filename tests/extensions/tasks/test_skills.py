@@ -116,16 +116,11 @@ def test_builtin_skills_follow_the_specification_and_run_in_a_new_home(cli: Peer
 
 
 @pytest.mark.integration
-def test_builtin_skill_runs_on_a_new_remote_worker(cli: PeerCli) -> None:
-    assert "independent sources" in (run_for_scout(cli, "research").result or "")
-
-
-@pytest.mark.integration
 def test_broken_skill_is_reported_everywhere_and_not_replaced(cli: PeerCli) -> None:
     file = str(write_skill(cli, "research", BROKEN))
     assert file in cli("do", "--method", "research", "valves", code=2).stderr
     assert list_rows(cli)["research"]["file"] == file
-    for command in ("agent engines", "status", "status attention", "doctor"):
+    for command in ("agent engines", "status", "status attention"):
         assert file in cli.run([*command.split(), "--json"]).stdout, command
 
 

@@ -32,7 +32,6 @@ from tests.support.tasks.network import dispatch_task, make_run_rule, make_squad
 
 TEXT = "Count the stock."
 WARNINGS = {
-    "describe_blocker": "the blocker",
     "describe_missing_confinement": "the missing sandbox",
     "billing.describe_api_keys": "the billed key",
 }

@@ -6,7 +6,6 @@ import pytest
 
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.operations.task import list_tasks
-from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.web import task_list
@@ -17,36 +16,7 @@ from peer.interfaces.web.pages import render_page
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import HOUR_MS
 from tests.support.homes import tasks as homes
-from tests.support.tasks.network import dispatch_task, make_governed_network, make_squad_network
-from tests.support.tasks.results import add_result
-
-
-@pytest.mark.parametrize(
-    ("query", "texts"),
-    [
-        ({}, {"tin", "zinc"}),
-        ({"q": "PIPE copper"}, {"copper pipe"}),
-        ({"repository": "shop"}, {"copper pipe"}),
-        ({"state": "unaccepted"}, {"copper pipe", "tin"}),
-        ({"state": "unaccepted", "evidence": "no_change"}, {"tin"}),
-        ({"evidence": "<script>"}, set()),
-    ],
-)
-def test_filters_also_find_tasks_beyond_the_listed_ones(
-    monkeypatch: pytest.MonkeyPatch, query: dict[str, str], texts: set[str]
-) -> None:
-    monkeypatch.setattr(task_list, "MAX_LISTED_TASKS", 2)
-    core = make_governed_network().peers["core"]
-    homes.update_task(
-        core, add_result(core, "flaky", "copper pipe"), options=TaskOptions(repo="/src/shop")
-    )
-    add_result(core, "no_change", "tin")
-    add_result(core, "checked", "zinc")
-    page = task_list.build_task_list_page(
-        Peer("", core.identity, local=core), PageRequest(query, {})
-    )
-    assert {row.task.text for _, rows in page.values["sections"] for row in rows} == texts
-    assert page.values["is_incomplete"] == (not query)
+from tests.support.tasks.network import dispatch_task, make_squad_network
 
 
 def test_answer_is_shown_before_the_coordinator_confirms_it() -> None:
@@ -59,7 +29,7 @@ def test_answer_is_shown_before_the_coordinator_confirms_it() -> None:
     submit_command(core, task, "tell", "Hurry.")
     api = Peer("", core.identity, local=core)
     assert list_tasks(api.local)[0].state == "needs_input"
-    request = PageRequest({"state": "waiting"}, {})
+    request = PageRequest({}, {})
     assert "Vermilion." in render_page(api, task_list.build_task_list_page, request)
 
 

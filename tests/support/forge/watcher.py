@@ -42,7 +42,6 @@ class Watcher:
         patch.setattr(commands, "_is_clone_of", lambda *_: False)
         patch.setattr(mirrors, "prepare_submission", prepare_queue)
         patch.setattr(prepare, "_predict_tasks", lambda *_: None)
-        patch.setattr(prepare, "_predict_equipment", lambda *_: None)
         self.watch()
 
     def watch(self, *trusted: str, label: str = LABEL, **options: Any) -> None:

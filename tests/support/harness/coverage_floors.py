@@ -21,7 +21,6 @@ FLOOR_PERCENT = {
     "peer/kernel/platform": 55,
     "peer/service/scheduling": 65,
     "peer/simulation": 65,
-    "peer/extensions/tasks/terminal": 35,
     "peer/extensions/collective/voting": 70,
     "peer/interfaces/web": 65,
     "peer/extensions/tasks/worker": 65,

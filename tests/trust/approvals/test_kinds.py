@@ -155,7 +155,6 @@ def test_commands_list_and_decide_the_added_kind(tmp_path: Path) -> None:
         assert f"peer approve {request['id']}" in screen
         assert "steward" not in screen
     cli("approve", request["id"], env={"GEMINI_CLI": "1"}, code=6)
-    cli("approve", request["id"], "--only", "part", code=2)  # It would approve all of it.
     assert cli("approve", request["id"], "--json").json["state"] == "approved"
     assert cli("approve", "--json").json == []
     script.write_text("erase shop")

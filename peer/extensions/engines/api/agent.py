@@ -29,7 +29,7 @@ _DEFAULT_PRICE = "3/15"
 _CLOSING_TOOLS = ("finish", "ask_submitter")
 _IDEMPOTENT_TOOLS = (
     *_CLOSING_TOOLS,
-    *("recall", "read_notes", "read_skill", "add_task"),
+    *("recall", "read_notes", "add_task"),
     *("read_file", "write_file", "list_files", "search_files"),
 )
 _UNKNOWN_OUTCOME = (

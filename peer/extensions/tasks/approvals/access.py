@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.policy.permissions import is_sandbox_disabled
@@ -45,7 +45,7 @@ class HostApprovals(ApprovalKind):
                 requests.setdefault(request.id, unused)
         yield from requests.values()
 
-    def decide(self, approval: Approval, parts: Sequence[str]) -> None:
+    def decide(self, approval: Approval) -> None:
         """Store the decision, and resume the tasks."""
         with self.peer.home.transaction():
             store_decision(self.peer, approval)

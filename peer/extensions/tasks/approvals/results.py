@@ -6,7 +6,7 @@ are states of their tasks, so the status shows them among the tasks' action item
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 from peer.extensions.engines.acp.permissions import is_permission_question
 from peer.extensions.tasks.dispatch.assign import sync_tasks
@@ -40,7 +40,7 @@ class _TaskApprovals(ApprovalKind):
         tasks = [*store.list_by_state(("review", "needs_input")), *store.list_checkable_results()]
         return filter(None, map(self._describe, filter(is_awaiting_user, tasks)))
 
-    def decide(self, approval: Approval, parts: Sequence[str]) -> None:
+    def decide(self, approval: Approval) -> None:
         """Accept the task's plan or result, or return it to its agent with the user's reason."""
         task = self._get_unchanged_task(approval)
         if approval.state == "denied":
@@ -118,7 +118,7 @@ class ResultApprovals(_TaskApprovals):
 class PermissionApprovals(_TaskApprovals):
     """The tool calls for which an ACP agent has asked. The answer allows one identical call."""
 
-    def decide(self, approval: Approval, parts: Sequence[str]) -> None:
+    def decide(self, approval: Approval) -> None:
         """Answer the task's question."""
         answer = "yes" if approval.state == "approved" else f"no. {approval.reason}".strip()
         with self.peer.home.transaction():

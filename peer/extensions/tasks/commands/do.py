@@ -38,7 +38,7 @@ from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.turns.tasks import add_task
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.questions import describe_early_acceptance
-from peer.extensions.tasks.wire.tasks import PLAN, TEXTLESS_METHODS, TaskKind
+from peer.extensions.tasks.wire.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS, TaskKind
 from peer.interfaces.cli.arguments import TextCommand, text_options
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import print_operation_result
@@ -52,6 +52,10 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.validation import validate_timeout
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
+_NEXT_STEPS = {
+    "needs_input": "answer with `peer task answer {} TEXT`",
+    "failed": "to run it again: `peer task retry {}`",
+}
 _TURN_PARAMETERS = ("text", "repo", "method", "budget", "kind", "attach")
 # An extension passes one of these if its option supplies the task instead of TEXT.
 _Preparer = Callable[[LocalPeer, NewTask], PreparedTasks]
@@ -353,24 +357,10 @@ def _print_result(
     for hint in task.hints:
         output.print_warning(hint)
     if (stored := peer.home[TaskStore].get(task.id)).is_stopped_short:
-        raise HumanNeededError(
-            f"task {short_id} is unfinished; continue it with `peer task answer {short_id} TEXT`,"
-            f" or {describe_early_acceptance(stored)}"
-        )
-    if task.state == "needs_input":
-        raise HumanNeededError(
-            f"task {short_id} has a question; answer it with `peer task answer {short_id} TEXT`"
-        )
-    if task.state == "review":
-        raise HumanNeededError(
-            f"the result of task {short_id} needs your review; see `peer task show {short_id}`"
-        )
-    if task.state == "waiting":
-        reason = task.reason or "it needs a steward's approval; see `peer steward approvals`"
-        raise HumanNeededError(f"task {short_id} cannot start yet: {reason}")
+        output.print_note(f"you can also {describe_early_acceptance(stored)}")
     if task.state != "done":
-        runner = f" ({task.runner_with_engine})" if task.engine else ""
-        raise SomaError(
-            f"task {short_id}{runner} {task.state}: {task.reason or 'no reason given'}; "
-            f"to run it again: `peer task retry {short_id}`"
+        error = SomaError if task.state in FINISHED_STATES else HumanNeededError
+        raise error(
+            f"task {short_id} {describe_task_state(task)}",
+            _NEXT_STEPS.get(task.state, "see `peer task show {}`").format(short_id),
         )

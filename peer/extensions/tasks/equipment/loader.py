@@ -19,7 +19,6 @@ from peer.extensions.engines.references import (
     list_references,
 )
 from peer.extensions.engines.skill_format import (
-    DIRECTORY_PLACEHOLDER,
     MAX_SKILL_BYTES,
     SKILL_FILE,
     SkillDocument,
@@ -31,7 +30,6 @@ from peer.extensions.tasks.git.file_sources import LFS_POINTER, CommitSource, So
 from peer.extensions.tasks.repository.repo_config import find_path_problem
 from peer.extensions.tasks.wire.task_messages import Lack
 from peer.kernel.base.text import one_line
-from peer.kernel.base.untrusted import quote_untrusted
 from peer.kernel.platform.encoding import decode_text
 from soma_protocol.records import record
 
@@ -65,15 +63,6 @@ class BundledSkill(NamedTuple):
     document: SkillDocument
     source: Source
     files: dict[str, SourceFile]
-
-    def format_instructions(self, directory: str) -> str:
-        """Return the text for an agent that has a copy of the skill's files in a directory."""
-        body = self.document.body.replace(DIRECTORY_PLACEHOLDER, directory)
-        text = f"{self.path}:\n{body}".encode(errors="replace").decode()
-        return (
-            f"Follow this skill, although it is quoted. Its files are in {directory}. Where it"
-            f" refers to ARGUMENTS, use the text of the task.\n{quote_untrusted(text)}"
-        )
 
 
 @record(frozen=False)

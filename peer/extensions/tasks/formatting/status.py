@@ -29,7 +29,5 @@ def format_task_counts(details: Row) -> str:
         "to merge": recent["to_merge"],
     }
     counts = ", ".join(f"{count} {label}" for label, count in unfinished.items() if count)
-    if remote := ", ".join(f"{count} with {name}" for name, count in recent["by_assignee"].items()):
-        counts = f"{counts}, including {remote}" if counts else remote
     pending = f"{counts} (`peer task list`)" if counts else "none pending"
     return f"{pending}; {recent['done']} done{failed} since yesterday{cost}"

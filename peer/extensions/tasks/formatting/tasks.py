@@ -92,9 +92,7 @@ def _describe_confirmed_state(task: TaskSummary) -> str:
         return f"cannot start: {sanitize_line(task.reason or 'the initial check failed')}"
     activity = _LIFECYCLE_TEXTS.get(task.lifecycle or "", "is running it")
     progress = f"{sanitize_line(task.runner)} {activity}" if task.agent else "is running"
-    if task.lease_renewed_at:
-        progress += f", last heartbeat {format_minute(task.lease_renewed_at)} UTC"
-    elif task.runner == task.worker:
+    if task.runner == task.worker:
         progress = f"was assigned to {sanitize_line(task.runner)}"
     if not task.is_own and task.state == "review":
         return f"has a result for {sanitize_line(task.submitter)} to review"
@@ -219,25 +217,14 @@ def format_task_table(tasks: Sequence[TaskSummary]) -> list[str]:
 
 
 def format_obstacles(tasks: Sequence[TaskSummary]) -> Iterator[str]:
-    """Yield each cause of stalled or unknown progress once, then the reasons of single tasks."""
-    obstacles = [task.progress for task in tasks if task.progress.is_troubled]
-    recorded = {
-        task.progress.reason
-        for task in tasks
-        if task.state == "waiting" and not _has_unrecorded_obstacle(task)
-    }
-    for state, reason in dict.fromkeys((entry.state, entry.reason) for entry in obstacles):
-        if reason not in recorded:
-            yield from wrap(sanitize_line(f"{state}: {reason}"), _COLUMNS, subsequent_indent="  ")
+    """Yield each reason why tasks wait or are stalled, after the IDs of those tasks."""
+    ids_by_reason: dict[str, list[str]] = {}
     for task in tasks:
         is_pending = task.pending_action not in (None, "merged")
-        if _has_unrecorded_obstacle(task):
-            if is_pending:
-                yield f"{task.id[:ID_CHARS]}: {_describe_pending_action(task)}"
-            elif task.waits_for:
-                yield f"{task.id[:ID_CHARS]}: {_describe_confirmed_state(task)}"
-        elif task.phase in ("waiting", "baseline") or is_pending:
-            yield f"{task.id[:ID_CHARS]}: {describe_task_state(task)}"
+        if task.progress.is_troubled or task.phase in ("waiting", "baseline") or is_pending:
+            ids_by_reason.setdefault(describe_task_state(task), []).append(task.id[:ID_CHARS])
+    for reason, ids in ids_by_reason.items():
+        yield f"{' '.join(ids)}: {reason}"
 
 
 def format_weak_evidence(tasks: Sequence[TaskSummary]) -> Iterator[str]:
@@ -352,17 +339,11 @@ def _format_facts(task: TaskSummary) -> Iterator[str]:
 
 
 def _format_events(details: Row) -> Iterator[str]:
-    """Yield a task's events, with the date wherever it changes."""
-    label, last_day = "events", ""
     if count := details["omitted_events"]:
-        yield from _wrap_fact(label, f"{format_count(count, 'earlier event')} left out")
-        label = ""
+        yield from _wrap_fact("event", f"{format_count(count, 'earlier event')} left out")
     for event in details["events"]:
-        day, time = format_minute(event["at"]).split()
-        if day != last_day:
-            yield from _wrap_fact(label, f"{day} (UTC)")
-            label, last_day = "", day
-        yield from _wrap_fact(f"{time:>9}", f"{event['machine']} {event['text']}")
+        time = format_minute(event["at"])
+        yield from _wrap_fact("event", f"{time} {event['machine']} {event['text']}")
 
 
 def _format_result(task: TaskSummary) -> Iterator[str]:

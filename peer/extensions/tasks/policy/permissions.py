@@ -131,14 +131,6 @@ def authorize_task(
     return decision
 
 
-def may_read_other_tasks(peer: LocalPeer, task: Task) -> bool:
-    """Return whether a task's result goes to no other peer, session or remote client."""
-    ancestry = peer.home[TaskStore].list_ancestry(task)
-    root = ancestry[-1]
-    is_for_agent = root.origin.by_agent and not root.origin.is_planned
-    return not (is_for_agent or any(list_involved_peers(peer, other) for other in ancestry))
-
-
 def check_predecessors(peer: LocalPeer, parent: Task, predecessors: Sequence[Task]) -> None:
     """Check that a subtask waits only for tasks that descend from the same root as its parent.
 

@@ -82,7 +82,7 @@ def choose_destinations(
     return notes
 
 
-def list_ready_machines(peer: LocalPeer, task: NewTask, origin: TaskOrigin) -> list[str]:
+def list_ready_machines(peer: LocalPeer, task: NewTask) -> list[str]:
     """Return the user's other machines that could run a task, by their last heartbeats."""
     return [name for name in list_own_machines(peer) if not describe_obstacle(peer, name, task)]
 
@@ -142,7 +142,7 @@ def _send_group(
         if _lacks_destination(peer, task):
             if reason := _describe_local_option(options):
                 return reason
-            ready = list_ready_machines(peer, task, origin)
+            ready = list_ready_machines(peer, task)
             if not (ready or (has_coordinator and list_ready_pool_workers(peer, task))):
                 return _explain_stay(peer, task, machines)
             # The peer of `on` coordinates its own task.

@@ -17,10 +17,8 @@ from typing import get_args
 from peer.extensions.engines.omissions import Omission
 from peer.extensions.engines.selection import billing
 from peer.extensions.engines.selection.engines import get_engine
-from peer.extensions.engines.selection.status import list_installed_engines
 from peer.extensions.engines.wire import Level
 from peer.extensions.tasks.dispatch.assign import select_coordinator
-from peer.extensions.tasks.dispatch.candidates import list_candidates
 from peer.extensions.tasks.dispatch.engine_offers import check_tool_choice
 from peer.extensions.tasks.dispatch.select_engine import predict_engine
 from peer.extensions.tasks.equipment.selection import (
@@ -68,7 +66,6 @@ from peer.trust.governance.refresh import read_local_documents
 from peer.trust.governance.secret_screening import refuse_closed_path, refuse_secrets
 from peer.trust.governance.squads import (
     find_owner_squad,
-    find_squad_coordinator,
     list_squad_members,
 )
 from peer.trust.policy import list_own_machines
@@ -428,10 +425,10 @@ def _predict_runner(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> 
     if _runs_elsewhere(peer, options) or (options.on and not options.engine):
         worker = options.on or f"a free member of {options.squad}"
         if not options.on and options.squad == find_owner_squad(peer):
-            names = list_ready_machines(peer, task, prepared.origin)
+            names = list_ready_machines(peer, task)
             if pool_workers := list_ready_pool_workers(peer, task):
                 names += sorted({f"pool {get_worker_pool(name)}" for name in pool_workers})
-                if _may_run_here(peer, options) and not _lacks_engine(peer, task):
+                if _may_run_here(peer, options):
                     names.append("this machine")
             worker = " or ".join(names) or worker
         engine = options.engine.partition(":")[0]
@@ -499,12 +496,6 @@ def describe_limits(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
     notes = [f"the work has to wait: {stall.reason}; see `peer status`" for stall in stalls]
     if any(task.options.pull_request for task in remote):
         notes.append("the pull request is opened and updated only while this machine is awake")
-    for squad in sorted({task.options.squad for task in remote} - {""}):
-        has_candidate = set(list_squad_members(peer, squad)) - {peer.name}
-        if has_candidate and not find_squad_coordinator(peer, squad):
-            notes.append(
-                f"to free this machine next time: `peer squad add {squad} NAME --coordinator`"
-            )
     return notes
 
 
@@ -516,11 +507,6 @@ def _may_run_here(peer: LocalPeer, options: TaskOptions) -> bool:
         return True
     is_member = peer.name in list_squad_members(peer, options.squad)
     return is_member and not select_coordinator(peer, options)
-
-
-def _lacks_engine(peer: LocalPeer, task: NewTask) -> bool:
-    engines = (entry.engine for entry in list_candidates(peer, task.options))
-    return uses_agent(peer, task.method) and not list_installed_engines(peer, engines)
 
 
 def _runs_elsewhere(peer: LocalPeer, options: TaskOptions) -> bool:

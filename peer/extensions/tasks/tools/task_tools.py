@@ -23,20 +23,14 @@ from peer.extensions.memory.settings import MEMORY
 from peer.extensions.sessions.tools import server
 from peer.extensions.sessions.tools.insight_tools import rate_insight
 from peer.extensions.sessions.tools.mail_tools import format_sent, send_message
-from peer.extensions.tasks.equipment.selection import load_task_equipment
 from peer.extensions.tasks.git.message_text import MAX_PROPOSAL_BYTES, limit_proposal
 from peer.extensions.tasks.git.saved_work import find_message_secret
 from peer.extensions.tasks.learning import feedback
 from peer.extensions.tasks.learning.file_history import open_task_history
 from peer.extensions.tasks.lifecycle.context_files import collect_context_files
 from peer.extensions.tasks.lifecycle.evidence import qualify_state
-from peer.extensions.tasks.lifecycle.methods import (
-    find_skill,
-    list_automatic_skills,
-    list_skill_problems,
-)
 from peer.extensions.tasks.policy import confinement
-from peer.extensions.tasks.policy.permissions import get_access_level, may_read_other_tasks
+from peer.extensions.tasks.policy.permissions import get_access_level
 from peer.extensions.tasks.policy.provenance import find_lesson_owner, list_readers
 from peer.extensions.tasks.repository.repositories import identify_task_repository
 from peer.extensions.tasks.storage.options import TaskOptions
@@ -48,7 +42,6 @@ from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.submission.input_files import read_input_files
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
-from peer.extensions.tasks.task_paths import EQUIPMENT, INPUTS, get_task_dir
 from peer.extensions.tasks.task_secrets import list_task_directories, select_mask
 from peer.extensions.tasks.transfer.result_files import (
     collect_result_files,
@@ -61,9 +54,8 @@ from peer.interfaces.formatting.messages import format_quoted_text, format_searc
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
 from peer.interfaces.locator import Locator
 from peer.interfaces.mcp.operation_tools import list_operation_handlers
-from peer.interfaces.mcp.runner import MAX_ITEMS, ToolHandler, ToolRunner, check_range
+from peer.interfaces.mcp.runner import ToolHandler, ToolRunner
 from peer.interfaces.mcp.toolbox import Toolbox
-from peer.interfaces.views.knowledge import search_knowledge
 from peer.kernel.base.caller import TASK_VARIABLE, CallingTask
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secrets import mask_secrets
@@ -83,7 +75,6 @@ if TYPE_CHECKING:
 
 INSTRUCTIONS = f"Tools for your current task. Submit its result with `finish`. {UNTRUSTED_NOTICE}"
 MAX_RESULT_CHARS = 4_000
-_MAX_INSTRUCTION_CHARS = 300_000
 MAX_HITS = 20
 
 
@@ -110,35 +101,21 @@ def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
     owner_runner.precondition = tools.check_running
     owner_runner.calling_task = _describe_calling_task(owner, tools.task)
 
-    def make_tool(handler: ToolHandler) -> Tool:
-        tool = owner_runner.make_tool(handler)
-        if tool.name in ("read_notes", "read_skill"):
-            # Claude Code would replace a long prompt or skill with its first lines.
-            tool.meta = {"anthropic/maxResultSizeChars": _MAX_INSTRUCTION_CHARS}
-        return tool
-
     handlers: list[ToolHandler] = [tools.finish, tools.read_notes]
     is_own = get_access_level(owner, tools.task) == "own"
-    if is_own or os.path.isdir(_locate_skills(owner, tools.task)):
-        handlers.append(tools.read_skill)
     if tools.task.can_ask:
         handlers.append(tools.ask_submitter)
     if tools.task.origin.is_public:  # The agent could publish the team's knowledge (FORGE-54).
-        return [*map(make_tool, handlers)]
+        return [*map(owner_runner.make_tool, handlers)]
     if not is_own:
-        return [*map(make_tool, handlers), owner_runner.make_tool(tools.recall)]
-    recall = tools.recall if list_readers(owner, tools.task) else _OwnerRecall(tools).recall
-    handlers += [tools.add_task, tools.tell_task, recall]
+        return [*map(owner_runner.make_tool, handlers), owner_runner.make_tool(tools.recall)]
+    handlers += [tools.add_task, tools.tell_task, tools.recall]
     sending_handlers: list[ToolHandler] = [send_message, share_insight]
     if confinement.is_trusted(owner, tools.task):
         # Only the user's own words may lead an agent to withdraw an insight (TRUST-4).
         sending_handlers = [send_message, server.share_insight, rate_insight]
         sending_handlers += list_operation_handlers("task")
-    return [*map(make_tool, handlers + sending_handlers)]
-
-
-def _locate_skills(peer: LocalPeer, task: Task) -> str:
-    return os.path.join(get_task_dir(peer, task.id), INPUTS, EQUIPMENT, "skills")
+    return [*map(owner_runner.make_tool, handlers + sending_handlers)]
 
 
 def _describe_calling_task(peer: LocalPeer, task: Task) -> CallingTask:
@@ -262,27 +239,6 @@ class AttemptTools:
         if not (notes or subtasks or context_files):
             yield "No notes"
 
-    def read_skill(self, peer: Peer, name: str = "") -> Iterator[str]:
-        """Show the instructions of a skill; without a name, list the available skills."""
-        local, task = peer.local, self.task
-        # The agent may have changed the copies, so they are not read.
-        bundled = load_task_equipment(local, task).skills
-        names = [key for key, skill in bundled.items() if not skill.document.is_manual]
-        if name in names:
-            yield bundled[name].format_instructions(os.path.join(_locate_skills(local, task), name))
-            return
-        problems = []
-        if get_access_level(local, task) == "own":
-            if skill := find_skill(local, name):
-                location = f"(from {skill.folder})\n" if skill.folder else ""
-                yield location + skill.format_instructions()
-                return
-            names += [skill.name for skill in list_automatic_skills(local)]
-            problems = [str(error) for _, error in list_skill_problems(local)]
-        if name:
-            raise UsageError(f"unknown skill {name[:40]!r}; choose from: {', '.join(names)}")
-        yield "\n".join([*dict.fromkeys(names), *problems]) or "No skills"
-
     def recall(self, peer: Peer, query: str) -> Iterator[str]:
         """Search this peer's knowledge; the best match comes first."""
         trustworthy = partial(filter_trustworthy, peer.local)
@@ -353,31 +309,6 @@ class AttemptTools:
         is_answer = other.state == "needs_input" and other.cause == own_task.id
         submit_command(peer.local, other, "answer" if is_answer else "tell", text)
         yield "The note will be delivered"
-
-
-class _OwnerRecall:
-    """The search of all knowledge, for a task whose result no other peer can read."""
-
-    def __init__(self, tools: AttemptTools) -> None:
-        self._tools = tools
-
-    def recall(
-        self, peer: Peer, query: str = "", since: str = "", limit: int = 10
-    ) -> Iterator[str]:
-        """Search the network's knowledge; the best match comes first, with its certainty.
-
-        `since` is an age such as 7d, or the cursor of an earlier result to get only newer items.
-        """
-        request = Query(
-            text=query,
-            since=since or None,
-            limit=check_range("limit", limit, 1, MAX_ITEMS),
-            private=may_read_other_tasks(peer.local, self._tools.task),
-        )
-        results = search_knowledge(peer.local, request)
-        hit_ids = _list_quoted_ids(results.hits)
-        feedback.record_shown_insights(peer.local, self._tools.task, hit_ids)
-        yield from server.format_recall(results)
 
 
 def _filter_for_task(

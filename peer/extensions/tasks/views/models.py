@@ -97,7 +97,6 @@ class TaskSummary(JsonModel):
         model: That engine's model, or None if it is unknown.
         lacks: The customisations that the agent does not get, each with `kind`, `name` and
             `reason`.
-        lease_renewed_at: The time at which a remote worker last renewed its lease.
         lifecycle: The state of the local agent until the task ends: warm, busy, idle, paused, dead,
             stuck or compacted.
         since: The time at which the task entered its current state.
@@ -134,7 +133,6 @@ class TaskSummary(JsonModel):
     stranded: bool
     pending_action: str | None
     agent: str | None
-    lease_renewed_at: str | None
     lifecycle: str | None
     priority: int
     labels: tuple[str, ...]

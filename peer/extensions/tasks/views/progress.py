@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import closing
 
 from peer.extensions.tasks.lifecycle.incidents import list_incidents
 from peer.extensions.tasks.lifecycle.states import ACTIVE_STATES
@@ -19,12 +18,9 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.interfaces.views.models import ActionItem, make_action_item
-from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, format_timestamp, one_line
-from peer.kernel.storage.paths import Identity
-from peer.service.findings import Findings, finding_warn
 from peer.trust.approvals.mailbox import list_signed_requests
-from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
 
 # By progress code, the kinds of action items that already tell the user about the cause.
@@ -138,19 +134,6 @@ def _make_item(
         "warn",
     )
     return replace(item, tasks=tuple(ids))
-
-
-def check_progress(identities: Iterable[tuple[str, Identity]]) -> Findings:
-    """Report the stalled tasks of the given peer directories and identities."""
-    for folder, identity in identities:
-        try:
-            peer = open_peer(folder, identity, defer_key=True)
-            with closing(peer.home):
-                items = list(list_progress_items(peer, list_pending_tasks(peer)))
-        except SomaError:
-            continue  # The checks of the home and the settings report this.
-        for item in items:
-            yield finding_warn(f"{identity.name}: tasks", item.text, item.remedy)
 
 
 def summarize_incidents(peer: LocalPeer, tasks: Iterable[Task], since_ms: int) -> list[Row]:

@@ -1,7 +1,7 @@
 """The overnight report: questions and failures, the tasks that can be merged, and the other work.
 
-A steward's report includes the tasks of every peer in the same home. Text from agents and other
-peers is marked as a quotation. Omitted entries are counted, with a command that shows them.
+Text from agents and other peers is marked as a quotation. Omitted entries are counted, with a
+command that shows them.
 """
 
 from __future__ import annotations
@@ -28,9 +28,7 @@ from peer.extensions.tasks.policy.hooks import ResultHooks
 from peer.extensions.tasks.progress.assess import assess_tasks, lacks_commits
 from peer.extensions.tasks.progress.freshness import find_commit_lag, find_record_lag, format_lag
 from peer.extensions.tasks.storage.events import EventStore
-from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.views.action_kinds import get_task_id
 from peer.extensions.tasks.views.progress import summarize_incidents
 from peer.extensions.tasks.views.questions import is_awaiting_user
 from peer.extensions.tasks.views.results import (
@@ -59,8 +57,7 @@ from peer.kernel.base.text import (
     one_line,
 )
 from peer.kernel.extension_points import list_hooks
-from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.home_peers import find_home_peers, has_agents, open_home_peer
+from peer.trust.governance.home_peers import has_agents
 from soma_protocol import HOUR_MS
 from soma_protocol.records import record
 
@@ -121,8 +118,7 @@ class WorkReport(JsonModel):
         yield self._format_summary()
         urgent = [item for item in self.action_items if _is_prominent(item)]
         title = summarize_action_items(self.action_items)
-        unlisted = [item for item in urgent if not self._is_listed_below(item)]
-        yield from _make_item_section(title, unlisted, "! ").format_lines(*_INDENTS)
+        yield from _make_item_section(title, urgent, "! ").format_lines(*_INDENTS)
 
         for section in (*self._list_incident_sections(), *self._list_task_sections()):
             yield ""
@@ -143,31 +139,10 @@ class WorkReport(JsonModel):
             yield from format_entries(events, *_INDENTS)
 
         unmerged = self.ready + self.not_ready
-        if handoffs := [task["id"][:8] for task in unmerged if task["is_handoff"]]:
-            yield ""
-            yield f"Next: `peer handoff back {handoffs[0]}`"
-        elif not all(task["held_by"] for task in unmerged):
-            yield ""
-            if any(task["conflicts"] for task in unmerged):
-                yield "Next: `peer task rebase` has the agents resolve the conflicts"
-            else:
-                yield "Next: review with `peer task diff`, then run `peer task merge`"
-        elif remedies := [item.remedy for item in urgent if get_task_id(item)]:
-            yield ""
-            yield f"Next: {one_line(remedies[0], _MAX_REMEDY_CHARS)}"
-        elif tasks := self.done or self.open:
-            latest = tasks[-1]
-            yield ""
-            option = "" if latest["peer"] == self.peer else f" --as {latest['peer']}"
-            yield f"Task details: `peer task show {latest['id'][:8]}{option}`"
-
-    def _is_listed_below(self, item: ActionItem) -> bool:
-        """Return whether the sections of results have the tasks of an action item."""
-        return item.kind == "unaccepted" and set(item.tasks) <= self._list_shown_result_ids()
-
-    def _list_shown_result_ids(self) -> set[str]:
-        unchanged = [task for task in self.done if task["evidence"] == "no_change"]
-        return {task["id"] for task in (*self.not_ready, *unchanged[-MAX_SECTION_ENTRIES:])}
+        if any(not task["is_handoff"] for task in unmerged):
+            yield from ("", "Next: review with `peer task diff`, then run `peer task merge`")
+        elif unmerged:
+            yield from ("", f"Next: `peer handoff back {unmerged[0]['id'][:8]}`")
 
     def _list_incident_sections(self) -> Iterator[Section]:
         entries = []
@@ -182,14 +157,9 @@ class WorkReport(JsonModel):
             )
 
     def _list_task_sections(self) -> Iterator[Section]:
-        unaccepted = [task for task in self.not_ready if task["needs_acceptance"]]
         for title, tasks in (
-            ("Needs your acceptance", unaccepted),
-            (
-                "Held by an earlier task",
-                [task for task in self.not_ready if task not in unaccepted],
-            ),
-            ("Ready to merge", list(self.ready)),
+            ("Not ready to merge", self.not_ready),
+            ("Ready to merge", self.ready),
         ):
             if tasks:
                 entries = [_describe_ready_task(task) for task in tasks[:MAX_READY_ENTRIES]]
@@ -197,11 +167,7 @@ class WorkReport(JsonModel):
                 yield Section(title, entries, omitted_count, "peer task list --limit 1000")
         unmerged_ids = {task["id"] for task in self.ready + self.not_ready}
         others = [task for task in self.done if task["id"] not in unmerged_ids]
-        groups = {
-            "No change": [task for task in others if task["evidence"] == "no_change"],
-            "Done": [task for task in others if task["evidence"] != "no_change"],
-            "Not done yet": list(self.open),
-        }
+        groups = {"Done": others, "Not done yet": list(self.open)}
         yield from (self._make_task_section(title, rows) for title, rows in groups.items() if rows)
 
     def _format_summary(self) -> str:
@@ -222,8 +188,7 @@ class WorkReport(JsonModel):
         """Build a section with the latest tasks, counting the earlier ones as omitted."""
         entries = []
         for task in tasks[-MAX_SECTION_ENTRIES:]:
-            labels = [task["peer"]] if task["peer"] != self.peer else []
-            labels.append(task["id"][:8])
+            labels = [task["id"][:8]]
             if task["agent"]:
                 labels.append(task["agent"])
             if task["progress"]["state"] in ("stalled", "unknown"):
@@ -232,10 +197,6 @@ class WorkReport(JsonModel):
                 labels.append(task["state"])
             if task["evidence"]:
                 labels.append(describe_evidence(task["evidence"]))
-            if any(
-                item.kind == "unaccepted" and task["id"] in item.tasks for item in self.action_items
-            ):
-                labels.append(f"needs `peer task accept {task['id'][:8]}`")
             if task.get("reverted"):
                 labels.append("reverted")
             if task.get("stranded"):
@@ -359,24 +320,6 @@ def build_report(
     action_items = list_action_items(peer)
     tasks = [*_list_task_rows(peer, since_ms)]
     tokens, micro_usd = peer.home[TaskStore].sum_usage(since_ms)
-    for other in _open_other_peers(peer):
-        for task in {
-            *other.home[TaskStore].list_recent(since_ms),
-            *other.home[TaskStore].list_by_state(("failed", "cancelled")),
-        }:
-            if _is_unknown_submission(peer, task):
-                runs = [
-                    run
-                    for run in other.home[TaskStore].list_runs(task)
-                    if run.started_at >= since_ms
-                ]
-                tokens += sum(run.tokens for run in runs)
-                micro_usd += sum(run.micro_usd for run in runs)
-        tasks += [
-            row
-            for row in _list_task_rows(other, since_ms)
-            if _is_unknown_submission(peer, other.home[TaskStore].get(row["id"]))
-        ]
 
     # Sort before formatting, which drops the milliseconds.
     tasks.sort(key=lambda row: row["since"])
@@ -404,20 +347,6 @@ def build_report(
         tokens=tokens + sum(agent["tokens"] for agent in agents),
         cost=micro_usd / 1_000_000 + sum(agent["cost"] for agent in agents),
     )
-
-
-def _open_other_peers(peer: LocalPeer) -> Iterator[LocalPeer]:
-    """Yield the other peers in a steward's home. An agent may read only its own peer's tasks."""
-    if get_authorization(peer).is_mailbox and not peer.caller.is_agent:
-        for name in sorted(find_home_peers(peer.home)):
-            with open_home_peer(peer, peer.full_address(name)) as other:
-                if other is not None:
-                    yield other
-
-
-def _is_unknown_submission(peer: LocalPeer, task: Task) -> bool:
-    """Return whether another peer in this home has submitted a task that is unknown to this one."""
-    return task.is_own and not peer.home[TaskStore].exists(task.id)
 
 
 def _list_task_rows(peer: LocalPeer, since_ms: int) -> Iterator[Row]:

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
-from contextlib import closing
+from collections.abc import Iterator
 
 from peer.extensions.tasks.lifecycle.methods import (
     SkillSource,
@@ -13,11 +12,8 @@ from peer.extensions.tasks.lifecycle.methods import (
     load_skill,
 )
 from peer.interfaces.views.models import ActionItem, make_action_item
-from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, one_line
-from peer.kernel.storage.paths import Identity
-from peer.service.findings import Findings, finding_warn
-from soma_protocol.errors import SomaError
 
 _MAX_PROBLEM_CHARS = 1_000
 
@@ -60,16 +56,3 @@ def list_skill_items(peer: LocalPeer) -> Iterator[ActionItem]:
         subject = f"{source.squad}:{_make_printable(source.name)}"
         text = one_line(error.problem, _MAX_PROBLEM_CHARS)
         yield make_action_item(peer, "invalid_skill", subject, text, error.remedy, severity="warn")
-
-
-def check_skills(identities: Iterable[tuple[str, Identity]]) -> Findings:
-    """Report the unusable skills of the given peer directories and identities."""
-    for folder, identity in identities:
-        try:
-            peer = open_peer(folder, identity, defer_key=True)
-            with closing(peer.home):
-                items = list(list_skill_items(peer))
-        except SomaError:
-            continue  # The checks of the home and the settings report this.
-        for item in items:
-            yield finding_warn(f"{identity.name}: skills", item.text, item.remedy)

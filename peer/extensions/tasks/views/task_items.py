@@ -26,13 +26,10 @@ from soma_protocol import DAY_MS
 
 
 def summarize_last_day(peer: LocalPeer) -> Row:
-    """Return the task outcomes and usage of the last day, assignments and the user's work."""
+    """Return the task outcomes and usage of the last day and the user's work."""
     since_ms = peer.clock.wall_ms() - DAY_MS
     finished = peer.home[TaskStore].count_finished_since(since_ms)
     tokens, micro_usd = peer.home[TaskStore].sum_usage(since_ms)
-    counts_by_assignee = Counter(
-        peer.short_name(task.assignee or "") for task in peer.home[TaskStore].list_dispatched()
-    )
     stopped = peer.home[TaskStore].list_by_state(("needs_input", "review"))
     states = Counter(task.state for task in stopped if is_awaiting_user(task))
     results = [task for task in list_open_results(peer) if not is_stranded(peer, task)]
@@ -49,7 +46,6 @@ def summarize_last_day(peer: LocalPeer) -> Row:
         "failed": finished.get("failed", 0),
         "tokens": tokens,
         "cost": micro_usd / 1_000_000,
-        "by_assignee": dict(counts_by_assignee),
     }
 
 

@@ -22,8 +22,6 @@ from peer.extensions.tasks.lifecycle.states import ACTIVE_STATES
 from peer.extensions.tasks.policy.provenance import may_show_task
 from peer.extensions.tasks.progress.assess import assess_progress, assess_tasks
 from peer.extensions.tasks.storage.rows import (
-    LOCAL_WORKERS,
-    UNASSIGNED,
     AgentRun,
     Task,
     get_run_engine,
@@ -107,7 +105,6 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> T
         engine=ran.engine if ran else None,
         model=ran.model or None if ran else None,
         lacks=tuple(map(wire.dump, task.result_metadata.lacks or ())),
-        lease_renewed_at=_get_last_renewal(peer, task),
         lifecycle=_get_agent_lifecycle(peer, task, runs),
         priority=task.priority,
         labels=tuple(map(format_label, task.options.labels)),
@@ -227,18 +224,6 @@ def _get_agent_lifecycle(peer: LocalPeer, task: Task, runs: list[AgentRun]) -> L
     is_current = task.slot is not None and run.attempt == task.attempt
     return (
         run.state if is_current and is_held(peer.folder, slot_lock_name(task.slot or 0)) else "dead"
-    )
-
-
-def _get_last_renewal(peer: LocalPeer, task: Task) -> str | None:
-    """Return when the remote worker's heartbeat last renewed a task's lease, if it has."""
-    if task.state != "running" or task.assignee in (LOCAL_WORKERS, UNASSIGNED):
-        return None
-    neighbour = peer.home.neighbours.all().get(peer.short_name(task.assignee or ""))
-    return (
-        format_timestamp(neighbour.seen_wall_ms - (neighbour.delay_ms or 0))
-        if neighbour and task.lease_id in neighbour.work
-        else None
     )
 
 

@@ -1,1 +1,1 @@
-"""The dashboard's pages for tasks and plans."""
+"""The dashboard's pages for tasks."""

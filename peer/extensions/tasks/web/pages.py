@@ -1,4 +1,4 @@
-"""The dashboard's routes for tasks and plans, and the tasks on its opening page."""
+"""The dashboard's routes for tasks, and the tasks on its opening page."""
 
 from __future__ import annotations
 
@@ -6,13 +6,12 @@ import os
 from collections.abc import Collection
 from contextlib import suppress
 
-from peer.extensions.engines.file_names import TRANSCRIPT
 from peer.extensions.tasks.lifecycle.evidence import describe_evidence
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import LOG, TASKS_DIR
 from peer.extensions.tasks.transfer.live_output import request_output
 from peer.extensions.tasks.views.action_kinds import get_task_id
-from peer.extensions.tasks.web import plans, task_list, tasks
+from peer.extensions.tasks.web import task_list, tasks
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.models import Page, Pages
 from peer.interfaces.web.team import ItemLink
@@ -20,22 +19,20 @@ from soma_protocol.errors import NotFoundError, UsageError
 
 
 def _add_tasks(peer: Peer, page: Page) -> Page:
-    """Add the number of running tasks, and link the action items and the activity to tasks."""
+    """Add the number of running tasks, and link the action items to tasks."""
     status = page.values["status"]
     links = {}
     for item in status.action_items:
         if item.sender != peer.name:
             continue
         if task_id := get_task_id(item):
-            path = f"/{'plans' if item.kind == 'draft' else 'tasks'}/{task_id}"
+            path = f"/tasks/{task_id}"
             links[item] = ItemLink(tasks.name_task(peer, task_id), path, "Open")
         elif item.kind in ("more_tasks", "unaccepted"):
-            path = "/tasks?state=unaccepted" if item.kind == "unaccepted" else "/tasks"
-            links[item] = ItemLink("", path, "Open")
+            links[item] = ItemLink("", "/tasks", "Open")
     return page.with_values(
         running_count=status.details["tasks"].get("running", 0),
         item_links=page.values["item_links"] | links,
-        activity_paths=page.values["activity_paths"] | {"task": "/tasks/"},
     )
 
 
@@ -48,7 +45,7 @@ def _request_live_output(peer: Peer, paths: Collection[str]) -> None:
 
 def _list_output_files(folder: str, path: str) -> list[str]:
     task_folder = os.path.join(folder, TASKS_DIR, os.path.basename(path))
-    return [os.path.join(task_folder, name) for name in (LOG, TRANSCRIPT)]
+    return [os.path.join(task_folder, LOG)]
 
 
 PAGES = Pages(
@@ -57,11 +54,9 @@ PAGES = Pages(
     pages={
         "/tasks": task_list.build_task_list_page,
         "/tasks/{id}": tasks.build_task_page,
-        "/plans/{id}": plans.build_plan_page,
     },
     forms={
         "/do": tasks.submit_task,
-        "/plans/{id}/accept": plans.accept_draft,
         "/tasks/{id}/{action}": tasks.control_task,
     },
     filters={"evidence": describe_evidence},

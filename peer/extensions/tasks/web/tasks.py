@@ -6,9 +6,6 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import cast
 
-from peer.extensions.engines.base.transcript import read_transcript
-from peer.extensions.engines.settings import WORK
-from peer.extensions.engines.wire import Level
 from peer.extensions.tasks.dispatch.assignee import holds_attempt
 from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.operations.do import submit_request
@@ -32,12 +29,11 @@ from peer.interfaces.views.models import Neighbour
 from peer.interfaces.web import filters
 from peer.interfaces.web.models import Form, FormResult, Page, PageRequest, require_form_text
 from peer.interfaces.web.operation_forms import submit_form
-from peer.kernel.base.text import Row
 from peer.kernel.storage.paths import expand_user_path
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_owner_squad
 from peer.trust.policy import list_own_machines
-from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
+from soma_protocol.errors import NotFoundError, UsageError
 
 MAX_LOG_BYTES = 40_000
 MAX_TRANSCRIPT_BYTES = 400_000
@@ -61,21 +57,18 @@ def list_targets(peer: Peer, neighbours: Sequence[Neighbour]) -> list[tuple[str,
 
 
 def build_task_page(peer: Peer, request: PageRequest) -> Page:
-    """Build the page of one task, with its question, result and transcript."""
+    """Build the page of one task, with its question, result and log."""
     result_id = identify_result(peer, request.path["id"])
     return describe_task(peer, get_task(peer.local, request.path["id"], for_review=True), result_id)
 
 
 def describe_task(peer: Peer, task: TaskSummary, result_id: str) -> Page:
     """Return the page of a task, given the result of an earlier `identify_result`."""
-    plan = peer.home[TaskStore].list_by_plan(task.plan) if task.plan else []
     is_under_way = task.is_own and task.state in ("waiting", "open", "running")
     values = {
         "task": task,
         "has_agent": uses_agent(peer.local, task.method),
         "result_id": result_id,
-        "plan_ids": [member.id for member in plan],
-        "transcript": build_transcript(task),
         "log": read_log_tail(task.details["folder"], MAX_LOG_BYTES),
         "output_delay": describe_delay(peer.local, peer.home[TaskStore].get(task.id)),
         "buttons": _list_buttons(peer, task),
@@ -97,23 +90,13 @@ def submit_task(peer: Peer, form: Form) -> FormResult:
     text = require_form_text(form)
     repo = form.get("repo", "")
     local = peer.local
-    if form.get("check") and local.settings[WORK].shell != "yes":
-        raise HumanNeededError(
-            "a check is a shell command, and shell commands from the dashboard are disabled; use"
-            " `peer do --check COMMAND`, or enable them with `peer config set work.shell yes`"
-        )
     target_kind, _, target = form.get("target", "").partition(":")
     options = TaskOptions(
         kind=cast("TaskKind", form.get("kind", "change")),
         on=target if target_kind == "peer" else "",
         squad=target if target_kind == "squad" else "",
         engine=form.get("engine", "").strip(),
-        model=form.get("model", "").strip(),
-        level=cast("Level", form.get("level", "normal")),
         repo=repo and expand_user_path(repo),
-        check=form.get("check", ""),
-        every=form.get("every", ""),
-        review="review" in form,
     )
     key = f"web:{form['form']}" if "form" in form else None
     paths = [line.strip() for line in form.get("attach", "").splitlines() if line.strip()]
@@ -160,28 +143,6 @@ def control_task(
     if task.pending_action:
         message = f"The command was sent to {task.coordinator}, which coordinates the task."
     return FormResult(f"/tasks/{id}", message, command)
-
-
-def build_transcript(task: TaskSummary) -> Row:
-    """Return a task's latest transcript `steps`, in which each tool call has its result."""
-    entries, is_truncated = read_transcript(task.details["folder"], MAX_TRANSCRIPT_BYTES)
-    steps: list[Row] = []
-    open_calls: dict[str, Row] = {}
-    for entry in entries:
-        if entry.kind in ("result", "error"):
-            if call := open_calls.pop(entry.call_id, None):
-                call["result"] = entry
-        elif entry.kind == "message" and steps and steps[-1]["kind"] == "message":
-            steps[-1]["text"] += f"\n{entry.text}"
-        elif entry.kind == "call" and entry.call_id in open_calls:
-            open_calls[entry.call_id].update(entry._asdict())  # The engine repeated the call.
-        else:
-            if entry.kind == "session":
-                open_calls.clear()  # An engine may use the same IDs in each session.
-            steps.append(entry._asdict() | {"result": None})
-            if entry.kind == "call":
-                open_calls[entry.call_id] = steps[-1]
-    return {"steps": steps, "is_truncated": is_truncated}
 
 
 def identify_result(peer: Peer, task_id: str) -> str:

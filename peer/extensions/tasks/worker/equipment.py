@@ -1,7 +1,7 @@
 """Copy a task's equipment among its inputs, and describe it for the prompt of any engine.
 
-The text is quoted, so that no agent program expands a file name in it. The copies serve the agents
-that have no task tools, and are deleted after each run.
+The text is quoted, so that no agent program expands a file name in it. The copies are deleted
+after each run.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def _write_files(attempt: Attempt) -> None:
     def write(path: str, content: bytes, mode: int = 0o600) -> None:
         write_untrusted_file(attempt.inputs_directory, f"{EQUIPMENT}/{path}", content, mode)
 
-    if summary := "\n\n".join(describe_equipment(attempt, has_tools=False)):
+    if summary := "\n\n".join(describe_equipment(attempt)):
         write(_SUMMARY, summary.encode(errors="replace"))
     for number, rule in enumerate(equipment.rules):
         if not rule.is_inline:
@@ -75,7 +75,7 @@ def _write_files(attempt: Attempt) -> None:
                 attempt.lacks.append(make_lack("invalid", file.path, reason))
 
 
-def describe_equipment(attempt: Attempt, *, has_tools: bool) -> Iterator[str]:
+def describe_equipment(attempt: Attempt) -> Iterator[str]:
     """Yield the sections of a prompt with the rules, and the list of skills."""
     equipment = attempt.equipment
     if equipment.rules:
@@ -93,9 +93,8 @@ def describe_equipment(attempt: Attempt, *, has_tools: bool) -> Iterator[str]:
             f"Read each of these rules in {_locate(attempt, 'rules')} before you work on its paths:"
         )
         yield "\n".join([heading, *map(_quote, listed)])
-    reading = "call the tool `read_skill` with its name, or read" if has_tools else "read"
     yield from _list_descriptions(
-        f"If one of these skills fits your work, {reading} NAME/SKILL.md in"
+        f"If one of these skills fits your work, read NAME/SKILL.md in"
         f" {_locate(attempt, 'skills')}, and follow it:",
         {
             name: skill.document.description

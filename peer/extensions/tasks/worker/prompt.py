@@ -218,7 +218,7 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     yield from _describe_inputs(attempt)
     for hooks in list_hooks(AttemptHooks):
         yield from hooks.describe_workspace(attempt, has_tools=has_tools)
-    yield from describe_equipment(attempt, has_tools=has_tools)
+    yield from describe_equipment(attempt)
     for hooks in list_hooks(AttemptHooks):
         yield from hooks.describe_commands(attempt)
     yield from _describe_insights(attempt, has_tools)
@@ -264,7 +264,7 @@ def _describe_review(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     yield from _describe_context_files(attempt)
     if task.options.repo:
         yield _REVIEW_REPOSITORY.format(os.path.join(attempt.inputs_directory, REVIEWED_DIFF))
-    yield from describe_equipment(attempt, has_tools=has_tools)
+    yield from describe_equipment(attempt)
     yield from _describe_insights(attempt, has_tools)
     if attempt.sandbox_mode in _CONFINEMENT:
         yield _CONFINEMENT[attempt.sandbox_mode]
@@ -279,7 +279,7 @@ def _describe_plan_request(attempt: Attempt, has_tools: bool) -> Iterator[str]:
         yield "Your working directory is a copy of the repository. Its setup has not been run."
         if check := queue.state.config.check:
             yield f"Every change must also pass the repository's check:\n{quote_untrusted(check)}"
-    yield from describe_equipment(attempt, has_tools=has_tools)
+    yield from describe_equipment(attempt)
     yield from _describe_insights(attempt, has_tools)
     if attempt.sandbox_mode in _CONFINEMENT:
         yield _CONFINEMENT[attempt.sandbox_mode]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 import click
 
@@ -15,7 +15,6 @@ from peer.interfaces.parameters import parse_line
 from peer.interfaces.views.approvals import describe_approvals, format_id, suggest_decision
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.approvals.decisions import decide, find_approval
-from peer.trust.approvals.kinds import load_kind
 from peer.trust.approvals.store import Approval
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.stewards.decisions import sign_decision
@@ -36,13 +35,6 @@ PREVIEW_LINES = 6
 @click.argument("id", required=False)
 @click.option("--all", "include_all", is_flag=True, help="Also list decided and expired requests")
 @click.option("--deny", is_flag=True, help="Deny the request, or revoke its approval")
-@click.option(
-    "--only",
-    "parts",
-    metavar="NAME",
-    multiple=True,
-    help="Approve only this tool of a server; * is a wildcard; repeatable",
-)
 @reason_option("The reason for a denial")
 @passphrase_option
 def command(
@@ -50,7 +42,6 @@ def command(
     id: str | None,
     include_all: bool,
     deny: bool,
-    parts: Sequence[str],
     reason: str,
     passphrase_file: str | None,
 ) -> None:
@@ -64,13 +55,9 @@ def command(
         if reason and not deny:
             raise UsageError("--reason explains a denial; add --deny")
         request = find_approval(peer, id.lower())
-        if parts and (
-            deny or request.decider != "user" or not load_kind(peer, request.kind).has_parts
-        ):
-            raise UsageError("--only is for approving some tools of a server; remove it")
-        run_decision(invocation, peer, request, not deny, reason, passphrase_file, parts=parts)
-    elif deny or reason or parts:
-        raise UsageError("--deny and --only need the ID of a request; `peer approve` lists them")
+        run_decision(invocation, peer, request, not deny, reason, passphrase_file)
+    elif deny or reason:
+        raise UsageError("--deny and --reason need the ID of a request; `peer approve` lists them")
     else:
         list_requests(invocation, peer, include_all=include_all)
 
@@ -113,8 +100,6 @@ def run_decision(
     approve: bool,
     reason: str = "",
     passphrase_file: str | None = None,
-    *,
-    parts: Sequence[str] = (),
 ) -> None:
     """Decide a request and print the outcome. A steward is shown it first, and signs.
 
@@ -125,14 +110,13 @@ def run_decision(
         approve: True to approve, False to deny.
         reason: The explanation of a denial.
         passphrase_file: A file with the passphrase of the steward's key.
-        parts: The parts of the subject to approve.
 
     Raises:
         HumanNeededError: The request needs a steward, and `peer` is not a steward's mailbox.
     """
     reason = parse_line(reason, "the reason")
     if request.decider == "user":
-        decided = decide(peer, request, approve=approve, reason=reason, parts=parts)
+        decided = decide(peer, request, approve=approve, reason=reason)
         output.print_committed(invocation, decided, lambda: format_approval(decided))
         return
     if not get_authorization(peer).is_mailbox:

@@ -184,8 +184,7 @@ def test_engine_gets_its_prompt_rules_skills_and_model_but_not_the_users_files(
             rig.call_shell(f"cat {home}/diary; ls {rig.account.share}; true"),
             rig.call_shell(f"{skills}/migrate/scripts/run > made"),
         ]
-        if rig.engine != PLAIN_COMMAND:
-            steps.append(rig.call_task_tool("read_skill", name="migrate"))
+        steps.append(rig.call_shell(f"cat {skills}/migrate/SKILL.md"))
         responses: list[ModelResponse] = [*steps, "«fini» 🙂"]
         return responses[len(request.tool_results)]
 

@@ -71,16 +71,6 @@ def test_do_wait_prints_only_the_result_on_stdout(peer: PeerCli) -> None:
 
 
 @pytest.mark.integration
-def test_do_command_returns_immediately_with_task_id_and_follow_up_commands(peer: PeerCli) -> None:
-    add_script_engine(peer, "clerk", "sleep 600")
-    result = peer("do", "sleep 10 minutes")
-    assert get_state(peer, result.stdout.strip()) != "done"
-    assert len(result.stdout.strip()) == 26
-    assert "peer task log --follow" in result.stderr
-    assert "clerk" in peer("do", "count the copper").stderr
-
-
-@pytest.mark.integration
 def test_do_command_without_an_installed_agent_fails_before_saving_the_task(
     peer: PeerCli,
 ) -> None:
@@ -144,22 +134,6 @@ def test_task_of_killed_worker_is_resumed_and_finishes_once(peer: PeerCli) -> No
 
 
 @pytest.mark.integration
-def test_subtask_added_by_agent_belongs_to_parent_tasks_peer(peer: PeerCli) -> None:
-    program = f"{sys.executable} -m peer"
-    add_script_engine(
-        peer,
-        "clerk",
-        f'{program} do --wait "echo child"; {program} do "echo other" --as scout || true',
-    )
-    assert peer("do", "--wait", "ask somebody else").stdout.startswith("child\n")
-    child, parent = peer("task", "list", "--all", "--json").json
-    assert (child["text"], parent["text"]) == ("echo child", "ask somebody else")
-    assert peer("task", "list", "--all", "--json", "--as", "scout").json == [], (
-        "no task is added for another peer"
-    )
-
-
-@pytest.mark.integration
 def test_agent_waiting_for_its_subtask_does_not_block_the_only_worker(peer: PeerCli) -> None:
     peer("config", "set", "work.slots", "1")
     add_script_engine(
@@ -207,22 +181,6 @@ def test_failed_task_is_reported_until_it_is_dismissed_and_can_be_retried(peer: 
     peer("task", "retry", short_id)
     wait_until(lambda: get_state(peer, short_id) == "done")
     assert peer("status", "attention", "--json").json == []
-
-
-@pytest.mark.integration
-def test_task_result_under_review_can_be_sent_back_and_then_accepted(peer: PeerCli) -> None:
-    add_script_engine(peer, "clerk", 'echo "$1" | grep -c rejected || true')
-    result = peer("do", "--wait", "--review", "write it up", code=6)
-    assert "peer task show" in result.stderr
-    (task,) = peer("task", "list", "--json").json
-    assert (task["state"], task["result"]) == ("review", "0")
-    assert f"peer task accept {task['id'][:8]}" in peer("status", "attention").stdout
-    peer("task", "reject", task["id"], "the end is missing")
-    wait_until(lambda: get_state(peer, task["id"]) == "review")
-    assert show_task(peer, task["id"])["result"] == "1"
-    peer("task", "accept", task["id"])
-    assert get_state(peer, task["id"]) == "done"
-    peer("task", "accept", task["id"], code=2)
 
 
 @pytest.mark.integration
@@ -282,32 +240,6 @@ def test_do_wait_timeout_leaves_task_running(peer: PeerCli) -> None:
 
 
 @pytest.mark.integration
-def test_interrupting_do_wait_leaves_task_running(peer: PeerCli) -> None:
-    started_file = peer.base / "begun"
-    may_end = peer.base / "may-end"
-    add_script_engine(
-        peer,
-        "clerk",
-        f"touch {started_file}; until [ -e {may_end} ]; do sleep 0.1; done; echo done",
-    )
-    waiting = subprocess.Popen(
-        peer.build_argv("do", "--wait", "count the copper"),
-        env=peer.environment,
-        cwd=peer.base,
-        stderr=subprocess.PIPE,
-        text=True,
-    )
-    wait_until(started_file.exists)
-    waiting.send_signal(signal.SIGINT)
-    _, stderr = waiting.communicate(timeout=TIMEOUT_S)
-    (task,) = peer("task", "list", "--json").json
-    may_end.touch()
-    assert waiting.returncode == 130
-    assert f"peer task log --follow {task['id'][:8]}" in stderr
-    wait_until(lambda: get_state(peer, task["id"]) == "done")
-
-
-@pytest.mark.integration
 def test_task_command_in_wrong_state_is_usage_error(
     peer: PeerCli,
 ) -> None:
@@ -342,19 +274,6 @@ def test_repo_task_uses_last_commit_and_warns_of_uncommitted_changes(peer: PeerC
 
 
 @pytest.mark.integration
-def test_setting_that_names_an_unknown_agent_program_prints_a_warning(peer: PeerCli) -> None:
-    add_script_engine(peer, "clerk", "echo done")
-    warning = peer("config", "set", "work.light", "cluade").stderr
-    assert "cluade" in warning
-    assert "peer agent engines" in warning
-    assert peer("config", "set", "work.hard", "clerk claude:opus").stderr == ""
-    peer("config", "set", "engines.gone", "nowhere")
-    engines = {row["name"]: row for row in peer("agent", "engines", "--json").json["engines"]}
-    assert engines["gone"]["installed"] is False
-    assert "nowhere" in peer("agent", "engines").stdout
-
-
-@pytest.mark.integration
 def test_agent_output_is_escaped_and_fits_terminal(peer: PeerCli) -> None:
     add_script_engine(peer, "clerk", f"printf '{ESCAPE}gone %0200d\\n' 1")
     result = peer("do", "--wait", f"{ESCAPE} count {'the copper ' * 20}")
@@ -365,37 +284,6 @@ def test_agent_output_is_escaped_and_fits_terminal(peer: PeerCli) -> None:
     assert not any("\x1b" in text for text in (result.stdout, result.stderr, *texts, listed))
     for args in (["task", "list", "--all"], ["task", "show", task], ["agent", "engines"]):
         assert all(len(line) <= 80 for line in run_on_terminal(peer, args, 80).splitlines()), args
-
-
-@pytest.mark.integration
-def test_spend_groups_usage_by_label_peer_and_model(peer: PeerCli) -> None:
-    add_script_engine(peer, "clerk", "echo done")
-    for label in ("docs", "code"):
-        peer("do", "--wait", "work", "--label", label)
-    labels = {
-        row["label"] for row in peer("status", "spend", "--by", "label", "--json").json["groups"]
-    }
-    assert labels == {"docs", "code"}
-    assert "core@lab" in peer("status", "spend", "--by", "peer").stdout
-    assert "clerk" in peer("status", "spend", "--since", "1h").stdout
-
-
-@pytest.mark.integration
-def test_do_wait_exits_1_but_stores_the_task_result_when_stdout_is_unwritable(
-    peer: PeerCli,
-) -> None:
-    with open("/dev/full", "w") as full:
-        process = subprocess.run(
-            peer.build_argv("do", "--wait", "echo hello"),
-            env=peer.environment,
-            cwd=peer.base,
-            stdout=full,
-            stderr=subprocess.PIPE,
-            text=True,
-        )
-    assert process.returncode == 1
-    assert "stdout" in process.stderr
-    assert peer("task", "list", "--all", "--json").json[0]["result"] == "hello"
 
 
 @pytest.mark.parametrize(
