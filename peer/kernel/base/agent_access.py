@@ -35,7 +35,7 @@ def is_closed_path(path: str, home: str) -> bool:
     if not path.startswith(home):
         return False
     match path[len(home) :].split(os.sep)[:-1]:
-        case ["peers", _, "tasks", *_] | ["plugins", _, "skills", *_]:
+        case ["peers", _, "tasks", *_]:
             return False
         case ["peers", _, folder, *_] if folder in _TASK_FOLDERS:
             return "PEER_TASK" not in os.environ

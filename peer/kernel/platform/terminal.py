@@ -78,21 +78,6 @@ def get_columns(descriptor: int = 1) -> int:
     return columns or DEFAULT_COLUMNS
 
 
-def is_pipe_empty(descriptor: int) -> bool:
-    """Return whether the reading end of a pipe is still open and has no data."""
-    if sys.platform == "win32":
-        import _winapi
-
-        try:
-            return not _winapi.PeekNamedPipe(msvcrt.get_osfhandle(descriptor))[0]
-        except OSError:
-            return False
-    else:
-        import select
-
-        return not select.select([descriptor], [], [], 0)[0]
-
-
 def is_foreground() -> bool:
     """Return False in a shell's background job, which would be stopped if it read the terminal."""
     if sys.platform == "win32":

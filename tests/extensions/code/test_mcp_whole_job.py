@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from peer.extensions.engines.connect.config_files import SkillFile
+from peer.extensions.engines.connect.config_files import build_skill
 from peer.extensions.engines.connect.permissions import PRE_APPROVED_TOOLS, PROMPTED_TOOLS
 from peer.extensions.sessions.hooks.hooks import handle_hook
 from peer.extensions.sessions.runtime.instructions import SESSION_INSTRUCTIONS
@@ -86,13 +86,13 @@ def test_everything_added_to_a_session_fits_the_token_budget(cli: PeerCli, tmp_p
         assert {tool.name for tool in tools} <= {*PRE_APPROVED_TOOLS} ^ {*PROMPTED_TOOLS}
         entries = [
             {
-                "name": f"mcp__plugin_peer_peer__{tool.name}",
+                "name": f"mcp__peer__{tool.name}",
                 "description": tool.description,
                 "input_schema": tool.input_schema,
             }
             for tool in tools
         ]
-        skill_header = SkillFile("").add_to("", {}, []).split("---")[1]
+        skill_header = build_skill({}).split("---")[1]
         text = json.dumps(entries) + SESSION_INSTRUCTIONS + skill_header + briefing
         assert len(text) / CHARS_PER_TOKEN <= 2_500
 

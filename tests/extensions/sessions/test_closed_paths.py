@@ -31,7 +31,6 @@ HOME = "/data/Application Support/soma"
         ("apply_patch", {"command": f"*** Add File: {HOME}/peers/kay/settings.toml"}, True),
         ("apply_patch", {"command": f"*** Add File: notes.md\n+See {HOME}/peers"}, False),
         ("Read", {"file_path": f"{HOME}/peers/kay/tasks/a/repo/keys.py"}, False),
-        ("Read", {"file_path": f"{HOME}/plugins/codex/skills/peer/SKILL.md"}, False),
         ("Read", {"file_path": f"{HOME}-fork/peers/key"}, False),
         ("Bash", {"command": f"peer inbox --home '{HOME}'"}, False),
         ("grep", {"pattern": "seed"}, False),
@@ -52,7 +51,7 @@ def test_hook_denies_only_calls_on_closed_paths(
 )
 def test_deny_rules_join_the_users_rules_and_are_removed_again(agent: str, original: str) -> None:
     [entry] = [entry for entry in load_connector(agent).settings if hasattr(entry, "denies_home")]
-    connected = entry.add_to(original, {"home": HOME}, [])
+    connected = entry.add_to(original, {"home": HOME})
     assert "stewards/*/key*" in connected
     assert ".env" in connected
     assert entry.remove_from(connected, {"home": HOME}) == original

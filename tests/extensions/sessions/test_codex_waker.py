@@ -16,7 +16,6 @@ import pytest
 from peer import Peer
 from peer.extensions.engines.base.waker import ProgramState, WakeError, select_hook_waker
 from peer.extensions.engines.programs.codex import threads
-from peer.extensions.engines.programs.codex.daemon import describe_protocol_problem
 from peer.extensions.engines.programs.codex.waker import CodexWaker
 from peer.extensions.sessions.runtime.registry import register_session
 from peer.extensions.sessions.tools.middleware import WakerMiddleware
@@ -194,47 +193,6 @@ def test_changed_protocol_leaves_a_session_without_a_waker(
     assert state.is_unattended is None
     with pytest.raises(WakeError):
         waker.list_mechanisms()
-
-
-def test_thread_is_identified_by_its_first_tool_call_if_the_daemon_has_changed(
-    waker: CodexWaker, daemon: FakeDaemon, thread: FakeThread
-) -> None:
-    """SESS-31."""
-    assert describe_protocol_problem(str(daemon.codex_home)) == ""
-    daemon.overrides["thread/loaded/list"] = {}
-    assert describe_protocol_problem(str(daemon.codex_home)) != ""
-    assert waker.identify() is None
-    assert waker.read_calling_session({"threadId": "own", "sessionId": "own"}) == "own"
-    assert waker.identify() == ProgramState(session_id="own")
-
-
-@pytest.mark.integration
-def test_thread_without_the_daemon_is_woken_by_command_after_its_first_prompt(
-    waker: CodexWaker, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    program = tmp_path / "codex"
-    program.write_text(f'#!/bin/sh\necho "$@" > {tmp_path}/arguments\n')
-    program.chmod(0o755)
-    monkeypatch.setenv("PATH", str(tmp_path))
-    monkeypatch.setattr(threads, "find_host_pid", os.getpid)
-    monkeypatch.setattr(threads, "read_command_line", lambda pid: ["codex", "--no-daemon"])
-    with serve_daemon(tmp_path) as daemon:
-        monkeypatch.setattr(threads, "query_hooks", lambda _: daemon.hooks.values())
-    with (tmp_path / "thread-writer-locks/own.lock").open("w"):
-        assert waker.identify() == ProgramState(session_id="own")
-        with pytest.raises(WakeError):
-            waker.list_mechanisms()
-
-        write_transcript(tmp_path, "own", TURN)
-        assert waker.inspect() == ProgramState(session_id="own"), "only a hook reports safety"
-        waker.list_mechanisms()[0].wake("notice")
-        assert (tmp_path / "arguments").read_text() == "queue --thread own --message notice\n"
-
-        write_transcript(tmp_path, "own", TURN, FULL_ACCESS)
-        assert waker.inspect() == ProgramState(session_id="own", is_unattended=True)
-
-        monkeypatch.setattr(threads, "read_command_line", lambda pid: ["codex", "exec", "x"])
-        assert CodexWaker(str(tmp_path)).identify() is None
 
 
 @pytest.mark.parametrize(

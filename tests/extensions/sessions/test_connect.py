@@ -144,7 +144,6 @@ def test_connect_then_remove_leaves_no_files_in_an_empty_account(
         cli("connect", agent)
         cli("connect", agent, "--remove")
     assert read_files(account) == {}
-    assert not (account / ".claude").exists()
 
 
 def test_connect_dry_run_shows_the_config_diff_and_changes_nothing(
@@ -166,6 +165,8 @@ def test_connect_dry_run_shows_the_config_diff_and_changes_nothing(
         ("claude", ".claude.json", '{"mcpServers": {"peer": {"command": "other"}}}'),
         ("claude", ".claude/settings.json", '{"permissions": []}'),
         ("codex", ".codex/config.toml", "model = "),
+        ("gemini", ".gemini/settings.json", "{ // A comment would be lost.\n}"),
+        ("claude", ".claude/skills/peer/SKILL.md", "How to do a peer review."),
         ("codex", ".codex/config.toml", '[mcp_servers.peer]\ncommand = "other"\n'),
     ],
 )
@@ -215,16 +216,6 @@ def test_connect_warns_if_peer_is_not_yet_admitted(cli: PeerCli) -> None:
 
 
 @pytest.mark.integration
-def test_connect_preserves_symlinked_settings_file(cli: PeerCli, account: Path) -> None:
-    write_file(account / "dotfiles/settings.json", "{}")
-    (account / ".claude").mkdir()
-    (account / ".claude/settings.json").symlink_to(account / "dotfiles/settings.json")
-    cli("connect", "claude")
-    assert (account / ".claude/settings.json").is_symlink()
-    assert b"PEER_AGENT" in (account / "dotfiles/settings.json").read_bytes()
-
-
-@pytest.mark.integration
 def test_connect_without_steward_key_shares_one_peer_or_suggests_invitation(cli: PeerCli) -> None:
     """AGENT-8."""
     shutil.rmtree(cli.home / "stewards")
@@ -239,7 +230,7 @@ def test_connect_without_steward_key_shares_one_peer_or_suggests_invitation(cli:
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("name", ["desktop", "codex"])
+@pytest.mark.parametrize("name", ["codex"])
 def test_one_invitation_covers_all_programs_of_a_machine(
     cli: PeerCli, account: Path, name: str
 ) -> None:
@@ -253,14 +244,6 @@ def test_one_invitation_covers_all_programs_of_a_machine(
     cli("connect", "--remove")
     assert read_files(account) == {}
     assert cli("config", "schedule", "--json").json["every"], "`peer join` made this schedule"
-
-
-@pytest.mark.integration
-def test_schedule_of_the_machine_outlasts_its_programs(cli: PeerCli) -> None:
-    for agent in ("claude", "codex"):
-        cli("connect", agent, "--as", "core")
-    cli("connect", "--remove")
-    assert cli("config", "schedule", "--as", "core", "--json").json["every"]
 
 
 @pytest.mark.integration

@@ -1,4 +1,4 @@
-"""`peer connect` in accounts with dotfiles, comments, mounts and relocated directories."""
+"""`peer connect` in accounts with dotfiles, mounts and relocated directories."""
 
 from __future__ import annotations
 
@@ -8,9 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from peer.extensions.engines.connect.config_io import ConfigFileError
+from peer.extensions.engines.connect.connector import load_connector
+from peer.extensions.sessions.connect import install
 from peer.kernel.platform.programs import find_program
 from tests.support.agents.config_files import read_files, write_file
-from tests.support.agents.fake_claude import install_fake_claude
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools
 
@@ -60,7 +62,7 @@ def test_bind_mounted_file_is_updated_in_place(cli: PeerCli, account: Path) -> N
         ("claude", "CLAUDE_CONFIG_DIR", ".claude.json"),
         ("codex", "CODEX_HOME", "config.toml"),
         ("gemini", "GEMINI_CLI_HOME", ".gemini/settings.json"),
-        ("opencode", "XDG_CONFIG_HOME", "opencode/opencode.json"),
+        ("opencode", "XDG_CONFIG_HOME", "opencode/plugins/peer.js"),
     ],
 )
 def test_relocated_configuration_directory_is_detected_and_used(
@@ -91,13 +93,10 @@ def test_instruction_files_are_neither_created_nor_changed(cli: PeerCli, account
     } == instructions
 
 
-@pytest.mark.parametrize("has_plugins", [False, True])
 def test_read_only_settings_leave_no_tools_without_the_halt_hook(
-    cli: PeerCli, account: Path, has_plugins: bool
+    cli: PeerCli, account: Path
 ) -> None:
     """AGENT-4: Nix links settings into its read-only store."""
-    if has_plugins:
-        install_fake_claude(Path(cli.env["PATH"]))
     link_claude_settings(account, '{"model": "some"}').chmod(0o444)
     before = read_files(account)
     cli("connect", "claude", code=1)
@@ -107,35 +106,50 @@ def test_read_only_settings_leave_no_tools_without_the_halt_hook(
     }
 
 
-@pytest.mark.parametrize(
-    ("agent", "file"),
-    [
-        ("gemini", ".gemini/settings.json"),
-        ("opencode", "config/opencode/opencode.json"),
-        ("opencode", "config/opencode/opencode.jsonc"),
-    ],
-)
-def test_comments_in_settings_are_kept(cli: PeerCli, account: Path, agent: str, file: str) -> None:
+def test_disconnecting_keeps_linked_settings_that_are_empty(cli: PeerCli, account: Path) -> None:
     """AGENT-4."""
-    original = '{\n  // the dark one\n  "theme": "night"\n}\n'
-    write_file(account / file, original)
-    cli("connect", agent)
-    assert "PEER_AGENT" in (account / file).read_text()
-    assert '// the dark one\n  "theme": "night"' in (account / file).read_text()
-    cli("connect", agent, "--remove")
-    assert read_files(account) == {file: original.encode()}
-
-
-@pytest.mark.parametrize("has_plugins", [False, True])
-def test_disconnecting_keeps_linked_settings_that_are_empty(
-    cli: PeerCli, account: Path, has_plugins: bool
-) -> None:
-    """AGENT-4."""
-    if has_plugins:
-        install_fake_claude(Path(cli.env["PATH"]))
     target = link_claude_settings(account, "{}\n")
     cli("connect", "claude")
     assert "PEER_AGENT" in target.read_text()
     cli("connect", "claude", "--remove")
     assert (account / ".claude/settings.json").readlink() == target
     assert target.read_text() == "{}\n"
+
+
+def list_doctor_levels(cli: PeerCli) -> list[str]:
+    checks = cli.run(["doctor", "--json"]).json["checks"]
+    return [check["severity"] for check in checks if check["check"] == "connect claude"]
+
+
+def test_interrupted_connection_keeps_a_concurrent_edit_and_is_reported_and_completed(
+    cli: PeerCli, account: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """SESS-55, AGENT-10."""
+    cli.env["CLAUDE_CONFIG_DIR"] = str(account)
+    monkeypatch.setenv("CLAUDE_CONFIG_DIR", str(account))
+    agent = load_connector("claude")
+    changes = install.plan_changes(agent, str(cli.home), "kay@lab")
+    write_file(account / ".claude.json", '{"numStartups": 1}')
+    with pytest.raises(ConfigFileError):
+        install.apply_changes(agent, changes)
+    assert "PreToolUse" in json.loads((account / "settings.json").read_text())["hooks"]
+    assert list_doctor_levels(cli) == ["critical"]
+    cli("connect", "claude")
+    assert list_doctor_levels(cli) == ["ok"]
+    assert list(json.loads((account / ".claude.json").read_text())) == ["numStartups", "mcpServers"]
+
+
+def test_disabled_hooks_are_reported_by_connect_and_doctor(cli: PeerCli, account: Path) -> None:
+    """AGENT-10."""
+    write_file(account / ".claude/settings.json", '{"disableAllHooks": true}')
+    assert "disableAllHooks" in str(cli("connect", "claude", "--json").json[0]["steps"])
+    assert "critical" in list_doctor_levels(cli)
+
+
+def test_program_with_the_old_plugin_is_left_unchanged(cli: PeerCli, account: Path) -> None:
+    """AGENT-9."""
+    write_file(account / ".claude/settings.json", '{"enabledPlugins": {"peer@soma": true}}')
+    before = read_files(account)
+    cli("connect", "claude", code=1)
+    cli("connect", "claude", "--remove", code=1)
+    assert read_files(account) == before

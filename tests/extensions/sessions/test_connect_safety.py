@@ -37,7 +37,6 @@ TEXT_TOOLS = {
 }
 CLAUDE_SETTINGS = ".claude/settings.json"
 CODEX_CONFIG = ".codex/config.toml"
-SKILL = ".claude/skills/peer/SKILL.md"
 HOOK_FILES = {
     "claude": CLAUDE_SETTINGS,
     "codex": ".codex/hooks.json",
@@ -51,7 +50,6 @@ command = "docs"
 [projects."/src/shop"]
 trust_level = "trusted"
 """
-RECONNECT_OR_REMOVE = pytest.mark.parametrize("options", [(), ("--remove",)])
 
 
 @pytest.fixture
@@ -109,22 +107,7 @@ def test_connect_lets_agent_use_only_text_exchanging_tools_without_a_permission_
     assert set(codex) == {"mcp_servers", "shell_environment_policy"}
     assert set(codex["mcp_servers"]["peer"]) == {"command", "args", "env", "env_vars", "tools"}
     assert set(codex["mcp_servers"]["peer"]["tools"]) == TEXT_TOOLS
-    assert (
-        load_config(account / "config/opencode/opencode.json")["permission"]["peer_add_task"]
-        == "ask"
-    )
     assert list_failed_checks(cli) == []
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("permission", ["deny", {"*": "deny"}, {"peer_*": "deny"}])
-def test_connect_keeps_stricter_opencode_rules(
-    cli: PeerCli, account: Path, permission: Any
-) -> None:
-    path = account / "config/opencode/opencode.json"
-    write_file(path, json.dumps({"permission": permission}))
-    cli("connect", "opencode")
-    assert load_config(path)["permission"] == permission
 
 
 @pytest.mark.integration
@@ -187,45 +170,6 @@ def test_user_edits_to_json_server_survive_reconnect(cli: PeerCli, account: Path
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(
-    ("agent", "file"), [("codex", ".codex/skills/peer/SKILL.md"), ("claude", SKILL)]
-)
-def test_user_lines_in_instruction_block_survive_reconnect_and_removal(
-    cli: PeerCli, account: Path, agent: str, file: str
-) -> None:
-    """AGENT-4."""
-    cli("connect", agent)
-    path = account / file
-    edited = path.read_text().replace("- Answer", "- Sign as Kay.\n- Answer")
-    for options in ((), ("--remove",)):
-        write_file(path, edited.replace("\n", "\r\n"))
-        cli("connect", agent, *options)
-        assert path.read_text().count("- Sign as Kay.") == 1
-        assert path.read_text().count("You are a peer") == (0 if options else 1)
-
-
-@pytest.mark.integration
-def test_skill_that_the_user_wrote_is_kept(cli: PeerCli, account: Path) -> None:
-    path = account / SKILL
-    write_file(path, "How to do a peer review.\n")
-    for options in ((), ("--remove",)):
-        cli("connect", "claude", *options)
-        assert path.read_text() == "How to do a peer review.\n"
-
-
-@pytest.mark.integration
-def test_disconnecting_an_agent_keeps_the_target_of_a_symlinked_config_file(
-    cli: PeerCli, account: Path
-) -> None:
-    target = account / "dotfiles/claude.json"
-    write_file(target, "{}\n")
-    (account / ".claude.json").symlink_to(target)
-    cli("connect", "claude")
-    cli("connect", "claude", "--remove")
-    assert (account / ".claude.json").read_text() == "{}\n"
-
-
-@pytest.mark.integration
 @pytest.mark.parametrize("agent", HOOK_FILES)
 def test_halt_blocks_agent_tools_even_if_project_has_shadowing_python_modules(
     cli: PeerCli, account: Path, agent: str
@@ -272,7 +216,7 @@ def connect_with_stale_tick(cli: PeerCli, account: Path) -> str:
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("variable", ["PEER_NETWORK", "PEER_WORK_SLOTS", "PEER_RUN_POLL_S"])
+@pytest.mark.parametrize("variable", ["PEER_NETWORK", "PEER_WORK_SLOTS"])
 def test_agents_halt_check_is_unaffected_by_inherited_environment_variables(
     cli: PeerCli, account: Path, variable: str
 ) -> None:
@@ -360,7 +304,7 @@ def test_hook_output_quotes_text_from_other_peers(cli: PeerCli) -> None:
 
 
 @pytest.mark.integration
-def test_halt_denies_a_tool_while_a_new_tick_has_yet_to_load_it(
+def test_halt_denies_a_tool_although_a_later_tick_has_not_loaded_it(
     cli: PeerCli, account: Path
 ) -> None:
     """AGENT-2."""
@@ -369,6 +313,9 @@ def test_halt_denies_a_tool_while_a_new_tick_has_yet_to_load_it(
     command = read_hook_commands(account / CLAUDE_SETTINGS)["PreToolUse"]
     assert run_hook(cli, command).stdout == ""
     cli("halt")
-    # The last tick now starts after the halt, and has not ended.
-    homes.backdate_last_tick(cli.get_peer_dir("kay") / "home.db", -60_000)
+    with closing(sqlite3.connect(cli.get_peer_dir("kay") / "home.db")) as database, database:
+        database.execute(
+            "UPDATE key_value SET value = value + 60000"
+            " WHERE name IN ('tick_started_at', 'last_tick_at')"
+        )
     assert '"deny"' in run_hook(cli, command).stdout

@@ -27,7 +27,11 @@ def _use_windows_without_git(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def find_entry(agent: str) -> HookEntry:
-    return next(hook for hook in load_connector(agent).hooks if hook.event in BEFORE_TOOL_EVENTS)
+    return next(
+        hook
+        for hook in load_connector(agent).entries
+        if isinstance(hook, HookEntry) and hook.event in BEFORE_TOOL_EVENTS
+    )
 
 
 def read_hook(text: str) -> dict[str, str]:
@@ -41,10 +45,10 @@ def read_hook(text: str) -> dict[str, str]:
 def test_powershell_hook_is_added_once_and_removed(agent: str, field: str) -> None:
     placeholders = PLACEHOLDERS | {"agent": agent}
     entry = find_entry(agent)
-    text = entry.add_to("", placeholders, [])
+    text = entry.add_to("", placeholders)
     assert read_hook(text)[field].startswith("& ")
     assert " --home 'C:\\Kay''s $home' " in read_hook(text)[field]
-    assert entry.add_to(text, placeholders, []) == text
+    assert entry.add_to(text, placeholders) == text
     assert entry.event not in entry.remove_from(text, placeholders)
 
 
@@ -53,12 +57,12 @@ def test_claudes_hook_moves_to_git_bash_once_that_is_installed(
 ) -> None:
     placeholders = PLACEHOLDERS | {"agent": "claude"}
     entry = find_entry("claude")
-    text = entry.add_to("", placeholders, [])
+    text = entry.add_to("", placeholders)
     assert read_hook(text)["shell"] == "powershell"
     monkeypatch.setattr(
         "peer.extensions.engines.programs.claude.connect.find_git_shell", lambda name: name
     )
-    hook = read_hook(entry.add_to(text, placeholders, []))
+    hook = read_hook(entry.add_to(text, placeholders))
     assert "shell" not in hook
     assert " || " in hook["command"]
 
@@ -77,7 +81,7 @@ def test_powershell_passes_the_payload_and_turns_any_failure_into_a_block(
 ) -> None:
     powershell = find_program("pwsh") or pytest.skip("needs PowerShell 7")
     monkeypatch.setattr(hook_settings, "PEER_COMMAND", program)
-    command = read_hook(HOOK.add_to("", PLACEHOLDERS, []))["command"]
+    command = read_hook(HOOK.add_to("", PLACEHOLDERS))["command"]
     result = subprocess.run(
         [powershell, "-NoProfile", "-NonInteractive", "-Command", command],
         input=b"{}\n",

@@ -42,7 +42,7 @@ class Program(AgentProgram):
     "parts.py": """
 from peer.extensions.engines.base.command import CommandEngine
 from peer.extensions.engines.base.waker import Waker
-from peer.extensions.engines.connect.config_files import ServerEntry, SkillFile
+from peer.extensions.engines.connect.config_files import ServerEntry
 from peer.extensions.engines.connect.connector import SERVER, Connector
 from peer.extensions.engines.connect.connector import ConfigDirectory
 
@@ -51,8 +51,8 @@ CONNECTOR = Connector(
     name="nova",
     title="Nova",
     directory=ConfigDirectory("~/.nova", "NOVA_HOME"),
-    server=ServerEntry("~/.nova/mcp.json", ("servers", "peer"), SERVER),
-    skill=SkillFile("~/.nova/SKILL.md"),
+    servers=("~/.nova/mcp.json", "servers"),
+    entries=(ServerEntry("~/.nova/mcp.json", ("servers", "peer"), SERVER),),
 )
 
 class NovaWaker(Waker):
@@ -83,8 +83,8 @@ def test_new_program_can_be_connected_and_its_hooks_are_understood(
 ) -> None:
     monkeypatch.setenv("NOVA_HOME", str(tmp_path))
     identity = make_network().peers["core"].identity
-    placeholders = install.build_placeholders("nova", str(tmp_path / "home"), identity)
-    install.install_connection(list_connectors()[-1], placeholders, "no plugins", dry_run=False)
+    agent = list_connectors()[-1]
+    install.apply_changes(agent, install.plan_changes(agent, str(tmp_path), identity.address))
     server = json.loads((tmp_path / "mcp.json").read_bytes())["servers"]["peer"]
     assert server["env"]["PEER_PROGRAM"] == "nova"
     assert select_hook_waker("Stop", {"nova_id": 1}, "").name == "nova"

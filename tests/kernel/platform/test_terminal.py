@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from peer.kernel.platform.terminal import DEFAULT_COLUMNS, get_columns, is_pipe_empty, is_terminal
+from peer.kernel.platform.terminal import DEFAULT_COLUMNS, get_columns, is_terminal
 
 
 @pytest.mark.posix
@@ -28,14 +28,6 @@ def test_only_a_console_is_detected_as_a_terminal(device: str, expected: bool) -
     hidden_console = 0x0800_0000  # CREATE_NO_WINDOW
     output = subprocess.check_output([sys.executable, "-c", script], creationflags=hidden_console)
     assert output.decode().strip() == str(expected)
-
-
-def test_pipe_is_empty_until_it_is_written_to() -> None:
-    read_end, write_end = os.pipe()
-    with open(read_end, "rb"), open(write_end, "wb", buffering=0) as writer:
-        assert is_pipe_empty(read_end)
-        writer.write(b"x")
-        assert not is_pipe_empty(read_end)
 
 
 @pytest.mark.parametrize(

@@ -33,15 +33,10 @@ class WakeMechanism:
     Attributes:
         name: A short name for `peer doctor`, such as "plugin monitor".
         wake: Hands a notice to the program. It raises `WakeError` or `OSError` if it cannot.
-        timeout_ms: The time within which a hook must show that the turn began.
-        is_private: False if other users of the machine can read the notice, as in a command line.
-            The hook for the prompt then adds the quotations.
     """
 
     name: str
     wake: Callable[[str], None]
-    timeout_ms: int = 20_000
-    is_private: bool = True
 
 
 @record(kw_only=True)

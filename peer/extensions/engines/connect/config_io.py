@@ -1,224 +1,160 @@
-"""Read and replace files that belong to the user and to other programs.
+"""Read, edit and replace the configuration files of agent programs.
 
-A file is replaced by a rename, which is atomic, and keeps its mode, owner and extended attributes.
-Where a rename is impossible or would break something (a bind mount, a hard link, a read-only
-directory, another owner), the file is overwritten in place. Such a write can be interrupted, which
-`is_partial_write` detects. A read-only file is never changed, not even by root.
-
-None stands for a file that does not exist. Bytes that are not UTF-8 are kept as they are.
+A file's extension selects JSON or TOML, and empty text stands for a missing file. TOML keeps its
+layout and comments. JSON is written again with its indentation, so a JSON file with comments is
+read but never changed.
 """
 
 from __future__ import annotations
 
-import errno
+import json
 import os
+import re
 import shutil
-import stat
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from pathlib import Path
+from typing import Any
 
-from peer.extensions.engines.connect.config_documents import ConfigFileError, count_common_prefix
-from peer.kernel.platform import files
-from peer.kernel.platform.files import sync_file, sync_folder
-from peer.kernel.storage.paths import make_write_error, open_private
-
-# These errors mean that the file cannot be renamed over. It may still be writable.
-_RENAME_ERRNOS = (errno.EBUSY, errno.EXDEV, errno.EACCES, errno.EPERM, errno.EROFS)
-
-
-class ReadOnlyFileError(ConfigFileError):
-    """A configuration file must change, but it or its directory is read-only."""
+from peer.extensions.engines.json_fields import Json, get_field
+from peer.extensions.engines.jsonc import parse_json
+from peer.kernel.platform.files import replace_file
+from peer.kernel.storage.paths import make_private_folder, write_private
+from soma_protocol.errors import SomaError
 
 
-def read_optional_file(path: str) -> str | None:
-    """Return the text of a file, or None if it does not exist.
+class ConfigFileError(SomaError):
+    """An agent program's configuration file cannot be read or changed."""
+
+
+def invalid_file_error(file: str, problem: str) -> ConfigFileError:
+    """Return the error for a file that cannot be edited."""
+    return ConfigFileError(f"{file} was not changed: {problem}", "correct the file and try again")
+
+
+def read_config_file(path: str) -> str:
+    """Return the text of a file, or "" if it is missing. Raise ConfigFileError if unreadable."""
+    try:
+        return Path(path).read_bytes().decode()
+    except FileNotFoundError:
+        return ""
+    except (OSError, UnicodeError) as error:
+        raise invalid_file_error(path, f"it cannot be read as UTF-8 text ({error})") from error
+
+
+def parse_config(text: str, file: str) -> Json:
+    """Return the values of a JSON or TOML document, or raise ConfigFileError."""
+    try:
+        if not file.endswith(".toml"):
+            return parse_json(text)
+        from peer.kernel.base.config.toml_editor import parse_toml
+
+        return parse_toml(text)
+    except ValueError as error:
+        raise invalid_file_error(file, str(error)) from error
+
+
+def read_setting(path: str, keys: Sequence[str]) -> Any:
+    """Return a value from a file, or None if it is not set. Raise ConfigFileError if invalid."""
+    return get_field(parse_config(read_config_file(path), path), *keys)
+
+
+def edit_object(text: str, file: str, path: Sequence[str], change: Callable[[Json], None]) -> str:
+    """Return a JSON or TOML document after changing one of its objects.
+
+    Args:
+        text: The document. It is returned unchanged if `change` changes nothing.
+        file: The file name.
+        path: The keys that lead to the object. Missing objects are created, and objects that the
+            change leaves empty are removed.
+        change: A function that modifies the object in place.
 
     Raises:
-        ConfigFileError: The file is unreadable, or it is not a regular file with UTF-8 text.
+        ConfigFileError: The document cannot be parsed or edited, or the path leads to another type.
     """
+    objects: list[Any] = [parse_config(text, file)]
+    for key in path:
+        objects.append(objects[-1].setdefault(key, {}))
+        if not isinstance(objects[-1], dict):
+            raise invalid_file_error(file, f"{'.'.join(path)} has the wrong type")
+    original = repr(objects[-1])
+    change(objects[-1])
+    if repr(objects[-1]) == original:
+        return text
+    for parent, key in reversed(list(zip(objects, path, strict=False))):
+        if not parent[key]:
+            del parent[key]
+    from peer.kernel.base.config.toml_editor import update_toml
+
     try:
-        if not stat.S_ISREG(os.stat(path).st_mode):
-            raise ConfigFileError(f"{path} is not a regular file", "move it away and try again")
-        with open(path, "rb") as file:
-            data = file.read()
-    except FileNotFoundError:
-        return None
-    except OSError as error:
-        raise ConfigFileError(
-            f"cannot read {path} ({error.strerror})", "check its permissions"
-        ) from error
-    if data.startswith((b"\xff\xfe", b"\xfe\xff")):
-        raise ConfigFileError(f"{path} is encoded as UTF-16", "save it as UTF-8 and try again")
-    return data.decode(errors="surrogateescape")
+        return (update_toml if file.endswith(".toml") else _update_json)(text, objects[0])
+    except ValueError as error:
+        raise invalid_file_error(file, str(error)) from error
 
 
-def list_missing_directories(directory: str) -> list[str]:
-    """Return a directory and its parents, as far as they do not exist, outermost first."""
-    missing: list[str] = []
-    while not os.path.lexists(directory):
-        missing.insert(0, directory)
-        directory = os.path.dirname(directory)
-    return missing
+def _update_json(text: str, values: Json) -> str:
+    """Serialize values with the indentation and the line ends of an earlier text."""
+    parse_json(text, is_strict=True)
+    indent = re.search(r'\n([ \t]+)"', text)
+    updated = json.dumps(values, indent=indent[1] if indent else 2, ensure_ascii=False)
+    if not text.endswith("}"):
+        updated += "\n"
+    # Only an escape sequence can represent half of a surrogate pair.
+    updated = updated.encode(errors="backslashreplace").decode()
+    return updated.replace("\n", "\r\n") if "\r\n" in text else updated
 
 
 def check_writable(path: str) -> None:
-    """Check that a file can be changed, or created if it does not exist.
+    """Raise ConfigFileError if a file, or the directory for a new one, is read-only."""
+    target = Path(path).resolve()
+    existing = next(filter(Path.exists, (target, *target.parents)))
+    if not os.access(existing, os.W_OK) or not existing.stat().st_mode & 0o222:
+        raise ConfigFileError(
+            f"{path} cannot be changed because {existing} is read-only",
+            "make it writable and try again",
+        )
+
+
+def write_config_file(path: str, expected: str, text: str) -> None:
+    """Replace a file, keeping its mode, owner and links. A file that becomes empty is deleted.
+
+    Where a rename cannot do that, as for a bind mount, the file is overwritten in place. Its
+    complete text then stays beside it until that has succeeded.
 
     Raises:
-        ReadOnlyFileError: The file, or the directory in which it would be created, is read-only.
+        ConfigFileError: The file no longer has the `expected` text, or cannot be written.
+        HomeError: No file can be created beside it.
     """
     target = os.path.realpath(path)
-    missing = list_missing_directories(target)
-    existing = os.path.dirname(missing[0]) if missing else target
-    if os.access(existing, os.W_OK) and os.stat(existing).st_mode & 0o222:
-        return
-    cause = "it" if existing == path else existing
-    raise ReadOnlyFileError(
-        f"{path} cannot be changed because {cause} is read-only",
-        "make it writable and try again",
-    )
-
-
-def replace_file(target: str, expected: str | None, text: str | None, mode: int) -> bool:
-    """Write or delete a file, unless another program has changed it.
-
-    Agent programs take no common lock, so the comparison is made as late as possible.
-
-    Args:
-        target: The file's path, without symbolic links. Its directory must exist.
-        expected: The text that the file must still have.
-        text: The new text.
-        mode: The permissions of a new file.
-
-    Returns:
-        False if the file does not have the expected text, in which case nothing was changed.
-
-    Raises:
-        HomeError: The file cannot be written.
-    """
+    temporary = f"{target}.peer-new"
+    make_private_folder(os.path.dirname(target))
+    write_private(temporary, text.encode())
+    # Agent programs take no common lock, so the comparison is made as late as possible.
+    if read_config_file(target) != expected:
+        os.unlink(temporary)
+        raise ConfigFileError(f"another program has just changed {path}", "try again")
     try:
-        if text is None:
-            if read_optional_file(target) != expected:
+        if not _try_rename(temporary, target):
+            shutil.copyfile(temporary, target)
+            os.unlink(temporary)
+    except OSError as error:
+        raise ConfigFileError(
+            f"cannot write {path} ({error.strerror})", f"copy {temporary} over it, and try again"
+        ) from error
+    if text.strip() in ("", "{}") and not os.path.islink(path):
+        with suppress(OSError):
+            os.unlink(path)
+
+
+def _try_rename(temporary: str, target: str) -> bool:
+    """Rename a file over another, or return False if that fails or would lose a link or owner."""
+    with suppress(OSError):
+        if os.path.exists(target):
+            old, new = os.stat(target), os.stat(temporary)
+            if (old.st_nlink, old.st_uid, old.st_gid) != (1, new.st_uid, new.st_gid):
                 return False
-            os.unlink(target)
-            sync_folder(os.path.dirname(target))
-            return True
-        if expected is None or os.stat(target).st_nlink == 1:
-            try:
-                return _replace_by_rename(target, expected, text, mode)
-            except OSError as error:
-                if expected is None or error.errno not in _RENAME_ERRNOS:
-                    raise
-        return _overwrite_in_place(target, expected, text)
-    except OSError as error:
-        if error.errno == errno.ENOENT and expected is not None:
-            return False
-        raise make_write_error(target, error) from error
-
-
-def _replace_by_rename(target: str, expected: str | None, text: str, mode: int) -> bool:
-    temporary = _get_temporary_path(target)
-    remove_temporary_file(target)
-    try:
-        with os.fdopen(open_private(temporary, os.O_WRONLY | os.O_EXCL), "wb") as file:
-            file.write(_encode_text(text))
-            file.flush()
-            sync_file(file.fileno())
-        if expected is None:
-            os.chmod(temporary, mode)
-        else:
-            _copy_metadata(target, temporary)
-        if read_optional_file(target) != expected:
-            return False
-        files.replace_file(temporary, target)
-    finally:
-        remove_temporary_file(target)
-    sync_folder(os.path.dirname(target))
-    return True
-
-
-def _copy_metadata(source: str, destination: str) -> None:
-    wanted = os.stat(source)
-    actual = os.stat(destination)
-    if (wanted.st_uid, wanted.st_gid) != (actual.st_uid, actual.st_gid):
-        try:
-            shutil.chown(destination, wanted.st_uid, wanted.st_gid)
-        except OSError as error:  # A user namespace reports an unmapped owner as EINVAL.
-            raise PermissionError(errno.EPERM, error.strerror) from error
-    shutil.copystat(source, destination)
-    os.utime(destination)  # Programs notice a change by the modification time.
-
-
-def _overwrite_in_place(target: str, expected: str | None, text: str) -> bool:
-    with open(target, "r+b") as file:
-        if file.read() != _encode_text(expected or ""):
-            return False
-        file.seek(0)
-        file.write(_encode_text(text))
-        file.truncate()
-        file.flush()
-        sync_file(file.fileno())
-    return True
-
-
-def is_partial_write(current: str, old: str, new: str) -> bool:
-    """Return whether a text results from overwriting only the start of `old` with `new`."""
-    data = _encode_text(current)
-    written_bytes = count_common_prefix(data, _encode_text(new))
-    return current != old and data[written_bytes:] == _encode_text(old)[written_bytes:]
-
-
-def remove_temporary_file(target: str) -> None:
-    """Delete the temporary file that an interrupted `replace_file` may have left."""
-    with suppress(OSError):
-        os.unlink(_get_temporary_path(target))
-
-
-def pin_file(target: str) -> None:
-    """Keep a second name for a file, because another program is about to replace it.
-
-    Nothing is kept for a missing file, or where links are impossible, as for a bind mount.
-    """
-    with suppress(OSError):
-        os.link(target, _get_temporary_path(target, "pin"))
-
-
-def reattach_file(path: str, target: str, link: str | None) -> None:
-    """Move the text that another program wrote into the file that `pin_file` kept.
-
-    The file thereby has its previous mode, owner and hard links again. This can be repeated after
-    an interruption.
-
-    Args:
-        path: The path by which the program knows the file.
-        target: The path without symbolic links, when the file was pinned.
-        link: The content of the symbolic link that was at `path`, or None if there was none.
-
-    Raises:
-        HomeError: The file cannot be written.
-    """
-    pin = _get_temporary_path(target, "pin")
-    try:
-        text = read_optional_file(path)
-        if os.path.exists(pin):
-            if text is None or os.path.samefile(pin, path):
-                os.unlink(pin)
-            else:
-                _overwrite_in_place(pin, read_optional_file(pin), text)
-                files.replace_file(pin, target)
-                with suppress(FileNotFoundError):  # A rename onto the same file removes no name.
-                    os.unlink(pin)
-        if link is not None and not os.path.islink(path) and read_optional_file(target) == text:
-            remove_temporary_file(path)
-            os.symlink(link, _get_temporary_path(path))
-            files.replace_file(_get_temporary_path(path), path)
-    except OSError as error:
-        raise make_write_error(target, error) from error
-
-
-def _get_temporary_path(target: str, purpose: str = "new") -> str:
-    directory, name = os.path.split(target)
-    return os.path.join(directory, f".{name}.peer-{purpose}")
-
-
-def _encode_text(text: str) -> bytes:
-    return text.encode(errors="surrogateescape")
+            shutil.copystat(target, temporary)
+            os.utime(temporary)  # Programs notice a change by the modification time.
+        replace_file(temporary, target)
+        return True
+    return False

@@ -1,44 +1,34 @@
 """The description of the settings that connect an agent program to a peer.
 
-A program gets the MCP server, the hooks and the skill either in a plugin or, if it cannot install
-one, in its configuration files. Settings that a plugin cannot carry always go into those files.
-
 Texts and values may contain placeholders. `{name}` is the peer's full address, because one home can
 use the same name in several clusters. `{home}` is the peer's home directory, `{agent}` is the
-program's name, and `{command}` and `{arguments}` start the MCP server.
+program's name, and `{file}` is the file that holds the entry.
 
 The common kinds of entries are defined in `config_files` and `hook_settings`.
 """
 
 from __future__ import annotations
 
-import hashlib
 import os
 from collections.abc import Callable, Mapping
-from pathlib import Path
 from typing import Any
 
 from peer.extensions.engines.catalog import get_program, list_programs
-from peer.extensions.engines.connect.config_documents import ConfigFileError, KeyPath, parse_config
 from peer.extensions.engines.connect.config_files import (
     ConfigEntry,
-    GeneratedFile,
-    ServerEntry,
-    SkillFile,
     is_our_server,
 )
-from peer.extensions.engines.connect.hook_settings import HookEntry
-from peer.extensions.engines.connect.plugin_systems import (
-    PluginSystem,
-)
-from peer.extensions.engines.json_editor import Dialect
+from peer.extensions.engines.connect.config_io import ConfigFileError, read_setting
 from peer.extensions.engines.json_fields import read_object
+from peer.kernel.base.version import PEER_COMMAND
 from peer.kernel.storage.paths import expand_user_path
 from peer.service.findings import Findings
 from soma_protocol.records import record
 
 IDENTITY_VARIABLES = {"PEER_AGENT": "{name}", "PEER_HOME": "{home}", "PEER_PROGRAM": "{agent}"}
-SERVER = {"command": "{command}", "args": "{arguments}", "env": IDENTITY_VARIABLES}
+# The path must not be taken for a placeholder.
+_PROGRAM = PEER_COMMAND[0].replace("{", "{{").replace("}", "}}")
+SERVER = {"command": _PROGRAM, "args": [*PEER_COMMAND[1:], "mcp"], "env": IDENTITY_VARIABLES}
 HOME_EXPOSURE = "the peer's home is denied to agents, but an indirect command can read it"
 
 
@@ -82,10 +72,6 @@ class ConfigDirectory:
             return f"{path}c" if os.path.exists(f"{path}c") else path
         return path
 
-    def hash_path(self) -> str:
-        """Return eight hexadecimal digits that identify the directory's current location."""
-        return hashlib.sha256(os.fsencode(self.resolve())).hexdigest()[:8]
-
 
 @record(kw_only=True)
 class Connector:
@@ -95,49 +81,28 @@ class Connector:
         name: The name on the command line, which is also the name of the executable.
         title: The product name.
         directory: The configuration directory.
-        dialect: The JSON dialect of its configuration files.
-        server: The MCP server.
-        hooks: The hooks.
-        skill: The instructions for the model.
-        plugins: The program's plugin system, if it has one.
-        script: A plugin that consists of one file, which the program loads without a command. It
-            must contain the identity variables as JSON members. It is also written if the program
-            is not on PATH, but then the server and the skill do not depend on it.
-        settings: The further entries that are needed with and without the plugin.
-        plugin_settings: The entries that are needed only with the plugin.
-        standalone_settings: The entries that are needed only without the plugin.
+        servers: The file and the key under which the user defines MCP servers.
+        entries: The entries to write, in order. The hook that enforces halts comes before the
+            server, so that an interrupted connection never has tools without it.
+        old_plugin: The file and the key that show the plugin of version 0.4, and the commands
+            that remove it.
         notes: Caveats to show to the user after connecting.
         hook_switch: The file, the key and the value that turn off all of the program's hooks.
         check_manual_steps: Reports further steps that only the user can take. Its second argument
             tells whether it may start the program.
         login_query: The arguments that print its login, and a pattern for "not logged in".
-        check_health: Makes further checks for `peer doctor`.
     """
 
     name: str
     title: str
     directory: ConfigDirectory
-    dialect: Dialect = "json"
-    server: ServerEntry
-    hooks: tuple[HookEntry, ...] = ()
-    skill: SkillFile
-    plugins: PluginSystem | None = None
-    script: GeneratedFile | None = None
-    settings: tuple[ConfigEntry, ...] = ()
-    plugin_settings: tuple[ConfigEntry, ...] = ()
-    standalone_settings: tuple[ConfigEntry, ...] = ()
+    servers: tuple[str, str]
+    entries: tuple[ConfigEntry, ...]
+    old_plugin: tuple[str, tuple[str, ...], str] | None = None
     notes: tuple[str, ...] = ()
-    hook_switch: tuple[str, KeyPath, bool] | None = None
+    hook_switch: tuple[str, tuple[str, ...], bool] | None = None
     check_manual_steps: Callable[[Connector, bool], Findings] | None = None
     login_query: tuple[tuple[str, ...], str] | None = None
-    check_health: Callable[[Connector], Findings] | None = None
-
-    def get_installation_id(self) -> str:
-        """Return the name under which a home keeps this program's plugin and original files.
-
-        One home can serve several configuration directories of a program, each as another peer.
-        """
-        return f"{self.name}-{self.directory.hash_path()}"
 
     def read_other_servers(
         self, environment: Mapping[str, str], project: str = ""
@@ -148,12 +113,12 @@ class Connector:
             environment: The variables that select the configuration directory.
             project: A repository whose entries under `projects` take precedence, or "".
         """
-        path = self.directory.resolve(self.server.file, environment)
+        path = self.directory.resolve(self.servers[0], environment)
         try:
-            config = parse_config(Path(path).read_text(encoding="utf-8-sig"), path)
-        except (OSError, UnicodeError, ConfigFileError):
+            config = read_setting(path, ())
+        except ConfigFileError:
             return {}
-        section, own_name = self.server.path
+        section = self.servers[1]
         servers: dict[str, Any] = {}
         for keys in ((section,), ("projects", project.replace(os.sep, "/"), section)):
             servers |= read_object(config, *keys)
@@ -161,15 +126,8 @@ class Connector:
         return {
             name: entry
             for name, entry in servers.items()
-            if name != own_name and not is_our_server(entry)
+            if name != "peer" and not is_our_server(entry)
         }
-
-    def list_entries(self, *, with_plugin: bool) -> tuple[ConfigEntry, ...]:
-        """Return the entries for the program's configuration files, in the order of application."""
-        common = (*self.settings, self.script) if self.script else self.settings
-        if with_plugin:
-            return (*common, *self.plugin_settings)
-        return (*common, self.server, *self.standalone_settings, *self.hooks, self.skill)
 
 
 def load_connector(name: str) -> Connector:

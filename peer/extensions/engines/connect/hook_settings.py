@@ -12,13 +12,13 @@ not block anything. On Windows that is PowerShell, unless the entry chooses anot
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
-from peer.extensions.engines.connect.config_documents import Json, invalid_file_error
-from peer.extensions.engines.connect.config_files import Placeholders, edit_object
+from peer.extensions.engines.connect.config_files import Placeholders
+from peer.extensions.engines.connect.config_io import edit_object, invalid_file_error
 from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS
-from peer.extensions.engines.json_fields import list_objects, read_object
+from peer.extensions.engines.json_fields import Json, list_objects
 from peer.kernel.base.version import PEER_COMMAND
 from peer.kernel.platform.shell import (
     HAS_WINDOWS_SHELLS,
@@ -26,7 +26,6 @@ from peer.kernel.platform.shell import (
     join_powershell,
     quote_posix,
     quote_powershell,
-    split_posix,
 )
 from soma_protocol.records import record
 
@@ -67,9 +66,8 @@ class HookEntry:
     timeout: int
     matcher: str = ""
     windows_builder: WindowsHookBuilder | None = None
-    is_self_identifying = True
 
-    def add_to(self, text: str, placeholders: Placeholders, notes: list[str]) -> str:
+    def add_to(self, text: str, placeholders: Placeholders) -> str:
         """Return the settings text with the hook added, or with its command updated in place."""
         fields = _build_fields(self.event, placeholders, self.windows_builder)
 
@@ -132,15 +130,6 @@ def list_hook_arguments(event: str, placeholders: Placeholders) -> list[str]:
     return [*PEER_COMMAND, "hook", event, *options]
 
 
-def iterate_hook_commands(events: object) -> Iterator[tuple[str, ...]]:
-    """Yield the words of each POSIX command that `peer connect` wrote into a `hooks` object."""
-    for groups in read_object(events).values():
-        for group in list_objects(groups):
-            for hook in _find_our_hooks(group):
-                if "$LASTEXITCODE" not in hook["command"]:
-                    yield split_posix(hook["command"])
-
-
 def _find_our_hooks(group: Any) -> list[Json]:
     return list(filter(is_our_hook, list_objects(group, "hooks")))
 
@@ -155,15 +144,12 @@ def _build_fields(
     else:
         problem = f"the {event} hook failed"
         exit_code = 1
-    removal = placeholders.get("hook_removal") or (
-        f"delete the hooks that contain this message from {placeholders['file']}"
-    )
     # The message is part of the command because it must outlive an uninstalled package.
     message = (
         f"peer: {problem}. In a terminal, run `peer doctor`, then"
         f" `peer connect {placeholders['agent']}`"
         " to repair the hooks, or add --remove to disconnect. If soma-network was uninstalled,"
-        f" {removal}"
+        f" delete the hooks that contain this message from {placeholders['file']}"
     )
     arguments = list_hook_arguments(event, placeholders)
     posix = (

@@ -15,7 +15,7 @@ from peer.extensions.engines.base.engine import Engine, EngineEvent
 from peer.extensions.engines.base.error_kinds import classify_message, is_model_limit
 from peer.extensions.engines.catalog import get_program, list_programs
 from peer.extensions.engines.connect.connector import list_connectors
-from peer.extensions.engines.connect.plugin_status import is_logged_out
+from peer.extensions.engines.connect.queries import is_logged_out
 from peer.extensions.engines.providers import list_key_sources, list_providers
 from peer.extensions.engines.sandbox.environment import select_variables
 from peer.extensions.engines.selection import rate_limits

@@ -12,8 +12,8 @@ from typing import Any
 from peer.agents.turns.directory import read_beginning
 from peer.extensions.engines.catalog import list_programs
 from peer.extensions.engines.connect.server_definitions import REPOSITORY_FILE, parse_definition
-from peer.extensions.engines.json_editor import JsonError, parse_json
 from peer.extensions.engines.json_fields import read_object
+from peer.extensions.engines.jsonc import JsonError, parse_json
 from peer.extensions.engines.providers import describe_disabled_provider, list_providers
 from peer.extensions.engines.sandbox.environment import allowed_environment
 from peer.extensions.engines.selection.candidate import Candidate

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from typing import Any
 
@@ -19,14 +20,13 @@ from peer.extensions.sessions.connect.connect import (
     disconnect_agent,
 )
 from peer.extensions.sessions.connect.connections import list_installed_agents
-from peer.extensions.sessions.connect.install import build_placeholders
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.cli.scheduling import EVERY_OPTION, schedule_and_tick
 from peer.interfaces.formatting import output
 from peer.kernel.base import keys
 from peer.kernel.base.schedule import describe_schedule
-from peer.kernel.platform.shell import join_command
+from peer.kernel.base.version import PEER_COMMAND
 from peer.kernel.storage import paths
 from soma_protocol.errors import NotFoundError, SomaError
 
@@ -65,7 +65,7 @@ def command(
 ) -> None:
     """Connect AGENT to the network; without AGENT, connect every installed agent.
 
-    This installs a plugin with tools, hooks and instructions, and schedules a sync every five
+    This installs tools, hooks and instructions, and schedules a sync every five
     minutes. An agent acts for you, through this machine's peer: it shares your tasks and trust, but
     cannot review, merge, change settings or act as a steward.
     """
@@ -138,16 +138,11 @@ def _warn_about_unencrypted_keys(invocation: Invocation) -> None:
 
 
 def _summarize_result(agent: Connector, result: ConnectResult, *, dry_run: bool) -> Json:
-    installation = result.installation
     return {
         "agent": agent.name,
-        "peer": result.name,
+        "peer": result.identity.name,
         "dry_run": dry_run,
-        "plugin": installation.plugin,
-        "commands": [join_command(arguments) for arguments in installation.commands],
-        "files": [
-            {"path": change.path, "lines": list(change.diff())} for change in installation.changes
-        ],
+        "files": [{"path": change.path, "lines": change.diff()} for change in result.changes],
         "steps": list(result.steps),
         "notes": list(result.notes),
     }
@@ -159,7 +154,7 @@ def _format_results(results: list[Json]) -> Iterator[str]:
         yield "no agent is connected here; nothing to do"
     for result in results:
         title = load_connector(result["agent"]).title
-        is_unchanged = not (result["files"] or result["commands"])
+        is_unchanged = not result["files"]
         if is_unchanged and result.get("removed"):
             yield f"{title} is not connected; nothing to do"
             continue
@@ -181,15 +176,8 @@ def _format_results(results: list[Json]) -> Iterator[str]:
 
 
 def _format_changes(result: Json) -> Iterator[str]:
-    """Yield the changed files, or in a dry run every command and changed line."""
-    plugin = result["plugin"]
-    if result["dry_run"]:
-        yield from (f"  $ {output.sanitize_line(line)}" for line in result["commands"])
-    elif plugin:
-        yield f"  {output.sanitize_line(plugin)}  plugin"
+    """Yield the changed files, or in a dry run every changed line."""
     for file in result["files"]:
-        if plugin and file["path"].startswith(plugin) and not result["dry_run"]:
-            continue
         added = sum(1 for line in file["lines"] if line.startswith("+"))
         yield f"  {output.sanitize_line(file['path'])}  +{added} -{len(file['lines']) - added}"
         if result["dry_run"]:
@@ -200,11 +188,9 @@ def _format_changes(result: Json) -> Iterator[str]:
 
 def _print_mcp_config(invocation: Invocation) -> None:
     """Print the `mcpServers` entry that any MCP client can use."""
-    identity = invocation.identity()[1]
-    placeholders = build_placeholders("", invocation.home, identity)
-    server = {
-        "command": placeholders["command"],
-        "args": placeholders["arguments"],
-        "env": {"PEER_AGENT": placeholders["name"], "PEER_HOME": placeholders["home"]},
+    variables = {
+        "PEER_AGENT": invocation.identity()[1].address,
+        "PEER_HOME": os.path.abspath(invocation.home),
     }
+    server = {"command": PEER_COMMAND[0], "args": [*PEER_COMMAND[1:], "mcp"], "env": variables}
     output.print_json({"mcpServers": {"peer": server}})

@@ -1,1 +1,1 @@
-"""Connect an agent program to a peer, completely or not at all."""
+"""Connect an agent program to a peer, through entries in its configuration files."""

@@ -5,7 +5,6 @@ A connected program is a caller of its owner's peer, so connecting changes no me
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from contextlib import closing, suppress
 
@@ -32,16 +31,14 @@ class ConnectResult:
 
     Attributes:
         identity: The peer.
-        name: The peer's name, or its address if the name is ambiguous in this home.
-        installation: The changes to the program's configuration.
+        changes: The changes to the program's configuration.
         replaced: The address of the peer that the program was connected as before, if it differs.
         steps: The manual steps without which the change does not fully take effect.
         notes: Further advice for the user.
     """
 
     identity: Identity
-    name: str
-    installation: install.Installation
+    changes: Sequence[install.FileChange]
     replaced: str | None = None
     steps: Sequence[str] = ()
     notes: Sequence[str] = ()
@@ -53,11 +50,6 @@ def find_peers(locator: Locator, name: str) -> list[tuple[str, Identity]]:
     return [
         candidate for candidate in candidates if name in (candidate[1].name, candidate[1].address)
     ]
-
-
-def get_display_name(locator: Locator, identity: Identity) -> str:
-    """Return a peer's short name, or its full address if the name is ambiguous in this home."""
-    return identity.address if len(find_peers(locator, identity.name)) > 1 else identity.name
 
 
 def _select_peer(locator: Locator, previous: Connection | None) -> Identity:
@@ -78,22 +70,20 @@ def connect_agent(locator: Locator, agent: Connector, *, dry_run: bool) -> Conne
         dry_run: Whether only to report the changes.
 
     Raises:
-        ConfigFileError: The program's configuration cannot be edited, and is unchanged.
+        ConfigFileError: The program's configuration cannot be edited.
         NotFoundError: No peer matches.
         UsageError: Several peers match.
     """
     previous = find_connection(agent)
     identity = _select_peer(locator, previous)
-    placeholders = install.build_placeholders(agent.name, locator.home, identity)
-    obstacle = install.find_plugin_obstacle(agent)
-    installation = install.install_connection(agent, placeholders, obstacle, dry_run=True)
+    changes = install.plan_changes(agent, locator.home, identity.address)
     if not dry_run:
-        installation = install.install_connection(agent, placeholders, obstacle, dry_run=False)
+        install.apply_changes(agent, changes)
         if previous is not None and paths.is_same_path(previous.home or locator.home, locator.home):
             _record_connection(locator, previous.address, agent, is_connected=False)
         _record_connection(locator, identity.address, agent, is_connected=True)
 
-    notes = [*installation.notes, *(note.format_map(placeholders) for note in agent.notes)]
+    notes = list(agent.notes)
     steps = [*check_search_path(), *list_manual_steps(agent, may_start_program=not dry_run)]
     replaced = None
     if previous is not None and not _is_same_peer(previous, locator.home, identity):
@@ -101,8 +91,7 @@ def connect_agent(locator: Locator, agent: Connector, *, dry_run: bool) -> Conne
         notes.insert(0, f"this replaces {replaced}, which is still a member")
     return ConnectResult(
         identity=identity,
-        name=get_display_name(locator, identity),
-        installation=installation,
+        changes=changes,
         replaced=replaced,
         steps=[f"{step.text}; {step.remedy}" for step in steps],
         notes=notes,
@@ -110,7 +99,7 @@ def connect_agent(locator: Locator, agent: Connector, *, dry_run: bool) -> Conne
 
 
 def disconnect_agent(locator: Locator, agent: Connector, *, dry_run: bool) -> ConnectResult:
-    """Restore a program's configuration. The peer and its schedule are unchanged.
+    """Remove our entries from a program's configuration. The peer and its schedule are unchanged.
 
     Args:
         locator: Selects the home.
@@ -118,7 +107,7 @@ def disconnect_agent(locator: Locator, agent: Connector, *, dry_run: bool) -> Co
         dry_run: Whether only to report the changes.
 
     Raises:
-        ConfigFileError: The program's configuration cannot be edited, and is unchanged.
+        ConfigFileError: The program's configuration cannot be edited.
     """
     connection = find_connection(agent)
     name = connection.address if connection else locator.name or agent.name
@@ -126,23 +115,18 @@ def disconnect_agent(locator: Locator, agent: Connector, *, dry_run: bool) -> Co
     identity = (
         peers[0][1] if peers else Identity(name=name, cluster="", network="", share="", key="")
     )
-    # The record of the original files is in the home that made the connection.
-    home = connection.home if connection and os.path.isdir(connection.home) else locator.home
-    paths.refuse_old_home(home)
-    placeholders = install.build_placeholders(agent.name, home, identity)
-    installation = install.remove_connection(agent, placeholders, dry_run=dry_run)
-
-    if connection is not None and not dry_run:
+    home = connection.home if connection else locator.home
+    changes = install.plan_changes(agent, home, name, remove=True)
+    if not dry_run:
+        install.apply_changes(agent, changes)
         _record_connection(locator, name, agent, is_connected=False)
 
-    if peers:
-        name = get_display_name(locator, identity)
     steps = [
         f"close the session {peer_identity.name}/{session}; until then, messages can still reach it"
         for folder, peer_identity in peers
         for session in _list_session_names(folder, agent)
     ]
-    return ConnectResult(identity=identity, name=name, installation=installation, steps=steps)
+    return ConnectResult(identity=identity, changes=changes, steps=steps)
 
 
 def _record_connection(
@@ -158,7 +142,7 @@ def _record_connection(
 
 
 def _list_session_names(folder: str, agent: Connector) -> list[str]:
-    """Return the names of a program's open sessions, which keep the plugin that they loaded."""
+    """Return the names of a program's open sessions, which keep the server that they loaded."""
     try:
         with closing(open_home_in(folder)) as home:
             sessions = list_live_sessions(home)

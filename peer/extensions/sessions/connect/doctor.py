@@ -1,8 +1,4 @@
-"""Check the connections of agent programs, and their sessions (SESS-31), for `peer doctor`.
-
-The automatic fix connects the program again. It is not offered for a plugin that the user may have
-disabled.
-"""
+"""Check the connections of agent programs, and their sessions (SESS-31), for `peer doctor`."""
 
 from __future__ import annotations
 
@@ -12,31 +8,19 @@ from contextlib import closing
 from functools import partial
 
 from peer.extensions.engines.base.waker import create_waker
-from peer.extensions.engines.connect.config_documents import ConfigFileError
-from peer.extensions.engines.connect.config_files import ConfigEntry, Placeholders, read_config_file
+from peer.extensions.engines.connect.config_io import ConfigFileError
 from peer.extensions.engines.connect.connector import Connector, list_connectors
-from peer.extensions.engines.connect.plugin_status import query_plugin
-from peer.extensions.engines.connect.plugin_systems import PluginSystem
-from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS
 from peer.extensions.sessions.connect import install
-from peer.extensions.sessions.connect.config_transaction import has_interrupted_transaction
-from peer.extensions.sessions.connect.connect import connect_agent
 from peer.extensions.sessions.connect.connections import (
     find_connection,
-    find_plugin_folder,
-    find_standalone_server,
-    list_installed_launchers,
 )
 from peer.extensions.sessions.connect.manual_steps import check_search_path, list_manual_steps
-from peer.extensions.sessions.connect.plugin_folder import build_plugin
 from peer.extensions.sessions.runtime.registry import list_live_sessions
 from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.storage.agent_sessions import AgentSession
-from peer.interfaces.locator import Locator
 from peer.kernel.base.config.settings import Settings, load_settings
 from peer.kernel.storage import open_home_in
 from peer.kernel.storage.paths import Identity, is_same_path
-from peer.service.doctor.schedule import probe_peer_command
 from peer.service.findings import (
     Finding,
     Findings,
@@ -55,10 +39,6 @@ def check_connections(home: str, identities: Sequence[Identity]) -> Findings:
         home: The home directory.
         identities: The peers that are being checked.
     """
-    if has_interrupted_transaction(home):
-        yield finding_critical(
-            "connect", "`peer connect` was interrupted", "run `peer connect` again"
-        )
     findings: list[Finding] = []
     for agent in list_connectors():
         try:
@@ -73,88 +53,19 @@ def check_connections(home: str, identities: Sequence[Identity]) -> Findings:
 
 def _check_agent(agent: Connector, home: str, identities: Sequence[Identity]) -> Findings:
     connection = find_connection(agent)
-    plugin_folder = find_plugin_folder(agent)
     if connection is None:
-        if plugin_folder is not None:
-            yield _report_broken(agent, f"the plugin of {agent.title} is missing")
         return
     matches = [peer for peer in identities if connection.address in (peer.name, peer.address)]
     if not matches or not is_same_path(connection.home or home, home):
         return
-    placeholders = install.build_placeholders(agent.name, home, matches[0])
-    problems = filter(None, map(probe_peer_command, list_installed_launchers(agent)))
-    if problem := next(problems, None):
-        finding = _report_broken(agent, f"the tools or hooks of {agent.title} fail: {problem}")
-    elif agent.plugins is not None and plugin_folder is not None:
-        finding = _check_plugin(agent, agent.plugins, placeholders)
-    elif agent.script is not None and find_standalone_server(agent) is None:
-        finding = _check_entries(agent, placeholders, with_plugin=True)
+    check = f"connect {agent.name}"
+    if changes := install.plan_changes(agent, home, matches[0].address):
+        text = f"the entries for {agent.title} in {changes[0].path} are missing or out of date"
+        finding = finding_critical(check, text, f"run `peer connect {agent.name}` again")
+        yield finding._replace(fix=partial(install.apply_changes, agent, changes))
     else:
-        finding = _check_standalone(agent, placeholders)
-    if finding.severity != "ok" and finding != _report_disabled(agent):
-        locator = Locator(home=home, network=matches[0].share, name=matches[0].name, environment={})
-        finding = finding._replace(fix=partial(connect_agent, locator, agent, dry_run=False))
-    yield finding
+        yield finding_ok(check, f"connected as {matches[0].address}")
     yield from list_manual_steps(agent)
-    if agent.check_health:
-        yield from agent.check_health(agent)
-
-
-def _check_plugin(agent: Connector, system: PluginSystem, placeholders: Placeholders) -> Finding:
-    plugin = build_plugin(agent, system, placeholders)
-    texts = {path: read_config_file(path) for path in plugin.files}
-    status = query_plugin(agent, system) if any(texts.values()) else None
-    if status is None:
-        return _report_broken(agent, f"the plugin of {agent.title} is missing")
-    if not status.is_active:
-        return _report_disabled(agent)
-    if texts != plugin.files or status.version != plugin.version:
-        return _report_outdated(agent)
-    return _check_entries(agent, placeholders, with_plugin=True)
-
-
-def _check_standalone(agent: Connector, placeholders: Placeholders) -> Finding:
-    halt_hooks = [hook for hook in agent.hooks if hook.event in BEFORE_TOOL_EVENTS]
-    required_entries: list[ConfigEntry] = [agent.server, *halt_hooks]
-    for entry in required_entries:
-        text = read_config_file(agent.directory.resolve(entry.file))
-        if entry.remove_from(text, placeholders) == text:
-            return _report_broken(agent, f"the tools or hooks of {agent.title} are missing")
-    return _check_entries(agent, placeholders, with_plugin=False)
-
-
-def _check_entries(agent: Connector, placeholders: Placeholders, *, with_plugin: bool) -> Finding:
-    """Check that a program's files contain the current version of each entry."""
-    groups = install.group_by_path(agent, agent.list_entries(with_plugin=with_plugin))
-    for path, entries in groups.items():
-        text = read_config_file(path)
-        values = {**placeholders, "file": path}
-        stale = [entry for entry in entries if entry.add_to(text, values, []) != text]
-        if any(getattr(entry, "denies_home", False) for entry in stale):
-            return finding_warn(
-                f"connect {agent.name}",
-                f"the rules that deny {agent.title} the home's keys are missing",
-                f"run `peer connect {agent.name}` again",
-            )
-        if stale:
-            return _report_outdated(agent)
-    return finding_ok(f"connect {agent.name}", f"connected as {placeholders['name']}")
-
-
-def _report_broken(agent: Connector, text: str) -> Finding:
-    return finding_critical(f"connect {agent.name}", text, f"run `peer connect {agent.name}` again")
-
-
-def _report_disabled(agent: Connector) -> Finding:
-    return _report_broken(agent, f"the plugin of {agent.title} is disabled or fails to load")
-
-
-def _report_outdated(agent: Connector) -> Finding:
-    return finding_warn(
-        f"connect {agent.name}",
-        f"the connection of {agent.title} is out of date",
-        f"run `peer connect {agent.name}` again",
-    )
 
 
 def check_sessions(identities: Iterable[tuple[str, Identity]]) -> Findings:

@@ -6,9 +6,8 @@ from functools import partial
 
 from peer.extensions.engines.connect.connector import Connector, list_connectors
 from peer.extensions.sessions.connect.connect import disconnect_agent
-from peer.extensions.sessions.connect.connections import find_connection, find_plugin_folder
+from peer.extensions.sessions.connect.connections import find_connection
 from peer.interfaces.locator import Locator
-from peer.kernel.platform.drives import is_inside
 from peer.kernel.storage import paths
 from peer.service.hooks import UninstallStep
 from soma_protocol.errors import SomaError
@@ -25,12 +24,10 @@ def plan_disconnection(home: str) -> list[UninstallStep]:
 
 def _may_be_connected(home: str, agent: Connector) -> bool:
     try:
-        if connection := find_connection(agent):
-            return paths.is_same_path(connection.home or home, home)
-        plugin = find_plugin_folder(agent)
+        connection = find_connection(agent)
     except SomaError:
         return True  # Disconnecting reports the unreadable file.
-    return plugin is not None and is_inside(plugin, home)
+    return connection is not None and paths.is_same_path(connection.home or home, home)
 
 
 def _disconnect(home: str, agent: Connector) -> list[str]:

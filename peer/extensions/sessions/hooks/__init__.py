@@ -1,9 +1,4 @@
-"""Connect agent programs such as Claude Code and Codex to a peer, and answer their hooks.
-
-Each program describes its settings in a `Connector`, and `connect` is the workflow of `peer
-connect`. `install` gives a program the plugin that `plugin_folder` generates, and edits its
-settings without losing the user's content. `config_transaction` makes those edits atomic and
-reversible.
+"""Answer the hooks of connected agent programs, and watch their sessions.
 
 `hooks` answers hook calls. `fast_hook` is a shortcut for the hook that runs before every tool call,
 thousands of times a day. `watcher` registers an open session and wakes it, through the program's

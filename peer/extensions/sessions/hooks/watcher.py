@@ -44,6 +44,7 @@ STEP_INTERVAL_MS = 5_000
 # The time that a program is given to connect to a server that is ready, and to start its wake-up
 # mechanisms. An earlier wake-up would be wasted on a turn without the tools.
 STARTUP_GRACE_MS = 2_000
+WAKE_TIMEOUT_MS = 20_000  # For a hook to show that the turn began.
 BROKEN_MECHANISM_RETRY_MS = 15 * 60_000
 # No hook reports an interrupted turn. If the program does not report it either, a session that has
 # been silent for this long is woken anyway; a program that is still busy queues the notice.
@@ -183,7 +184,7 @@ class SessionController:
             self._attempt = None
             self._failures.pop(mechanism.name, None)
         elif is_busy:  # The notice is queued behind a turn or a dialog.
-            self._attempt = _Attempt(attempt.wake_id, mechanism, now_ms + mechanism.timeout_ms)
+            self._attempt = _Attempt(attempt.wake_id, mechanism, now_ms + WAKE_TIMEOUT_MS)
         elif now_ms >= attempt.deadline_ms:
             self._record_failure(peer, attempt.wake_id, mechanism, "its notice began no turn")
 
@@ -231,14 +232,10 @@ class SessionController:
 
     def _try_wake(self, peer: LocalPeer, mechanism: WakeMechanism) -> bool:
         """Deliver a wake-up if one is due, and return False if the mechanism failed."""
-        wake = waking.claim_wake(
-            peer, self.session_id, mechanism.name, may_quote=mechanism.is_private
-        )
+        wake = waking.claim_wake(peer, self.session_id, mechanism.name)
         if wake is None:
             return True
-        self._attempt = _Attempt(
-            wake.id, mechanism, self._clock.monotonic_ms() + mechanism.timeout_ms
-        )
+        self._attempt = _Attempt(wake.id, mechanism, self._clock.monotonic_ms() + WAKE_TIMEOUT_MS)
         try:
             mechanism.wake(wake.notice)
         except (WakeError, OSError) as error:

@@ -77,7 +77,6 @@ def claim_wake(
     mechanism: str,
     *,
     unattended: bool | None = None,
-    may_quote: bool = True,
 ) -> Wake | None:
     """Route new messages, and record a wake-up if the policy allows one.
 
@@ -90,7 +89,6 @@ def claim_wake(
         mechanism: The name of the mechanism that will wake the idle session, or `END_OF_TURN`.
         unattended: Whether the agent bypasses permission prompts. Defaults to the session's stored
             mode. An unknown mode counts as unattended.
-        may_quote: Whether the notice may contain the text of its causes.
 
     Returns:
         The wake-up to deliver, or None.
@@ -107,7 +105,7 @@ def claim_wake(
     update_wake_problems(peer)
     if wake_id is None:
         return None
-    notice = _build_wake_notice(peer, session_id, plan.depths if may_quote else ())
+    notice = _build_wake_notice(peer, session_id, plan.depths)
     if not notice:  # Another process has just read the messages.
         fail_wake(peer, wake_id)
         return None

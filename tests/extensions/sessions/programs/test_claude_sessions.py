@@ -262,18 +262,6 @@ def test_broken_mechanisms_fall_back_to_the_socket_and_then_to_the_end_of_a_turn
         assert "problem" not in terminal.read_screen()
 
 
-def test_session_without_the_plugin_is_woken_through_its_socket(
-    machines: tuple[AgentAccount, AgentAccount],
-) -> None:
-    team = Team(*machines)
-    team.desktop("connect", "claude", env={"PATH": str(team.desktop.base / "tools/bin")})
-    with team.open_session("shop") as agent:
-        for text in ("first", "second"):
-            team.ask(text)
-            team.wait_for_answer(agent, text)
-    assert "Another Claude session" in agent.script.prompts[0]
-
-
 @pytest.mark.parametrize("event", ["escape", "api error", "permission dialog"])
 def test_session_is_woken_after_a_turn_that_did_not_end_normally(team: Team, event: str) -> None:
     """SESS-32."""

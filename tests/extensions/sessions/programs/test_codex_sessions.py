@@ -121,17 +121,6 @@ def test_session_is_not_woken_until_its_hooks_are_trusted(team: Team) -> None:
         assert "a peer of lab" in last_request.system, "the hooks ran in the woken turn"
 
 
-def test_session_without_the_daemon_is_woken_after_its_first_prompt(team: Team) -> None:
-    laptop, desktop = team
-    with open_agent("codex", desktop, create_project(desktop, "shop"), "--no-daemon") as shop:
-        wait_for_sessions(shop.terminal, desktop, "desktop/shop")
-        shop.terminal.submit("Hello.")
-        shop.wait_for_turns(1)
-        ask(laptop, "desktop/shop", "still there?")
-        shop.wait_for_turns(2)
-        assert shop.script.has_read("| still there?")
-
-
 def test_mail_extends_the_turn_if_the_daemon_cannot_be_reached(team: Team) -> None:
     laptop, desktop = team
     with open_agent("codex", desktop, create_project(desktop, "shop")) as shop:

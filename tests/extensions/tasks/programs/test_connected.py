@@ -12,7 +12,7 @@ from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.support import shell_call
 
 pytestmark = pytest.mark.parametrize("agent", ["claude", "codex"])
-TOOL_PREFIXES = {"claude": "mcp__plugin_peer_peer__", "codex": "mcp__peer__"}
+TOOL_PREFIXES = {"claude": "mcp__peer__", "codex": "mcp__peer__"}
 
 
 def send_question(account: AgentAccount, sender: str, agent: str, text: str) -> str:
@@ -25,7 +25,7 @@ def list_inbox_texts(account: AgentAccount, name: str) -> list[str]:
 
 
 def call_tool(agent: str, tool: str, **arguments: str) -> ToolCall:
-    """Return a call of one of the peer's tools, by the name that it has in the program's plugin."""
+    """Return a call of one of the peer's tools, by the name that it has in the program."""
     return ToolCall(TOOL_PREFIXES[agent] + tool, arguments)
 
 

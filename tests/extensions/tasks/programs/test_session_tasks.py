@@ -26,7 +26,7 @@ from tests.extensions.engines.programs.team import (
 )
 
 Machines = tuple[AgentAccount, AgentAccount]
-ADD_TASK = "mcp__plugin_peer_peer__add_task"
+ADD_TASK = "mcp__peer__add_task"
 MANUAL_MODE = "--permission-mode=default"  # The scripted model cannot approve commands.
 
 

@@ -98,7 +98,7 @@ def test_session_asks_another_program_and_continues_when_the_answer_arrives(
 @for_each_agent
 def test_finished_task_wakes_the_session_that_submitted_it(team: Team, agent: str) -> None:
     _, desktop = team
-    arguments = ["--allowedTools=mcp__plugin_peer_peer__add_task"] if agent == "claude" else []
+    arguments = ["--allowedTools=mcp__peer__add_task"] if agent == "claude" else []
     with open_agent(agent, desktop, create_project(desktop, "shop"), *arguments) as shop:
         shop.script.calls_by_prompt["Delegate it."] = ("add_task", {"text": "sleep 5 seconds"})
         shop.submit("Delegate it.")

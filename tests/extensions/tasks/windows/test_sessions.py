@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -13,7 +12,6 @@ from peer.kernel.platform.process_trees import signal_process_tree, start_proces
 from peer.kernel.platform.processes import KILL
 from peer.kernel.platform.programs import require_program
 from peer.kernel.platform.shell import build_shell_command
-from tests.support.agents import fake_claude
 from tests.support.polling import wait_until
 from tests.support.portable_account import open_account
 
@@ -29,13 +27,13 @@ spawn(shell, monitor).stdout.on("data", (line) => require("node:fs").writeFileSy
 
 def test_connected_session_is_woken_by_a_message_and_blocked_by_a_halt(tmp_path: Path) -> None:
     with open_account(tmp_path) as account:
-        (tmp_path / "claude.cmd").write_text(f'@"{sys.executable}" -I "{fake_claude.__file__}" %*')
-        account.env["PATH"] += f";{tmp_path}"
+        directory = tmp_path / "claude"
+        account.env["CLAUDE_CONFIG_DIR"] = str(directory)
         account("connect", "claude")
-        (plugin,) = account.base.glob("home/plugins/claude-*")
-        server = json.loads((plugin / ".mcp.json").read_bytes())["mcpServers"]["peer"]
-        (monitor,) = json.loads((plugin / "monitors/monitors.json").read_bytes())
-        hooks = json.loads((plugin / "hooks/hooks.json").read_bytes())["hooks"]
+        plugin = directory / "skills/peer/.claude-plugin/plugin.json"
+        server = json.loads((directory / ".claude.json").read_bytes())["mcpServers"]["peer"]
+        (monitor,) = json.loads(plugin.read_bytes())["experimental"]["monitors"]
+        hooks = json.loads((directory / "settings.json").read_bytes())["hooks"]
         before_tool = build_shell_command(hooks["PreToolUse"][0]["hooks"][0]["command"])
         payload = json.dumps({"session_id": "a", "tool_name": "Bash", "tool_input": {}})
 

@@ -114,23 +114,6 @@ class DaemonClient:
         raise DaemonError(f"{method}: no response")
 
 
-def describe_protocol_problem(codex_home: str) -> str:
-    """Return the reason why a running daemon cannot be used, or an empty string."""
-    if not os.path.exists(os.path.join(codex_home, SOCKET_PATH)):
-        return ""
-    try:
-        with connect_daemon(codex_home) as daemon:
-            daemon.list_hooks(os.path.abspath(os.sep))
-            for thread in daemon.list_threads():
-                status = daemon.read_server_status(thread["id"], SERVER_NAME)
-                if status and "serverCapabilities" not in status:
-                    return "the Codex daemon does not report the capabilities of MCP servers"
-    except DaemonError as error:
-        # A daemon that was killed leaves its socket behind.
-        return "" if isinstance(error.__cause__, ConnectionRefusedError) else str(error)
-    return ""
-
-
 @contextmanager
 def connect_daemon(codex_home: str) -> Iterator[DaemonClient]:
     """Connect to the running daemon of a Codex configuration directory.

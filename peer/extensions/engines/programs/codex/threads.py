@@ -1,9 +1,8 @@
 """Find the Codex thread that started this MCP server, follow its state and wake it.
 
-Normally the thread runs in a daemon that all terminals share, and `DaemonThread` asks the daemon.
-With `--no-daemon`, `--profile` or `-c`, it runs in the terminal's own process, and `FileThread`
-reads the thread's files. That is also the fallback if the daemon cannot be asked. Both wake the
-thread through its message queue, and only if Codex runs the hooks that enforce halts.
+The thread runs in a daemon that all terminals share. It is woken through its message queue, and
+only if Codex runs the hooks that enforce halts. With `--no-daemon`, `--profile` or `-c`, a thread
+is not registered, and gets its mail through the hooks.
 
 Codex keeps a thread and its MCP server for a minute after the user has quit or typed `/new`. Such a
 thread counts as closed, or it would answer messages out of the user's sight.
@@ -19,9 +18,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from peer.extensions.engines.base.waker import ProgramState, WakeError, WakeMechanism
-from peer.extensions.engines.connect.plugin_status import PluginError
 from peer.extensions.engines.programs.codex import transcript
-from peer.extensions.engines.programs.codex.connect import CONNECTOR, query_hooks
 from peer.extensions.engines.programs.codex.daemon import (
     SERVER_NAME,
     DaemonClient,
@@ -29,45 +26,21 @@ from peer.extensions.engines.programs.codex.daemon import (
     connect_daemon,
 )
 from peer.kernel.base.clock import SystemClock, SystemEntropy
-from peer.kernel.base.subprocesses import run_command
-from peer.kernel.platform.processes import find_host_pid, list_open_files, read_command_line
+from peer.kernel.platform.processes import find_host_pid, read_command_line
 
 _TERMINAL_SERVER_NAME = "codex_tui"  # Each terminal serves its threads some tools on a local port.
 _LOCK_DIRECTORY = "thread-writer-locks"  # It has a file for each loaded thread.
-_NON_TERMINAL_COMMANDS = frozenset({"exec", "e", "review", "exec-server", "mcp-server"})
 _REQUIRED_HOOKS = ("PreToolUse", "UserPromptSubmit", "Stop")
 _WAITING_FLAGS = frozenset({"waitingOnApproval", "waitingOnUserInput"})
 _UNLOAD_DELAY_MS = 70_000  # Codex unloads an abandoned thread after 60 seconds.
 _LOAD_DURATION_MS = 5_000  # The daemon describes a thread only some time after it has locked it.
-_COMMAND_WAKE_TIMEOUT_MS = 40_000  # Without the daemon, Codex reads its queue every 10 seconds.
-_COMMAND_TIMEOUT_S = 20
 
 
-def find_thread(capabilities: Mapping[str, Any], calling_thread_id: str) -> CodexThread | None:
-    """Return the interactive thread of this MCP server, or None if it has none or not yet.
-
-    Args:
-        capabilities: The experimental capabilities of this server, which no other server shares.
-        calling_thread_id: The thread that has called this server's tools, or an empty string.
-    """
+def find_thread(capabilities: Mapping[str, Any]) -> DaemonThread | None:
+    """Return the interactive thread whose MCP server has these unique capabilities, or None."""
+    if "app-server" not in read_command_line(find_host_pid()):
+        return None
     codex_home = os.environ.get("CODEX_HOME") or os.path.expanduser("~/.codex")
-    host_pid = find_host_pid()
-    arguments = read_command_line(host_pid)
-    if "app-server" in arguments:
-        thread = _find_daemon_thread(codex_home, capabilities)
-        if thread is None and calling_thread_id:
-            return FileThread(_get_lock_path(codex_home, calling_thread_id), terminal_pid=None)
-        return thread
-    if not arguments or _NON_TERMINAL_COMMANDS.intersection(arguments):
-        return None
-    # Codex locks a thread just before it starts the thread's servers.
-    lock_paths = [path for path in list_open_files(host_pid) if _is_thread_lock(path)]
-    if not lock_paths:
-        return None
-    return FileThread(max(lock_paths, key=_read_modification_ms), host_pid)
-
-
-def _find_daemon_thread(codex_home: str, capabilities: Mapping[str, Any]) -> DaemonThread | None:
     with suppress(DaemonError), connect_daemon(codex_home) as daemon:
         for thread in daemon.list_threads():
             if thread["originator"] not in transcript.INTERACTIVE_ORIGINATORS:
@@ -196,101 +169,6 @@ class DaemonThread:
             raise WakeError(str(error)) from error
 
 
-class FileThread:
-    """A thread that is known only by its files. It can be woken only after its first prompt."""
-
-    def __init__(self, lock_path: str, terminal_pid: int | None) -> None:
-        """Follow the thread that has a lock file.
-
-        Args:
-            lock_path: The lock file, which is named after the thread.
-            terminal_pid: The process that runs the thread, or None if it serves several terminals.
-        """
-        self._lock_path = lock_path
-        self._terminal_pid = terminal_pid
-        self._id = _get_thread_id(lock_path)
-        self._codex_home = os.path.dirname(os.path.dirname(lock_path))
-        self._transcript_path = ""
-        self._locks_changed_ms = 0.0
-        self._replaced_until_ms = 0.0
-        self._settings_ms: float | None = None
-        self._hook_problem = ""
-
-    def has_changed(self) -> bool:
-        """Return whether a thread has been loaded or unloaded since the last inspection."""
-        return _read_modification_ms(os.path.dirname(self._lock_path)) != self._locks_changed_ms
-
-    def inspect(self) -> ProgramState | None:
-        """Return the thread's state, or None if no user opened it or it has been replaced."""
-        locks_changed_ms = _read_modification_ms(os.path.dirname(self._lock_path))
-        # A new subagent looks like a replacement until its transcript exists, so look again.
-        if locks_changed_ms != self._locks_changed_ms or self._is_replaced():
-            self._locks_changed_ms = locks_changed_ms
-            self._replaced_until_ms = self._find_replacement_ms() + _UNLOAD_DELAY_MS
-        path = self._transcript_path or transcript.find_transcript(self._codex_home, self._id)
-        self._transcript_path = transcript.find_continuation(path, self._id)
-        if self._is_replaced() or transcript.is_interactive(self._transcript_path) is False:
-            return None
-        # Only a hook may report that prompts are in force, which also proves that hooks run.
-        return ProgramState(
-            session_id=self._id,
-            is_unattended=transcript.is_unattended(self._transcript_path) or None,
-            is_busy=False if transcript.has_turn_ended(self._transcript_path) else None,
-            is_limited=transcript.is_limited(
-                self._transcript_path, _read_modification_ms(self._lock_path)
-            ),
-        )
-
-    def get_mechanism(self) -> WakeMechanism:
-        """Return the command `codex queue`.
-
-        Raises:
-            WakeError: The thread has had no prompt, or Codex does not run the hooks.
-        """
-        if not self._transcript_path:
-            raise WakeError("without its daemon, Codex can be woken only after the first prompt")
-        settings_ms = _read_modification_ms(os.path.join(self._codex_home, "config.toml"))
-        if settings_ms != self._settings_ms:
-            self._settings_ms = settings_ms
-            try:
-                self._hook_problem = _describe_hook_problem(query_hooks(CONNECTOR))
-            except PluginError as error:
-                self._hook_problem = str(error)
-        if self._hook_problem:
-            raise WakeError(self._hook_problem)
-        return WakeMechanism("codex queue", self._wake, _COMMAND_WAKE_TIMEOUT_MS, is_private=False)
-
-    def _is_replaced(self) -> bool:
-        return SystemClock().wall_ms() < self._replaced_until_ms
-
-    def _find_replacement_ms(self) -> float:
-        """Return the time at which the user last opened a later thread in this terminal, or 0."""
-        if self._terminal_pid is None:
-            return 0
-        own_ms = _read_modification_ms(self._lock_path)
-        return max(
-            (
-                load_ms
-                for path in filter(_is_thread_lock, list_open_files(self._terminal_pid))
-                if (load_ms := _read_modification_ms(path)) > own_ms
-                and transcript.is_interactive(
-                    transcript.find_transcript(self._codex_home, _get_thread_id(path))
-                )
-                is not False
-            ),
-            default=0,
-        )
-
-    def _wake(self, notice: str) -> None:
-        command = ["codex", "queue", "--thread", self._id, "--message", notice]
-        environment = {**os.environ, "CODEX_HOME": self._codex_home}
-        if error := run_command(command, _COMMAND_TIMEOUT_S, None, environment).error:
-            raise WakeError(f"`codex queue` {error}")
-
-
-CodexThread = DaemonThread | FileThread
-
-
 def _describe_hook_problem(hooks: Iterable[Mapping[str, Any]]) -> str:
     """Return the reason why halts would not be enforced in a woken turn, or an empty string."""
     commands = [
@@ -317,17 +195,8 @@ def _is_listening(url: str) -> bool:
     return True
 
 
-def _is_thread_lock(path: str) -> bool:
-    directory, name = os.path.split(path)
-    return os.path.basename(directory) == _LOCK_DIRECTORY and not name.startswith(".")
-
-
 def _get_lock_path(codex_home: str, thread_id: str) -> str:
     return os.path.join(codex_home, _LOCK_DIRECTORY, f"{thread_id}.lock")
-
-
-def _get_thread_id(lock_path: str) -> str:
-    return os.path.basename(lock_path).removesuffix(".lock")
 
 
 def _read_modification_ms(path: str) -> float:

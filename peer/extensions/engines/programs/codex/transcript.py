@@ -85,14 +85,6 @@ def is_unattended(path: str) -> bool | None:
     return None
 
 
-def has_turn_ended(path: str) -> bool:
-    """Return whether the thread's latest turn is known to have ended, normally or not."""
-    with suppress(*_READ_ERRORS):
-        kind, _ = _find_last_record(path, _TURN_RECORDS)
-        return kind != "task_started"
-    return False
-
-
 def is_limited(path: str, loaded_ms: float) -> bool | None:
     """Return whether the latest turn ended at a usage limit, or None if it has not completed.
 

@@ -15,7 +15,7 @@ from peer.extensions.engines.base.waker import HookPayload, ProgramState, WakeMe
 from peer.extensions.engines.programs.codex import transcript
 
 if TYPE_CHECKING:
-    from peer.extensions.engines.programs.codex.threads import CodexThread
+    from peer.extensions.engines.programs.codex.threads import DaemonThread
 
 
 class CodexWaker(Waker):
@@ -26,8 +26,7 @@ class CodexWaker(Waker):
     shows_server_instructions = False  # OpenAI's models get only their first line.
     prefers_waking = True  # Codex displays an extended turn as "Blocked by hook".
 
-    _thread: CodexThread | None = None
-    _calling_thread_id = ""
+    _thread: DaemonThread | None = None
 
     def get_server_capabilities(self) -> dict[str, Any]:
         """Return a marker by which the server recognises itself, and turn lazy start-up off."""
@@ -39,7 +38,6 @@ class CodexWaker(Waker):
 
     def read_calling_session(self, metadata: Mapping[str, Any]) -> str | None:
         """Return the id of the user's thread, also when one of its subagents makes the request."""
-        self._calling_thread_id = str(metadata.get("threadId") or self._calling_thread_id)
         return str(metadata["sessionId"]) if metadata.get("sessionId") else None
 
     def has_changed(self) -> bool:
@@ -51,7 +49,7 @@ class CodexWaker(Waker):
         from peer.extensions.engines.programs.codex.threads import find_thread
 
         if self._thread is None:
-            self._thread = find_thread(self.get_server_capabilities(), self._calling_thread_id)
+            self._thread = find_thread(self.get_server_capabilities())
         return self.inspect()
 
     def inspect(self) -> ProgramState | None:

@@ -1,40 +1,21 @@
-"""Connect opencode: its plugin, which is generated from `plugin.js`, and its permission rules."""
+"""Connect opencode through one plugin, which is generated from `plugin.js`."""
 
 from __future__ import annotations
 
 import json
 import os
-from fnmatch import fnmatchcase
 
-from peer.extensions.engines.connect.config_documents import Json
 from peer.extensions.engines.connect.config_files import (
+    GENERATED_NOTICE,
     GeneratedFile,
     Placeholders,
-    RulesEntry,
-    ServerEntry,
-    SkillFile,
 )
-from peer.extensions.engines.connect.connector import IDENTITY_VARIABLES, ConfigDirectory, Connector
+from peer.extensions.engines.connect.connector import ConfigDirectory, Connector
 from peer.extensions.engines.connect.permissions import PROMPTED_TOOLS
-from peer.extensions.engines.json_fields import read_object
 from peer.kernel.base.version import PEER_COMMAND
 
 _CONFIG = "~/.config/opencode/opencode.json"
 _EMPTY_SETTINGS = "const SETTINGS = {}"
-
-
-def _build_prompts(config: Json, placeholders: Placeholders) -> Json:
-    """Return an "ask" rule for each task tool, because opencode runs any that no rule mentions.
-
-    The last matching rule wins, so a tool that one of the user's patterns covers gets none.
-    """
-    rules = read_object(config, "permission")
-    prompts = {
-        name: "ask"
-        for name in (f"peer_{tool}" for tool in PROMPTED_TOOLS)
-        if name in rules or not any(fnmatchcase(name, pattern) for pattern in rules)
-    }
-    return {"permission": prompts}
 
 
 def _build_plugin(placeholders: Placeholders) -> str:
@@ -54,7 +35,7 @@ def _build_plugin(placeholders: Placeholders) -> str:
         ),
     }
     with open(os.path.join(os.path.dirname(__file__), "plugin.js"), encoding="utf-8") as file:
-        template = file.read()
+        template = f"// {GENERATED_NOTICE}\n{file.read()}"
     return template.replace(_EMPTY_SETTINGS, f"const SETTINGS = {json.dumps(settings, indent=2)}")
 
 
@@ -65,23 +46,12 @@ CONNECTOR = Connector(
     directory=ConfigDirectory(
         "~/.config/opencode", "XDG_CONFIG_HOME", "opencode", accepts_jsonc=True
     ),
-    dialect="jsonc",
-    server=ServerEntry(
-        _CONFIG,
-        ("mcp", "peer"),
-        {
-            "type": "local",
-            "command": ["{command}", "{arguments}"],
-            "environment": IDENTITY_VARIABLES,
-        },
-    ),
-    skill=SkillFile("~/.config/opencode/skills/peer/SKILL.md"),
-    script=GeneratedFile("~/.config/opencode/plugins/peer.js", "//", _build_plugin),
-    standalone_settings=(RulesEntry(_CONFIG, (), _build_prompts),),
+    servers=(_CONFIG, "mcp"),
+    entries=(GeneratedFile("~/.config/opencode/plugins/peer.js", _build_plugin),),
     notes=(
         (
             "by default, opencode runs commands and edits files without asking, also when a"
-            ' message wakes it; to be asked, set "permission": {{"bash": "ask", "edit": "ask"}}'
+            ' message wakes it; to be asked, set "permission": {"bash": "ask", "edit": "ask"}'
             " in opencode.json"
         ),
     ),

@@ -26,8 +26,8 @@ from peer.extensions.engines.base.whole_agent import (
     list_rule_files,
     prepare_state_directory,
 )
-from peer.extensions.engines.json_editor import JsonError, parse_json
 from peer.extensions.engines.json_fields import Json, get_field
+from peer.extensions.engines.jsonc import JsonError, parse_json
 from peer.extensions.engines.programs.opencode.connect import CONNECTOR
 from peer.extensions.engines.programs.opencode.login import (
     OpencodeLogin,

@@ -13,8 +13,8 @@ import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-from peer.extensions.engines.json_editor import JsonError, parse_json
 from peer.extensions.engines.json_fields import Json, parse_object, read_object
+from peer.extensions.engines.jsonc import JsonError, parse_json
 from peer.extensions.engines.sandbox.environment import select_variables
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record

@@ -1,8 +1,7 @@
-"""`peer connect` with the real plugin commands of Claude Code, Codex and Gemini CLI."""
+"""The real programs accept the entries of `peer connect`."""
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -16,7 +15,6 @@ from tests.extensions.engines.programs.support import for_each_agent, open_core_
 from tests.extensions.tasks.programs.support import run_task
 from tests.support.agents.config_files import (
     read_files,
-    write_file,
 )
 
 for_each_plugin_system = pytest.mark.parametrize("agent", ["claude", "codex", "gemini"])
@@ -66,55 +64,6 @@ def list_files_with_traces(folder: Path) -> list[str]:
     ]
 
 
-@for_each_plugin_system
-def test_plugin_is_installed_updated_and_removed_with_the_users_settings_restored(
-    account: AgentAccount, agent: str
-) -> None:
-    """AGENT-4, AGENT-9."""
-    home = Path(account.env["HOME"])
-    file, text = USER_SETTINGS[agent]
-    target = account.base / "dotfiles/settings"
-    write_file(target, text)
-    (home / file).parent.mkdir()
-    (home / file).symlink_to(target)
-    before = read_files(home)
-    plan = connect(account, agent, "--dry-run")
-    assert read_files(home) == before
-
-    result = connect(account, agent)
-    assert (result["plugin"], result["commands"]) == (plan["plugin"], plan["commands"])
-    assert result["plugin"], result["notes"]
-    assert target.read_bytes().startswith(text[:20].encode())
-    assert not (home / ".gemini/trustedFolders.json").exists()
-
-    result = connect(account, agent, "--as", "core")
-    assert (result["plugin"], result["replaced"]) == (plan["plugin"], "kay@lab")
-    assert list_doctor_levels(account, agent)[0] == "ok"
-
-    connect(account, agent, "--remove")
-    assert (home / file).is_symlink()
-    assert target.read_bytes() == text.encode()
-    assert list_files_with_traces(home) == []
-
-
-@pytest.mark.parametrize(
-    ("agent", "variable"),
-    [("claude", "CLAUDE_CONFIG_DIR"), ("codex", "CODEX_HOME"), ("gemini", "GEMINI_CLI_HOME")],
-)
-def test_plugin_in_a_relocated_directory_can_be_removed_after_its_home_was_deleted(
-    account: AgentAccount, agent: str, variable: str
-) -> None:
-    directory = account.base / "elsewhere"
-    directory.mkdir()
-    account.env[variable] = str(directory)
-    assert connect(account, agent)["plugin"]
-    assert list_files_with_traces(directory)
-    assert list_files_with_traces(Path(account.env["HOME"])) == []
-    shutil.rmtree(account.home)
-    connect(account, agent, "--remove")
-    assert list_files_with_traces(directory) == []
-
-
 def test_opencode_stays_connected_with_an_additional_configuration_directory(
     account: AgentAccount,
 ) -> None:
@@ -123,26 +72,6 @@ def test_opencode_stays_connected_with_an_additional_configuration_directory(
     account.env["npm_config_offline"] = "true"  # Otherwise it tries to install a package.
     connect(account, "opencode")
     assert "kay@lab" in run_program(account, "opencode", "debug", "config")
-
-
-@for_each_plugin_system
-def test_doctor_reports_a_disabled_or_deleted_plugin_and_connect_repairs_it(
-    account: AgentAccount, agent: str
-) -> None:
-    """AGENT-10."""
-    plugin = connect(account, agent)["plugin"]
-    if agent == "claude":
-        run_program(account, "claude", "plugin", "disable", "peer@soma")
-    elif agent == "gemini":
-        run_program(account, "gemini", "extensions", "disable", "peer")
-    else:
-        path = Path(account.env["HOME"], ".codex/config.toml")
-        path.write_text(path.read_text().replace("enabled = true", "enabled = false"))
-    for _ in ("disabled", "deleted"):
-        assert list_doctor_levels(account, agent)[0] == "critical"
-        assert connect(account, agent)["plugin"] == plugin
-        assert list_doctor_levels(account, agent)[0] == "ok"
-        shutil.rmtree(plugin)
 
 
 def test_codex_hook_trust_is_a_manual_step_until_the_user_grants_it(account: AgentAccount) -> None:
@@ -154,13 +83,11 @@ def test_codex_hook_trust_is_a_manual_step_until_the_user_grants_it(account: Age
     assert list_doctor_levels(account, "codex") == ["ok"]
     assert connect(account, "codex")["steps"] == []
     assert len(connect(account, "codex", "--as", "core")["steps"]) == 1, "the hooks have changed"
-    connect(account, "codex", "--remove")
-    assert "peer@soma" not in Path(account.env["HOME"], ".codex/config.toml").read_text()
 
 
 @for_each_agent
 @pytest.mark.parametrize("options", [{}, {"no_sandbox": True}])
-def test_task_agent_gets_only_its_own_tools_and_not_those_of_the_plugin(
+def test_task_agent_gets_only_its_own_tools_and_not_those_of_a_session(
     account: AgentAccount, agent: str, options: dict[str, bool]
 ) -> None:
     """AGENT-5."""
@@ -170,10 +97,10 @@ def test_task_agent_gets_only_its_own_tools_and_not_those_of_the_plugin(
         requests.append(request)
         return "Done."
 
-    assert connect(account, agent)["plugin"]
+    connect(account, agent)
     with open_core_peer(account, script) as peer:
         assert run_task(peer, "Work.", engine=agent, **options).state == "done"
     assert any(tool.startswith("mcp__peer__") for tool in requests[0].tools)
-    assert not any("plugin_peer" in tool or "update_task" in tool for tool in requests[0].tools)
+    assert not any("update_task" in tool for tool in requests[0].tools)
     has_skill = SKILL_MARKERS[agent] in requests[0].system + requests[0].user
     assert not has_skill or options, "only an unconfined task of the user loads their settings"
