@@ -9,6 +9,6 @@ session.
 - `agent`: the loop.
 - `history`: the conversation, its crash-safe log, and trimming it to the model's context.
 - `client`: requests, errors, and adapting to a server that rejects part of a request.
-- `formats` and `reply_text`: the two wire formats, and the ways in which servers deviate from them.
+- `formats` and `reply_text`: the two wire formats, and tool calls as text.
 - `tools` and `guarded_tools`: the file and shell tools, with and without a sandbox.
 """

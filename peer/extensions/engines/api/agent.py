@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any
 
 from peer.extensions.engines.api.client import ModelClient, ModelError
-from peer.extensions.engines.api.formats import ModelReply
+from peer.extensions.engines.api.formats import MAX_OUTPUT_TOKENS, ModelReply
 from peer.extensions.engines.api.history import Json, Message, SessionLog, ToolCall
 from peer.extensions.engines.api.tools import Tool, ToolResult, ToolStartError, coerce_arguments
 from peer.extensions.engines.base.engine import EngineEvent
@@ -128,7 +128,8 @@ class ApiAgent:
             if reply.refusal:
                 raise ModelError(f"the model refused to answer ({reply.refusal})")
             if reply.is_truncated:
-                setup.client.make_room(messages, reply)
+                if reply.output_tokens < MAX_OUTPUT_TOKENS:  # The context may have ended.
+                    setup.client.reduce_context(messages)
             elif message.text or message.calls or self._has_submitted:
                 return message
             reminder = [Message("user", _TRUNCATED if reply.is_truncated else _EMPTY)]

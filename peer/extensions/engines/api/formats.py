@@ -1,20 +1,20 @@
 """Build requests and parse responses in the two formats that model servers offer.
 
-Parsing accepts the deviations of servers that only claim to be compatible. A reply is sent back in
-the strict form, because the same servers often reject their own output.
+Replies are never streamed. A reply is sent back in the strict form, because servers often reject
+their own output.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
 from itertools import groupby
-from typing import Any, Final, Protocol
+from typing import Any, Final
 
 from peer.extensions.engines.api.history import Json, Message, ToolCall
 from peer.extensions.engines.api.reply_text import parse_arguments
 from peer.extensions.engines.api.tools import Tool
+from peer.extensions.engines.json_fields import get_number, get_text, list_objects, read_object
 from soma_protocol.records import record
 
 MAX_OUTPUT_TOKENS = 16_000
@@ -29,17 +29,13 @@ class Dialect:
 
     Attributes:
         has_tools: Whether the server takes tool definitions. If not, the prompt describes them.
-        schema_type: `json_schema`, `json_object`, or empty if the server takes neither.
-        limit_field: The field for the output limit, or empty to use the server's own limit.
-        output_tokens: The output limit.
+        takes_schema: Whether it can enforce a JSON Schema for the reply.
         takes_extras: Whether a reply's provider-specific fields are sent back.
         takes_prompt_after_result: Whether a user's message may directly follow a tool's result.
     """
 
     has_tools: bool = True
-    schema_type: str = "json_schema"
-    limit_field: str = ""
-    output_tokens: int = MAX_OUTPUT_TOKENS
+    takes_schema: bool = True
     takes_extras: bool = True
     takes_prompt_after_result: bool = True
 
@@ -67,37 +63,6 @@ class ModelReply:
     refusal: str = ""
 
 
-class ApiFormat(Protocol):
-    """The wire format of a model API.
-
-    Attributes:
-        path: The endpoint below the versioned base URL.
-    """
-
-    path: str
-
-    def build_headers(self, key: str) -> dict[str, str]:
-        """Return the request headers for an API key, which may be empty."""
-
-    def build_request(
-        self, messages: Sequence[Message], tools: Sequence[Tool], schema: Json, dialect: Dialect
-    ) -> Json:
-        """Return a request's body without the model.
-
-        Args:
-            messages: The conversation, in which every call has a result.
-            tools: The tools that the model may call.
-            schema: The JSON Schema of the answer, or an empty object.
-            dialect: The variant that the server accepts.
-        """
-
-    def merge_events(self, events: Iterable[Json]) -> Json:
-        """Combine the events of a streamed response into a complete response."""
-
-    def parse_reply(self, response: Json) -> ModelReply:
-        """Parse a complete response. Any lookup, type or value error means another format."""
-
-
 class OpenAIFormat:
     """The Chat Completions API, as offered by OpenAI, Ollama, llama.cpp, vLLM and OpenRouter."""
 
@@ -110,7 +75,7 @@ class OpenAIFormat:
     def build_request(
         self, messages: Sequence[Message], tools: Sequence[Tool], schema: Json, dialect: Dialect
     ) -> Json:
-        """Return a Chat Completions request, as described in `ApiFormat`."""
+        """Return a Chat Completions request. A `schema` that is not empty constrains the reply."""
         request: Json = {"messages": list(self._format_messages(messages, dialect))}
         if tools:
             functions = [
@@ -118,12 +83,9 @@ class OpenAIFormat:
                 for tool in tools
             ]
             request["tools"] = [{"type": "function", "function": entry} for entry in functions]
-        if schema and dialect.schema_type:
-            request["response_format"] = {"type": dialect.schema_type}
-            if dialect.schema_type == "json_schema":
-                request["response_format"]["json_schema"] = {"name": "answer", "schema": schema}
-        if dialect.limit_field:
-            request[dialect.limit_field] = dialect.output_tokens
+        if schema and dialect.takes_schema:
+            definition = {"name": "answer", "schema": schema}
+            request["response_format"] = {"type": "json_schema", "json_schema": definition}
         return request
 
     def _format_messages(self, messages: Sequence[Message], dialect: Dialect) -> Iterator[Json]:
@@ -147,36 +109,11 @@ class OpenAIFormat:
         extras = call.extras if dialect.takes_extras else None
         return {**(extras or {}), "id": call.id, "type": "function", "function": function}
 
-    def merge_events(self, events: Iterable[Json]) -> Json:
-        """Combine the chunks of a streamed completion."""
-        message: Json = {}
-        calls: list[Json] = []
-        choice: Json = {"message": message}
-        response: Json = {}
-        for event in events:
-            response |= {key: value for key, value in event.items() if value}
-            for part in (event.get("choices") or ())[:1]:
-                choice |= {key: part[key] for key in ("finish_reason", "error") if part.get(key)}
-                delta = dict(part.get("delta") or part.get("message") or {})
-                for fragment in delta.pop("tool_calls", None) or ():
-                    _merge_call_fragment(calls, fragment)
-                _append_fields(message, delta)
-        message["tool_calls"] = calls
-        return response | {"choices": [choice]} if "choices" in response else response
-
     def parse_reply(self, response: Json) -> ModelReply:
         """Parse a completion, whatever its `finish_reason` says about tool calls."""
         choice = response["choices"][0]
-        message = choice.get("message", choice.get("delta"))
-        if message is None:  # The format of the older Completions API.
-            message = {"content": choice["text"]}
-        entries = message.get("tool_calls") or message.get("function_call") or []
-        if isinstance(entries, str):
-            entries = json.loads(entries)
-        calls = [
-            self._parse_call(entry)
-            for entry in ([entries] if isinstance(entries, dict) else entries)
-        ]
+        message = choice["message"]
+        calls = [self._parse_call(entry) for entry in message.get("tool_calls") or ()]
         extras = {
             key: value
             for key, value in message.items()
@@ -187,22 +124,21 @@ class OpenAIFormat:
         return ModelReply(
             Message("assistant", _join_text(message.get("content")), calls, extras),
             reason in ("length", "max_tokens", "model_length"),
-            _count_tokens(usage, "prompt_tokens", "input_tokens"),
-            _count_tokens(usage, "completion_tokens", "output_tokens"),
+            int(get_number(usage, "prompt_tokens")),
+            int(get_number(usage, "completion_tokens")),
             usage["cost"] if isinstance(usage.get("cost"), int | float) else None,
             str(response.get("model") or ""),
             str(message.get("refusal") or ("content filter" if reason == "content_filter" else "")),
         )
 
     def _parse_call(self, entry: Json) -> ToolCall:
-        function = entry.get("function") or entry
-        arguments = parse_arguments(function.get("arguments", function.get("parameters")))
-        standard = ("id", "type", "index", "function", "name", "arguments", "parameters")
+        function = read_object(entry, "function")
+        standard = ("id", "type", "index", "function")
         extras = {key: value for key, value in entry.items() if value and key not in standard}
-        name = str(function.get("name") or "unnamed")
-        # Some models leak the namespace or a channel marker of their template into the name.
-        name = name.removeprefix("functions.").partition("<|")[0].strip()
-        return ToolCall(str(entry.get("id") or ""), name, arguments, extras)
+        name = get_text(function, "name") or "unnamed"
+        return ToolCall(
+            get_text(entry, "id"), name, parse_arguments(function.get("arguments")), extras
+        )
 
 
 class AnthropicFormat:
@@ -217,7 +153,7 @@ class AnthropicFormat:
     def build_request(
         self, messages: Sequence[Message], tools: Sequence[Tool], schema: Json, dialect: Dialect
     ) -> Json:
-        """Return a Messages request, as described in `ApiFormat`."""
+        """Return a Messages request. This format has tools, so it needs no `schema`."""
         turns: list[Json] = []
         for message in _merge_prompts(messages):
             if message.role == "assistant":
@@ -226,14 +162,12 @@ class AnthropicFormat:
                 turns[-1]["content"].append({"type": "text", "text": message.text})
             else:
                 turns.append({"role": "user", "content": message.text})
-        request: Json = {"max_tokens": dialect.output_tokens, "messages": turns}
+        request: Json = {"max_tokens": MAX_OUTPUT_TOKENS, "messages": turns}
         if tools:
             request["tools"] = [
                 {"name": tool.name, "description": tool.description, "input_schema": tool.schema}
                 for tool in tools
             ]
-        if schema and dialect.schema_type == "json_schema":
-            request["output_config"] = {"format": {"type": "json_schema", "schema": schema}}
         return request
 
     def _format_reply(self, reply: Message, dialect: Dialect) -> Iterator[Json]:
@@ -252,35 +186,12 @@ class AnthropicFormat:
             ]
             yield {"role": "user", "content": results}
 
-    def merge_events(self, events: Iterable[Json]) -> Json:
-        """Combine the events of a streamed message."""
-        response: Json = {}
-        blocks: dict[int, Json] = {}
-        for event in events:
-            match event.get("type"):
-                case "message_start":
-                    response |= event["message"]
-                case "content_block_start":
-                    blocks[event["index"]] = dict(event["content_block"])
-                case "content_block_delta":
-                    _append_fields(blocks[event["index"]], event["delta"])
-                case "message_delta":
-                    usage = (response.get("usage") or {}) | (event.get("usage") or {})
-                    response |= event["delta"] | {"usage": usage}
-                case "error":
-                    return event
-        return response | {"content": list(blocks.values())} if response else {}
-
     def parse_reply(self, response: Json) -> ModelReply:
         """Parse a message."""
         content = response["content"]
         blocks = content if isinstance(content, list) else []
         calls = [
-            ToolCall(
-                str(block.get("id") or ""),
-                str(block["name"]),
-                parse_arguments(block.get("partial_json") or block.get("input")),
-            )
+            ToolCall(block["id"], block["name"], parse_arguments(block["input"]))
             for block in blocks
             if block["type"] == "tool_use"
         ]
@@ -292,14 +203,14 @@ class AnthropicFormat:
         return ModelReply(
             Message("assistant", _join_text(content), calls, extras),
             reason in ("max_tokens", "model_context_window_exceeded"),
-            sum(_count_tokens(usage, name) for name in inputs),
-            _count_tokens(usage, "output_tokens"),
+            sum(int(get_number(usage, name)) for name in inputs),
+            int(get_number(usage, "output_tokens")),
             model=str(response.get("model") or ""),
             refusal="no reason was given" if reason == "refusal" else "",
         )
 
 
-API_FORMATS: Final[dict[str, ApiFormat]] = {
+API_FORMATS: Final[dict[str, OpenAIFormat | AnthropicFormat]] = {
     "anthropic": AnthropicFormat(),
     "openai": OpenAIFormat(),
 }
@@ -360,42 +271,5 @@ def _merge_prompts(messages: Sequence[Message]) -> Iterator[Message]:
 
 def _join_text(content: Any) -> str:
     """Return the text of a message's content, which is null, a string or a list of parts."""
-    if not isinstance(content, list):
-        return json.dumps(content) if isinstance(content, dict) else str(content or "")
-    return "\n".join(
-        part if isinstance(part, str) else str(part.get("text") or "")
-        for part in content
-        if isinstance(part, str) or part.get("type", "text") in ("text", "output_text")
-    )
-
-
-def _count_tokens(usage: Json, *names: str) -> int:
-    for name in names:
-        with suppress(KeyError, OverflowError, TypeError, ValueError):
-            return max(int(usage[name]), 0)
-    return 0
-
-
-def _merge_call_fragment(calls: list[Json], fragment: Json) -> None:
-    """Add a streamed fragment to its call. Some servers give all calls one index, or none."""
-    same_index = [call for call in calls if call.get("index") == fragment.get("index")]
-    function = fragment.get("function") or {}
-    is_new = not same_index
-    if same_index and function.get("name") and same_index[-1]["function"].get("name"):
-        is_complete = bool(parse_arguments(same_index[-1]["function"].get("arguments")))
-        is_new = is_complete or fragment.get("id") not in (None, "", same_index[-1].get("id"))
-    if is_new:
-        calls.append(fragment | {"function": dict(function)})
-    else:
-        _append_fields(same_index[-1]["function"], function)
-        _append_fields(same_index[-1], {k: v for k, v in fragment.items() if k != "function"})
-
-
-def _append_fields(target: Json, delta: Json) -> None:
-    """Append a streamed delta's texts and lists to earlier ones. Identifiers are not split."""
-    for key, value in delta.items():
-        previous = target.get(key)
-        if not previous:
-            target[key] = previous if value is None else value
-        elif isinstance(value, str | list) and key not in ("id", "name", "role", "type"):
-            target[key] = previous + value
+    parts = [part["text"] for part in list_objects(content) if part.get("type") == "text"]
+    return get_text(content) or "\n".join(parts)

@@ -22,65 +22,24 @@ def _compile_phrases(*alternatives: str) -> re.Pattern[str]:
     return re.compile("|".join(alternatives), re.IGNORECASE | re.MULTILINE)
 
 
-_PERIOD = (
-    r"(?:usage|rate|spend(?:ing)?|session|hour(?:ly)?|daily|weekly|monthly|credit|plan|billing"
-    r"|subscription|account|concurrency)"
-)
-_LIMIT = r"(?:(?:request|message|token|prompt)s? )?(?:limits?|cap|allowance)"
-_USED_UP = r"(?:exhausted|depleted|used up)"
 _USAGE_LIMIT = _compile_phrases(
-    r"\byou(?:.ve| have|.re| are)? (?:hit|reached|exceeded|exhausted|over"
-    r"|used (?:up|all|100%)(?: of)?) (?:your|the|an?)\b"
-    r"(?:(?!context|maximum|turn|length|size|output|file|step|recursion|\. ).){0,60}"
-    r"\b(?:limits?|cap|quota|capacity|allowance|credits|usage)\b",
-    rf"\b(?:{_PERIOD}|opus|sonnet|key)[ _-]?{_LIMIT} (?:\w+ ){{0,2}}"
-    rf"(?:reached|exceeded|hit|{_USED_UP})\b",
-    rf"\b(?:reached|exceed(?:ed|s)?|hit)\b[^.\n]{{0,50}}\b{_PERIOD} {_LIMIT}\b",
-    r"\blimit reached\W+(?:resets|try again|contact)|^\W*limit reached\b",
-    # Claude Code often changes its wording, but keeps this ending.
-    r"[·∙•] resets \w",
-    r"\b(?:limit|quota|usage|credits|allowance) (?:will )?(?:resets?|renews?) (?:at|in|on) \w",
-    rf"\b(?:usage|credits?|balance) (?:\w+ ){{0,3}}(?:{_USED_UP}|insufficient|too low)\b",
-    r"\b(?:no|not enough) (?:\w+ )?credits\b|\bno (?:usage|quota) (?:left|remaining)\b",
-    r"\busage (?:allocation has been disabled|limit is set to \$0|(?:is )?not included in your)",
-    r"\byour seat type doesn.t include\b|\bextra usage is required\b|\bmax(?:imum)? usage reached",
-    r"\brequests? (?:was|were|is being) throttled\b|\blimiting requests\b|\brate exceeded\b",
-    r"\btoo many (?:concurrent requests|tokens(?:, please wait| per))\b",
-    r"(?:^|: )(?:usage|rate)[ _-]limit(?:ed\b|\W*(?:$|resets|retry|try|please))|\b429\W+rate.limit",
-    r"\b(?:been|being|are|temporarily) rate[ -]limited\b",
-    r"\b(?:rate_limit|usage_limit|billing_hard_limit)_(?:error|exceeded|reached)\b",
-    r"(?:RateLimit|UsageLimit|Quota|Throttling)(?:Error|Exception)\b",
-    r"\b(?:insufficient|out of|no more|requires more)[ _](?:\w+ )?(?:usage|credits?|quota)\b",
-    r"\binsufficient[ _]balance\b|\bout of premium requests\b|\byou have no quota\b",
-    r"\b(?:free )?usage exceeded\b|\bupgrade to plus\b",
-    r"(?<!disk )\bquota[ _](?:\w+ ){0,2}(?:exceeded|reached|depleted|exhausted|used up)\b",
-    r"\bresource(?:_| has been )exhausted\b",
-    r"\btoo many requests\b|\bpayment required\b",
+    r"\byou(?:.ve| have)? (?:hit|reached|exceeded|exhausted) your .{0,40}(?:limit|quota|capacity)",
+    r"\b(?:usage|rate|hour|daily|weekly|key)[ _-]limit[ _](?:reached|exceeded|error)\b",
+    r"\b(?:insufficient|out of)[ _](?:\w+ )?(?:usage|credits|quota|balance)\b|balance is too low",
+    r"(?<!disk )\bquota exceeded\b|\bresource(?:_| has been )exhausted\b",
+    r"\btoo many requests\b|RateLimitError\b|[·∙•] resets \w",
 )
 _LOGIN = _compile_phrases(
-    r"\bnot (?:logged|signed) in\b|\bnot authenticated\b|\bfailed to authenticate\b",
-    r"\b(?:please|must) (?:re-?)?(?:log ?in|sign in|authenticate)\b|\b(?:log ?|sign )in again\b",
-    r"\brun \W?(?:/|[\w-]+ (?:auth )?)login\b|\bset an auth method\b",
-    r"\b(?:invalid|incorrect|missing|expired|no)[ _](?:x-)?api[ _-]key\b",
-    r"\bapi[ _-]key[ _](?:is )?(?:not valid|invalid|missing|expired|not set)\b",
-    r"\bauthentication(?:_error|_failed|Error| required)\b|\bno auth credentials\b",
-    r"\b(?:oauth|access|refresh|authentication) (?:token|session)\b.{0,30}"
-    r"(?:expired|revoked|refresh|invalidated)",
-    r"\berror\W+unauthorized\W*$|\b(?:401|internal error)\W+unauthorized\b",
-    r"\btoken refresh failed\b|\b(?:login|your session) (?:has )?expired\b",
-    r"\borganization (?:has been disabled|does not have access to claude)\b",
+    r"\bnot (?:logged|signed) in\b|\b(?:log ?|sign )in again\b|\bset an auth method\b",
+    r"\brun \W?(?:/|[\w-]+ (?:auth )?)login\b|\bauthentication(?:_error|Error| required)\b",
+    r"\b(?:invalid|incorrect|missing)[ _](?:x-)?api[ _-]key|\bapi key (?:not valid|is missing)",
+    r"\b(?:oauth|access|refresh) token\b.{0,30}(?:expired|revoked)|\btoken refresh failed\b",
+    r"\b(?:401|error)\W+unauthorized\b",
 )
 _OUTAGE = _compile_phrases(
-    r"\boverloaded_error\b|(?<!is )\boverloaded\W*$|\b529 overloaded\b",
-    r"\b(?:model|server|api|engine)s? (?:is|are) (?:\w+ )?overloaded",
-    r"\bexperiencing high (?:demand|load)\b|\bis at capacity\b|\bno capacity available\b",
-    r"\bstream disconnected\b|\bunable to connect to (?:the )?api\b|\bcannot connect to api\b",
-    r"\bAPI(?:Connection|Timeout)Error\b|\berror sending request for url\b",
-    r"\breconnecting\W+waiting for network\b",
-    r"\bapi error\W+(?:connection error|request timed out|.{0,40}fetch failed)",
-    r"\bapi error\W+(?:terminated|socket hang up)\b",
-    r"(?:^|: )(?:connection error|request timed out|service unavailable)\W*$",
-    r"\b50[234]\W+(?:bad gateway|service unavailable|gateway time-?out)\b",
+    r"\boverloaded_error\b|(?<!is )\boverloaded\W*$|\bexperiencing high (?:demand|load)\b",
+    r"\bstream disconnected\b|\b(?:unable to|cannot) connect to api\b|\bwaiting for network\b",
+    r"\berror sending request for url\b|\bapi ?error\b.{0,40}(?:connection|timed out|fetch failed)",
 )
 _MODEL_LIMIT = _compile_phrases(
     r"\b(?:on|for) this model\b|\bswitch to another model\b|\b(?:opus|sonnet) (?:weekly )?limit\b"

@@ -79,7 +79,7 @@ def start_cooldown(
     if kind == "usage_limit":
         problem = f"{engine.removesuffix(':')} has reached its rate limit"
         retry_time = format_minute(format_timestamp(until_ms))
-        remedy = f"tasks resume at {retry_time} UTC; after raising the limit, run"
+        remedy = f"it is tried again at {retry_time} UTC; after raising the limit, run"
         remedy += f" `peer agent engines --retry --as {peer.name}`"
     elif kind == "login":
         if login_command.startswith("peer "):  # Stewards also see the problem, so name the peer.

@@ -1,7 +1,7 @@
 """The contract that every engine must fulfil, checked through the command line in the real sandbox.
 
-The engines that need no agent program always run. `make agents` adds the real Claude Code, Codex,
-Gemini CLI and opencode. In all cases the model is scripted.
+Each test normally runs with one engine that needs no agent program. `make agents` runs it with all,
+including the real Claude Code, Codex, Gemini CLI and opencode. In all cases the model is scripted.
 """
 
 from __future__ import annotations
@@ -44,7 +44,11 @@ PROGRAMS = os.environ.get("AGENTS", "")
 ENGINES = (*CONFIGURED_ENGINES, *(PROGRAM_ENGINES if PROGRAMS else ()))
 pytestmark = [pytest.mark.integration, pytest.mark.posix]  # Windows has no sandbox.
 PLAIN_COMMAND = "small-command"  # It has no session, no task tools and no usage report.
-for_all_engines = pytest.mark.parametrize("rig", ENGINES, indirect=True)
+
+
+def for_engines(usual: str) -> pytest.MarkDecorator:
+    """Run a test with one engine, and with all of them in `make agents`."""
+    return pytest.mark.parametrize("rig", ENGINES if PROGRAMS else [usual], indirect=True)
 
 
 @pytest.fixture
@@ -62,7 +66,7 @@ def rig(request: pytest.FixtureRequest) -> Iterator[EngineRig]:
         rig.kill_processes()
 
 
-@for_all_engines
+@for_engines(PLAIN_COMMAND)
 def test_engine_recovers_a_stash_when_reminded_and_edits_until_the_check_passes(
     rig: EngineRig,
 ) -> None:
@@ -92,7 +96,7 @@ def test_engine_recovers_a_stash_when_reminded_and_edits_until_the_check_passes(
     assert run_git(shop, "show", f"{task['result_metadata']['branch']}:price") == "right"
 
 
-@for_all_engines
+@for_engines("small-acp")
 def test_note_steers_the_running_engine(rig: EngineRig) -> None:
     is_working = Event()
     is_note_sent = Event()
@@ -113,7 +117,7 @@ def test_note_steers_the_running_engine(rig: EngineRig) -> None:
     assert (task["result"], task["failed_attempts"]) == ("Bonjour.", 0), rig.read_log(task_id)
 
 
-@for_all_engines
+@for_engines("api")
 def test_killed_engine_resumes_its_session_and_cancelling_ends_all_its_processes(
     rig: EngineRig,
 ) -> None:
@@ -134,7 +138,9 @@ def test_killed_engine_resumes_its_session_and_cancelling_ends_all_its_processes
     with rig.use_model(script):
         task_id = rig.submit("Do two steps.")
         assert has_done_first_step.wait(HANG_TIMEOUT_S), rig.read_log(task_id)
-        time.sleep(3)  # Agent programs save their sessions in the background.
+        time.sleep(
+            3 if rig.engine in PROGRAM_ENGINES else 0
+        )  # Agent programs save their sessions in the background.
         rig.kill_processes()
         is_killed.set()
         rig.account("tick")  # The scheduler would do this.
@@ -147,7 +153,7 @@ def test_killed_engine_resumes_its_session_and_cancelling_ends_all_its_processes
     assert len(processes) > 1
 
 
-@for_all_engines
+@for_engines(PLAIN_COMMAND)
 def test_usage_limit_pauses_the_engine_and_the_next_one_takes_over(rig: EngineRig) -> None:
     with rig.use_model(lambda request: ErrorResponse(429)):
         rig.add_spare_engine()
@@ -158,7 +164,7 @@ def test_usage_limit_pauses_the_engine_and_the_next_one_takes_over(rig: EngineRi
     assert [engine["name"] for engine in engines if engine["paused_until"]] == [rig.engine]
 
 
-@for_all_engines
+@for_engines(PLAIN_COMMAND)
 def test_model_error_is_a_failed_attempt_and_never_a_result(rig: EngineRig) -> None:
     with rig.use_model(lambda request: ErrorResponse(400)):
         task = rig.wait_for(rig.submit("Do it."))
@@ -167,7 +173,7 @@ def test_model_error_is_a_failed_attempt_and_never_a_result(rig: EngineRig) -> N
     assert task["attempts"][0]["reason"]
 
 
-@for_all_engines
+@for_engines("small-acp")
 def test_engine_gets_its_prompt_rules_skills_and_model_but_not_the_users_files(
     rig: EngineRig,
 ) -> None:

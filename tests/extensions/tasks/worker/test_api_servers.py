@@ -35,39 +35,15 @@ def call_with(arguments: Any, name: str = "shell") -> Response:
     return build_reply(tool_calls=[{"function": {"name": name, "arguments": arguments}}])
 
 
-def stream(*events: Json, end: str = "data: [DONE]\n\n") -> Response:
-    return 200, ": wait\n\n" + "".join(f"data: {json.dumps(event)}\n\n" for event in events) + end
-
-
-def stream_calls(*fragments: Json) -> Response:
-    return stream(*({"choices": [{"delta": {"tool_calls": [part]}}]} for part in fragments))
-
-
 @pytest.mark.parametrize(
     "response",
     [
         call_with(LS),
-        call_with(json.dumps(json.dumps(LS))),
-        call_with(repr(LS)),
-        call_with(f"```json\n{json.dumps(LS)}\n```"),
         call_with(LS | {"timeout_s": None}),
-        call_with(LS, "functions.shell<|channel|>commentary"),
-        build_reply(function_call=LS_CALL["function"]),
-        build_reply(tool_calls=LS_CALL),
-        build_reply(tool_calls=json.dumps([LS_CALL])),
         build_reply(LS_TEXT, tool_calls=[]),
         build_reply(f"```json\n{LS_TEXT}\n```"),
-        build_reply(f"<think>Hm.</think>I will look.\n<tool_call>\n{LS_TEXT}\n</tool_call>"),
+        build_reply(f"<think>Hm.</think><tool_call>\n{LS_TEXT}\n</tool_call>"),
         build_reply(f"<tool_call>{LS_TEXT}"),
-        build_reply(f"[TOOL_CALLS][{LS_TEXT}]"),
-        build_reply(f"[TOOL_CALLS]shell[ARGS]{json.dumps(LS)}"),
-        build_reply("<|python_tag|>" + LS_TEXT.replace("arguments", "parameters")),
-        build_reply("<tool_call>\n<function=shell>\n<parameter=command>\nls\n</parameter>\n"),
-        stream_calls(
-            {"index": 0, "id": "a", "function": {"name": "shell", "arguments": ""}},
-            {"index": 0, "function": {"arguments": '{"comm'}},
-            {"index": 0, "id": "a", "function": {"name": "shell", "arguments": 'and": "ls"}'}},
-        ),
     ],
 )
 def test_deviating_tool_call_runs_and_is_sent_back_in_the_standard_form(
@@ -104,7 +80,6 @@ def test_arguments_written_as_text_get_the_types_of_the_schema(agent: AgentRun) 
         call_with("[1]"),
         call_with(LS, "bash"),
         build_reply(tool_calls=[{"id": "", "type": "function"}]),
-        build_reply('<tool_call>{"name": "shell", "arguments": {"command": '),
     ],
 )
 def test_invalid_call_does_not_run_and_the_model_can_try_again(
@@ -117,9 +92,7 @@ def test_invalid_call_does_not_run_and_the_model_can_try_again(
     assert result["role"] == "tool"
 
 
-@pytest.mark.parametrize(
-    "response", [build_reply(tool_calls=[LS_CALL, LS_CALL]), stream_calls(LS_CALL, LS_CALL)]
-)
+@pytest.mark.parametrize("response", [build_reply(tool_calls=[LS_CALL, LS_CALL])])
 def test_calls_with_the_same_id_all_run_and_get_distinct_ids(
     agent: AgentRun, response: Response
 ) -> None:
@@ -133,17 +106,10 @@ def test_calls_with_the_same_id_all_run_and_get_distinct_ids(
     [
         build_reply("<think>Count.</think>\n42"),
         build_reply("Count.\n</think>\n\n42"),
-        build_reply("<THINKING>One `x`.</THINKING>42\n<think>Or"),
         build_reply(f"<think><tool_call>{LS_TEXT}</tool_call></think>42"),
-        build_reply("<reasoning>Count.</reasoning>42<|im_end|>"),
-        build_reply("◁think▷Count.◁/think▷42"),
-        build_reply("<|channel|>analysis<|message|>Count.<|end|><|channel|>final<|message|>42"),
-        (200, {"choices": [{"text": "42"}], "usage": "n/a"}),
-        (200, {"choices": [{"delta": {"content": "42"}}]}),
         build_reply("42", reasoning_content="Count."),
         build_reply([{"type": "thinking", "thinking": "Count."}, {"type": "text", "text": "42"}]),
         build_reply("42", "tool_calls", tool_calls=None),
-        stream(*({"choices": [{"delta": {"content": part}}]} for part in (None, "4", "2"))),
     ],
 )
 def test_answer_excludes_the_reasoning(agent: AgentRun, response: Response) -> None:
@@ -182,17 +148,6 @@ def test_empty_or_truncated_reply_is_requested_again_and_never_used(
     assert (bool(event.error), event.error_kind, event.answer, agent.calls) == (True, "", "", [])
 
 
-def test_output_limit_is_raised_in_the_field_that_the_server_accepts(agent: AgentRun) -> None:
-    def respond(request: Json) -> Response:
-        if "max_tokens" in request:
-            return build_error(400, "'max_tokens' is unsupported. Use 'max_completion_tokens'.")
-        if request.get("max_completion_tokens", 0) > 4_096:
-            return build_error(400, "max_completion_tokens is too large")
-        return build_reply("42", "stop" if "max_completion_tokens" in request else "length")
-
-    assert agent.run(respond).answer == "42"
-
-
 def test_provider_fields_are_echoed_until_the_server_rejects_them(agent: AgentRun) -> None:
     signed_call = LS_CALL | {"extra_content": {"google": {"thought_signature": "S"}}}
     reply = build_reply(tool_calls=[signed_call], reasoning_content="Count.")
@@ -210,13 +165,11 @@ def test_provider_fields_are_echoed_until_the_server_rejects_them(agent: AgentRu
         build_error(500, "tools param requires --jinja flag"),
         build_error(400, '"auto" tool choice requires --enable-auto-tool-choice'),
         build_error(404, "No endpoints found that support tool use."),
-        (200, build_reply("I have no tools.")[1] | {"timings": {}}),
     ],
 )
 def test_tools_are_described_in_the_prompt_if_the_server_does_not_take_them(
     agent: AgentRun, rejection: Response
 ) -> None:
-    agent.pages["/props"] = {"chat_template_caps": {"supports_tools": False}}
     agent.tools = [*WORKSPACE_TOOLS, Tool("finish", "", {})]
     finish = build_reply('{"name": "finish", "arguments": {}}')
     assert not agent.run(respond_in_order(rejection, build_reply(LS_TEXT), finish)).error
@@ -236,31 +189,23 @@ def test_turn_asks_a_local_model_without_tool_support_only_once(agent: AgentRun)
     assert "search_files" in request["messages"][0]["content"]
 
 
-def test_schema_of_calls_is_sent_as_response_format_and_then_in_weaker_forms(
+def test_schema_of_calls_is_sent_as_response_format_until_it_is_rejected(
     agent: AgentRun,
 ) -> None:
     agent.tools = [Tool("finish", "Finish.", {"type": "object"})]
     no_tools = build_error(400, "This model does not support tools")
     rejection = build_error(400, "This response_format type is unavailable")
-    assert agent.run(respond_in_order(no_tools, rejection, rejection)).answer == "done"
+    assert agent.run(respond_in_order(no_tools, rejection)).answer == "done"
     formats = [request.get("response_format", {}).get("type") for request in agent.requests]
-    assert formats == [None, "json_schema", "json_object", None]
+    assert formats == [None, "json_schema", None]
 
 
-def test_anthropic_format_reads_a_stream(agent: AgentRun) -> None:
+def test_anthropic_format_sends_signed_reasoning_back(agent: AgentRun) -> None:
     agent.settings["format"] = "anthropic"
     thinking = {"type": "thinking", "thinking": "Hm.", "signature": "S"}
     call = {"type": "tool_use", "id": "a", "name": "shell", "input": {}}
-    delta = {"type": "input_json_delta", "partial_json": json.dumps(LS)}
-    events = stream(
-        {"type": "message_start", "message": {"content": [], "usage": {"input_tokens": 7}}},
-        {"type": "content_block_start", "index": 0, "content_block": thinking},
-        {"type": "content_block_start", "index": 1, "content_block": call},
-        {"type": "content_block_delta", "index": 1, "delta": delta},
-        {"type": "message_delta", "delta": {"stop_reason": "tool_use"}},
-        end="",
-    )
-    assert agent.run(respond_in_order(events, (200, {"content": "42"}))).answer == "42"
+    reply = (200, {"content": [thinking, call | {"input": LS}]})
+    assert agent.run(respond_in_order(reply, (200, {"content": "42"}))).answer == "42"
     request = agent.requests[1]
     assert request["messages"][1]["content"] == [thinking, call | {"input": LS}]
 
@@ -269,9 +214,7 @@ def test_anthropic_format_reads_a_stream(agent: AgentRun) -> None:
     ("configured", "served"),
     [
         ("", "/v1/chat/completions"),
-        ("/", "/chat/completions"),
         ("/v1/", "/v1/chat/completions"),
-        ("/api", "/api/v1/chat/completions"),
         ("/v1/chat/completions", "/v1/chat/completions"),
         ("/openai?version=1", "/openai/chat/completions?version=1"),
     ],
@@ -295,10 +238,7 @@ def test_only_model_of_a_server_is_selected_and_several_are_listed(agent: AgentR
     [
         ((200, {"error": {"code": 429, "message": "Q7"}}), "usage_limit"),
         ((200, {"error": "Q7"}), ""),
-        ((200, "Rate limit exceeded for Q7"), "usage_limit"),
-        ((200, {"base_resp": {"status_msg": "insufficient balance in Q7"}}), "usage_limit"),
         ((200, {"choices": [{"message": {}, "error": {"code": 502, "message": "Q7"}}]}), "outage"),
-        (stream({"choices": [{"delta": {"content": "4"}}]}, {"error": {"message": "Q7"}}), ""),
         ((402, {"error": {"message": "Failed", "metadata": {"raw": "Q7"}}}), "usage_limit"),
         ((400, [{"error": {"message": "Q7"}}]), ""),
         ((422, {"detail": [{"msg": "Q7"}]}), ""),
@@ -326,7 +266,6 @@ def test_error_has_the_servers_message_and_its_kind_but_not_the_key(
     [
         (200, "<html>"),
         (200, {"choices": []}),
-        stream({"choices": [{"delta": {"content": "4"}}]}, end=""),
     ],
 )
 def test_incomplete_response_is_an_error(agent: AgentRun, response: Response) -> None:

@@ -21,7 +21,6 @@ from peer.extensions.engines.base.engine import (
     UsageWindow,
 )
 from peer.extensions.engines.base.error_kinds import classify_status
-from peer.extensions.engines.base.reset_times import parse_reset_value
 from peer.extensions.engines.base.transcript import (
     TranscriptEntry,
     format_tool_input,
@@ -71,8 +70,6 @@ _ERROR_KINDS: dict[str, ErrorKind] = {
     "server_error": "outage",
 }
 _ACCOUNT_WINDOWS = ("five_hour", "seven_day")
-# This form is meant for programs, so it is no answer even without `is_error`.
-_OLD_LIMIT_RESULT = re.compile(r"Claude AI usage limit reached\|\d+")
 _MODEL_WINDOWS = ("seven_day_opus", "seven_day_sonnet")
 _MODEL_SETTINGS = ("model", "modelOverrides", "effortLevel", "alwaysThinkingEnabled")
 _READ_TOOLS = ("Read", "Glob", "Grep")
@@ -272,8 +269,6 @@ class ClaudeEngine(Engine):
         cause = read_text(self._failed_request.get("error"))
         if cause and not result.error and cause != "max_output_tokens":
             result = replace(result, answer="", error=result.answer or cause)
-        if _OLD_LIMIT_RESULT.fullmatch(result.answer):
-            result = replace(result, answer="", error=result.answer)
         if not result.error:
             return replace(result, is_cut_off=bool(cause) or has_early_stop(event))
         kind = _ERROR_KINDS.get(cause, "")
@@ -386,7 +381,7 @@ def _list_usage_windows(limit: Json) -> tuple[UsageWindow, ...]:
 
 
 def _read_reset_time(window: Json) -> int:
-    return parse_reset_value(read_number(window.get("resetsAt")), now_ms=0)
+    return round(read_number(window.get("resetsAt")) * 1000)
 
 
 def _parse_assistant_event(event: Json) -> EngineEvent:
