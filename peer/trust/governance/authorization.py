@@ -139,13 +139,14 @@ def cache_halt_status(peer: LocalPeer) -> None:
 
     Stores 0 if the peer is halted. Saving a new document clears the value.
     """
-    is_unhalted = not get_authorization(peer).halted
-    until_ms = (
-        (get_effective_documents(peer).recompute_at_ms or limits.int_abs_max) if is_unhalted else 0
-    )
-    if peer.home.state.get(state_keys.NO_HALT_UNTIL) != until_ms:
-        with peer.home.transaction(durable=False):
-            peer.home.state.put(state_keys.NO_HALT_UNTIL, until_ms)
+
+    def compute_until_ms() -> int:
+        until_ms = get_effective_documents(peer).recompute_at_ms or limits.int_abs_max
+        return 0 if get_authorization(peer).halted else until_ms
+
+    if peer.home.state.get(state_keys.NO_HALT_UNTIL) != compute_until_ms():
+        with peer.home.transaction(durable=False):  # Another process may just have stored a halt.
+            peer.home.state.put(state_keys.NO_HALT_UNTIL, compute_until_ms())
 
 
 def find_reissue_candidates(

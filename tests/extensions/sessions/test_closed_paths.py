@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.extensions.engines.connect.config_files import RulesEntry
 from peer.extensions.engines.connect.connector import load_connector
 from peer.extensions.engines.connect.environment import repair_forwarded_variables
 from peer.extensions.sessions.hooks.home_guard import touches_home
@@ -45,12 +46,12 @@ def test_hook_denies_only_calls_on_closed_paths(
 @pytest.mark.parametrize(
     ("agent", "original"),
     [
-        ("claude", '{"permissions": {"deny": ["Read(./.env)"]}}\n'),
+        ("claude", json.dumps({"permissions": {"deny": ["Read(./.env)"]}}, indent=2)),
         ("codex", '[permissions.own.filesystem]\n"/srv/.env" = "deny"\n'),
     ],
 )
 def test_deny_rules_join_the_users_rules_and_are_removed_again(agent: str, original: str) -> None:
-    [entry] = [entry for entry in load_connector(agent).settings if hasattr(entry, "denies_home")]
+    entry = next(entry for entry in load_connector(agent).entries if isinstance(entry, RulesEntry))
     connected = entry.add_to(original, {"home": HOME})
     assert "stewards/*/key*" in connected
     assert ".env" in connected

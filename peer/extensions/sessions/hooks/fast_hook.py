@@ -2,7 +2,7 @@
 
 It runs thousands of times a day, so it imports little more than SQLite, which also parses its JSON
 input. It never blocks or warns an agent. In any doubtful case, such as an insight about the call,
-or a document that a local steward has signed since the last tick, the full `peer hook` command
+or a document that a local steward has signed and the peer lacks, the full `peer hook` command
 decides.
 """
 
@@ -28,20 +28,21 @@ if TYPE_CHECKING:
 PROMPT_EVENTS = ("UserPromptSubmit", "BeforeAgent")
 _NOW_MS = "(CAST(strftime('%s', 'now') AS INTEGER) * 1000)"
 
-# The hook can be skipped if a tick or a hook started a sync within the last minute,
+# The hook can be skipped if a tick started within the last minute,
 # `governance.authorization` has recorded that no halt applies until a future time, and either the
 # session was recorded as busy within five minutes or it belongs to a task, whose worker records
-# that. A running tick may not have loaded a new halt yet, so the end of the previous one counts.
+# that.
 _CLEARANCE_QUERY = f"""
-SELECT loaded_at,
-    (SELECT max(value) FROM key_value WHERE name IN ('tick_started_at', 'hook_tick_at'))
-        > now - 60000
+SELECT (SELECT value FROM key_value WHERE name = 'tick_started_at') > now - 60000
     AND (SELECT value FROM key_value WHERE name = 'no_halt_until') > now
     AND (? OR NOT EXISTS (SELECT 1 FROM key_value WHERE name = 'agent_lifecycle'
         AND value NOT BETWEEN 'busy ' || (now - 300000) AND 'busy~'))
-FROM (SELECT {_NOW_MS} AS now,
-    (SELECT min(value) FROM key_value WHERE name IN ('tick_started_at', 'last_tick_at'))
-        AS loaded_at)
+FROM (SELECT {_NOW_MS} AS now)
+"""
+# Whether a document is stored or was voided, given the start of its hash and its path.
+_DOCUMENT_QUERY = """
+SELECT 1 FROM document WHERE hash BETWEEN ?1 AND ?1 || '~'
+UNION ALL SELECT 1 FROM key_value WHERE name = 'void_document:' || ?2
 """
 # Whether the full hook has nothing to record about the caller's session. A subagent, which
 # has an `agent_id`, may run while its session is idle.
@@ -180,26 +181,16 @@ def _open_database(folder: str) -> sqlite3.Connection:
 
 def _is_cleared(database: sqlite3.Connection, home: str, folder: str) -> bool:
     """Return whether the peer has synced recently and is known not to be halted."""
-    loaded_ms, is_clear = database.execute(
-        _CLEARANCE_QUERY, ("PEER_TASK" in os.environ,)
-    ).fetchone()
-    network = folder.rpartition(".")[2]
-    return bool(is_clear) and not _has_signed_since(loaded_ms, home, network)
-
-
-def _has_signed_since(since_ms: int, home: str, network: str) -> bool:
-    """Return whether a steward in this home has stored a document for the network since then."""
     stewards = os.path.join(home, "stewards")
-    if not os.path.exists(stewards):
-        return False
-    directories = [
-        os.path.join(stewards, name, "documents")
-        for name in os.listdir(stewards)
-        if name.endswith(f".{network}")
-    ]
-    return any(
-        os.stat(path).st_mtime * 1000 >= since_ms for path in directories if os.path.exists(path)
-    )
+    for steward in os.listdir(stewards) if os.path.exists(stewards) else ():
+        archive = os.path.join(stewards, steward, "documents")
+        if steward.endswith(os.path.splitext(folder)[1]) and os.path.exists(archive):
+            for name in (name for name in os.listdir(archive) if name.endswith(".json")):
+                keys = (name.split(".")[-2], name.replace(".", "/", 1))
+                if not database.execute(_DOCUMENT_QUERY, keys).fetchone():
+                    return False
+    # Storing a document deletes the clearance, so the clearance must be read last.
+    return bool(database.execute(_CLEARANCE_QUERY, ("PEER_TASK" in os.environ,)).fetchone()[0])
 
 
 def read_input() -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import subprocess
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -13,18 +12,9 @@ from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.programs.codex import open_codex
 from tests.extensions.engines.programs.support import for_each_agent, open_core_peer
 from tests.extensions.tasks.programs.support import run_task
-from tests.support.agents.config_files import (
-    read_files,
-)
 
-for_each_plugin_system = pytest.mark.parametrize("agent", ["claude", "codex", "gemini"])
 # Codex lists skills without their descriptions for the scripted model.
 SKILL_MARKERS = {"claude": "Ask other machines and agents", "codex": "peer/SKILL.md"}
-USER_SETTINGS = {
-    "claude": (".claude/settings.json", '{\r\n\t"theme": "dark",\r\n\t"model": "opus"\r\n}'),
-    "codex": (".codex/config.toml", '# Mine.\r\nmodel = "m" # Fast.\r\n# The end.'),
-    "gemini": (".gemini/settings.json", '{\n  // Mine.\n  "ui": {"hideTips": true}\n}\n'),
-}
 
 
 def run_program(account: AgentAccount, *argv: str) -> str:
@@ -53,15 +43,6 @@ def connect(account: AgentAccount, agent: str, *options: str) -> Any:
 def list_doctor_levels(account: AgentAccount, agent: str) -> list[str]:
     findings = account.run(["doctor", "--json"]).json["checks"]
     return [finding["severity"] for finding in findings if finding["check"] == f"connect {agent}"]
-
-
-def list_files_with_traces(folder: Path) -> list[str]:
-    """Return the files that mention a connection or the plugin's folder."""
-    return [
-        name
-        for name, content in read_files(folder).items()
-        if b"PEER_AGENT" in content or b"home/plugins" in content
-    ]
 
 
 def test_opencode_stays_connected_with_an_additional_configuration_directory(
