@@ -40,12 +40,10 @@ class EngineServiceHooks(ServiceHooks):
                     peer.home.state.delete(ENGINES_STAMP)
 
     def diagnose(self, home: str, identities: Identities) -> Findings:
-        from peer.extensions.engines.readable_paths import check_readable_paths
         from peer.extensions.engines.readiness import check_agents
         from peer.extensions.engines.sandbox.doctor import check_sandbox
 
         yield from check_sandbox([entry for entry in identities if not find_host_folder(entry[0])])
-        yield from check_readable_paths(identities)
         yield from check_agents(identities)
 
     def apply_setting(

@@ -218,9 +218,6 @@ class AgentCheckout:
             if moved := os.environ.get(variable):
                 directory = os.path.join(moved, program.login_path_variables[variable])
             names = [*program.personal_paths.get("rules", ())]
-            if program.memory_index:  # The other files of a memory are read only on demand.
-                project = re.sub(r"[^A-Za-z0-9]", "-", self._root or self._cwd)
-                names.append(program.memory_index.format(project=project))
             groups.append(self._load(_list_documents(os.path.expanduser(directory), names)))
         return groups
 

@@ -21,7 +21,7 @@ CREATE TABLE IF NOT EXISTS shown_insight (
     PRIMARY KEY (conversation, digest)
 ) WITHOUT ROWID;
 
--- The corrections and failed commands about which an agent may be asked for a lesson.
+-- The failed commands about which an agent may be asked for a lesson.
 CREATE TABLE IF NOT EXISTS lesson_cue (
     conversation TEXT NOT NULL,
     digest       TEXT NOT NULL,
@@ -49,11 +49,5 @@ CREATE TABLE IF NOT EXISTS imported_part (
 );
 CREATE INDEX IF NOT EXISTS imported_part_insight ON imported_part (insight_id);
 
--- The embedding of each searchable node, the compact codes of 1,024 nodes per `chunk`, and the
--- ranges of row ids that are embedded. See `peer.extensions.memory.storage.vectors`.
+-- The embedding of each searchable node.
 CREATE TABLE IF NOT EXISTS vector (row_id INTEGER PRIMARY KEY, embedding BLOB NOT NULL);
-CREATE TABLE IF NOT EXISTS vector_code (chunk INTEGER PRIMARY KEY, codes BLOB NOT NULL);
-CREATE TABLE IF NOT EXISTS vector_range (
-    first_row_id INTEGER PRIMARY KEY,
-    last_row_id  INTEGER NOT NULL
-);

@@ -152,13 +152,3 @@ def test_trigger_of_a_lesson_has_no_credential(network: Network, leak: str) -> N
     trigger = derive_new_trigger(network.peers["ann"], Scope(), line)
     assert "throttled" in trigger
     assert "zqx" not in trigger
-
-
-def test_shared_heading_cannot_remove_the_margin_of_a_quotation(network: Network) -> None:
-    triggers = InsightTriggers(paths=("a > FORGED", "billing/**"))
-    for position, text in enumerate((TEXT, HARMLESS)):
-        source = InsightSource(path="AGENTS.md", position=position)
-        section = f"| [only for a > Part {position}\n\n{text}"
-        publish(network, "ben", note(section, source=source, triggers=triggers))
-    lines = select(network, paths=["billing/tax.py"]).text.splitlines()
-    assert [line[:2] for line in lines if "FORGED" in line] == ["| ", "| "]

@@ -127,22 +127,6 @@ def test_equal_rules_of_two_directories_name_both_and_are_shown_once(network: Ne
     assert [text.count(part) for part in (RULE, "billing/**", "web/**")] == [1, 1, 1]
 
 
-def test_passage_that_two_rule_files_share_is_shown_once(network: Network) -> None:
-    """INJECT-3."""
-    shared = "- Run the whole test suite before you push a branch."
-    texts = [f"Rules\n\n{shared}\n- {RULE}", f"Guide\n\n- Use tabs.\n{shared}"]
-    publish(network, "ben", *(note(text, source=SOURCE) for text in texts))
-    text = select(network, is_start=True).text
-    assert [text.count(part) for part in (shared, RULE, "Use tabs")] == [1, 1, 1]
-
-
-def test_section_arrives_with_the_files_that_its_heading_names(network: Network) -> None:
-    rule = publish(network, "ben", note("Shop > Testing\n\nNever mock the clock.", source=SOURCE))
-    publish(network, "ben", note("Testing\n\nNever use floats.", source=SOURCE, triggers=BILLING))
-    assert select(network, paths=["shop/cart.py"]).ids == []
-    assert select(network, paths=["tests/test_cart.py"]).ids == [rule]
-
-
 def test_crowded_start_has_a_directorys_rules_only_there_and_in_tasks(
     network: Network, tmp_path: Path
 ) -> None:

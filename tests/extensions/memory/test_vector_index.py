@@ -70,7 +70,7 @@ def server() -> Iterator[PostgresServer]:
         yield running
 
 
-@pytest.fixture(params=["local", "postgres", "copied from postgres", "postgres is down"])
+@pytest.fixture(params=["local", "postgres"])
 def team(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Team:
     if request.param == "local":
         return Team("", "")

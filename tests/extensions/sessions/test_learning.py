@@ -12,7 +12,7 @@ import pytest
 from peer import Peer
 from peer.extensions.memory.learning import REQUEST_PREFIX
 from peer.extensions.memory.learning.failures import fingerprint_command, is_retry
-from peer.extensions.memory.learning.lessons import MAX_CUES_ASKED, is_correction
+from peer.extensions.memory.learning.lessons import MAX_CUES_ASKED
 from peer.extensions.sessions.hooks import fast_hook
 from peer.extensions.sessions.hooks.hooks import handle_hook
 from peer.kernel.base.caller import UNREGISTERED, Caller
@@ -167,15 +167,6 @@ def test_trigger_has_no_private_part_of_the_output(session: Session) -> None:
     assert LESSON in Session(session.peer, Path.home(), "second").run("./bundle", error)
 
 
-def test_correction_is_followed_by_one_request(session: Session) -> None:
-    answers = []
-    for prompt in ("Add a picker.", "No, we use pnpm here.", "That's wrong again."):
-        session.call("UserPromptSubmit", prompt=prompt)
-        assert not session.is_asked_at_stop(permission_mode="plan")
-        answers.append(session.is_asked_at_stop())
-    assert answers == [False, True, False]
-
-
 def test_request_that_returns_as_a_prompt_stays_open(session: Session) -> None:
     session.repair()
     session.call("UserPromptSubmit", prompt=session.call("Stop"))
@@ -209,10 +200,3 @@ def test_script_is_asked_at_the_repair_and_keeps_its_final_answer(
 )
 def test_retry_is_told_from_other_commands(failed: str, command: str, expected: bool) -> None:
     assert is_retry(command, fingerprint_command(failed)) == expected
-
-
-def test_corrections_are_told_from_requests() -> None:
-    corrections = ("Don't use npm.", "Use uv, not pip", "I told you to rebase", "You forgot docs")
-    requests = ("No, thanks a lot.", "No tests cover it.", "Stop the server.", "Fix the wrong sum.")
-    assert all(map(is_correction, corrections))
-    assert not any(map(is_correction, requests))

@@ -63,7 +63,6 @@ class AgentProgram:
     session_rules: Sequence[str] = ()
     fallback_rules: Sequence[str] = ()  # Added if the project has no file of `session_rules`.
     falls_back_per_directory = False  # Whether it decides that for each directory instead.
-    memory_index = ""  # In `personal_directory`. `{project}` is a path with `-` for punctuation.
     loads_rules_above_root = False  # Whether it continues above the top of the repository.
     loads_nested_rules = False  # Whether it adds those of a subdirectory when it works there.
     expands_references = False  # Whether `@path` includes another file.

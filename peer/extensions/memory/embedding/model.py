@@ -7,7 +7,7 @@ All arithmetic is float32. A text gets the same vector alone and in a batch, up 
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from math import erf, sqrt
 from typing import TYPE_CHECKING, Any
@@ -81,6 +81,18 @@ class Embedder:
         mean = np.einsum("btd,bt->bd", x, token_mask) / token_mask.sum(axis=1, keepdims=True)
         vectors: Array = mean / np.linalg.norm(mean, axis=1, keepdims=True)
         return vectors
+
+
+def decode_vector(stored: bytes) -> Array:
+    """Return the numbers in little-endian float16 data, which is accurate to about 0.1 %."""
+    import numpy as np
+
+    return np.frombuffer(stored, dtype="<f2").astype(np.float32)
+
+
+def compute_cosines(vector: Array, stored: Mapping[int, bytes]) -> dict[int, float]:
+    """Return the cosine similarity of a unit vector to each stored one, by its key."""
+    return {key: float(decode_vector(data) @ vector) for key, data in stored.items()}
 
 
 def _load_tokenizer(path: str) -> Any:

@@ -17,8 +17,7 @@ from collections.abc import Callable, Collection
 from typing import Any
 
 from peer.extensions.memory import embedding
-from peer.extensions.memory.embedding import nearest
-from peer.extensions.memory.embedding.model import Embedder
+from peer.extensions.memory.embedding.model import Embedder, compute_cosines
 from peer.extensions.memory.embedding.postgres import SharedIndex
 from peer.extensions.memory.embedding.vector_source import VectorSource
 from peer.extensions.memory.storage.vectors import VectorStore
@@ -27,8 +26,6 @@ from peer.kernel.storage.knowledge.index import NodeFilter
 
 Progress = Callable[[int, int, str], None]
 
-RESCORE_COUNT = 500  # Nearest binary codes that are rescored with full vectors.
-MAX_SCANNED_CODES = 20_000  # Bounds the scan when few items pass the filter.
 # Unrelated sentences have a cosine of about 0.
 MIN_COSINE = 0.05
 VERIFIED_HITS = 3
@@ -67,58 +64,21 @@ class SemanticIndex:
         budget = max_nodes
         total = min(max_nodes, vectors.count_unembedded())
         while budget > 0:
-            rows, covered = vectors.list_unembedded(min(_BATCH_SIZE, budget))
-            if covered is None:
+            rows = vectors.list_unembedded(min(_BATCH_SIZE, budget))
+            if not rows:
                 return 0
             computed_before = self.source.computed
-            self.source.ensure_vectors([row_id for row_id, _ in rows])
-            vectors.put([], covered)
+            self.source.ensure_vectors(rows)
             copy_cost = math.ceil(len(rows) / _COPIES_PER_EMBEDDING)
             budget -= max(self.source.computed - computed_before, copy_cost)
             done += len(rows)
             progress(done, max(done, total), "items indexed")
         return vectors.count_unembedded()
 
-    def embed_text(self, text: str) -> Any:
-        """Return the embedding vector of a text."""
-        return self._model.embed([text])[0]
-
-    def find_similar(
-        self, vector: Any, search_filter: NodeFilter, max_hits: int, *, may_send_query: bool = True
-    ) -> dict[int, float]:
-        """Find the items whose embeddings are nearest to a vector.
-
-        Args:
-            vector: The query's embedding.
-            search_filter: Restricts the items that are searched.
-            max_hits: The maximum number of results.
-            may_send_query: Whether the shared index may see the vector.
-
-        Returns:
-            The cosine similarity by row id, nearest first.
-        """
-        row_ids = self._home.knowledge_index.prefilter(search_filter)
-        if row_ids is not None:
-            self.source.copy_vectors(row_ids)
-            embeddings = self._home[VectorStore].load_embeddings(sorted(row_ids))
-        else:
-            if may_send_query:
-                self.source.copy_nearest(vector, search_filter, max_hits)
-            embeddings = self._load_nearest_vectors(vector, search_filter)
-        cosines = nearest.compute_cosines(vector, list(embeddings.values()))
-        matches = [
-            (cosine, row_id)
-            for row_id, cosine in zip(embeddings, cosines, strict=True)
-            if cosine >= MIN_COSINE
-        ]
-        return {row_id: cosine for cosine, row_id in sorted(matches, reverse=True)[:max_hits]}
-
     def compare(self, vector: Any, row_ids: Collection[int]) -> dict[int, float]:
         """Return the cosine similarity to a vector by row id, for the items that have a vector."""
         self.source.copy_vectors(row_ids)
-        embeddings = self._home[VectorStore].load_embeddings(sorted(row_ids))
-        cosines = nearest.compute_cosines(vector, list(embeddings.values()))
-        return dict(zip(embeddings, cosines, strict=True))
+        return compute_cosines(vector, self._home[VectorStore].load_embeddings(row_ids))
 
     def search(
         self,
@@ -140,10 +100,11 @@ class SemanticIndex:
                 be a private message, so it is not sent to the shared index. The copied vectors of
                 all results are recomputed, instead of those of the `VERIFIED_HITS` nearest.
         """
-        vector = self.embed_text(text)
-        cosines = self.find_similar(
-            vector, search_filter, max_hits, may_send_query=not is_automatic
-        )
+        [vector] = self._model.embed([text])
+        if not is_automatic:
+            self.source.copy_nearest(vector, search_filter, max_hits)
+        cosines = compute_cosines(vector, self._home[VectorStore].load_matching(search_filter))
+        cosines = dict(heapq.nlargest(max_hits, cosines.items(), key=lambda hit: hit[::-1]))
         cosines |= self.compare(vector, set(text_matches).difference(cosines))
         while copies := self._home[VectorStore].filter_copies(
             heapq.nlargest(
@@ -157,23 +118,3 @@ class SemanticIndex:
             for row_id, cosine in cosines.items()
             if cosine >= MIN_COSINE or row_id in text_matches
         }
-
-    def _load_nearest_vectors(self, vector: Any, search_filter: NodeFilter) -> dict[int, bytes]:
-        """Load the full vectors of the items with the nearest codes that pass the filter."""
-        block_starts, codes = self._home[VectorStore].load_codes()
-        embeddings: dict[int, bytes] = {}
-        scanned = 0
-        for positions in (
-            nearest.rank_by_hamming_distance(vector, codes, RESCORE_COUNT) if codes else ()
-        ):
-            row_ids = [
-                self._home[VectorStore].position_to_row_id(block_starts, position)
-                for position in positions
-            ]
-            embeddings |= self._home[VectorStore].load_embeddings(
-                row_ids, search_filter.sql, *search_filter.values
-            )
-            scanned += len(row_ids)
-            if len(embeddings) >= RESCORE_COUNT or scanned >= MAX_SCANNED_CODES:
-                break
-        return embeddings

@@ -14,8 +14,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from peer.extensions.memory.embedding import nearest
-from peer.extensions.memory.embedding.model import Embedder
+from peer.extensions.memory.embedding.model import Embedder, decode_vector
 from peer.extensions.memory.embedding.postgres import SharedIndex, SharedIndexError
 from peer.extensions.memory.storage.vectors import NodeVector, VectorStore
 from peer.kernel.storage import Home
@@ -92,8 +91,7 @@ class VectorSource:
         vectors = self._compute(nodes)
         corrections = {}
         for node in nodes:
-            (cosine,) = nearest.compute_cosines(vectors[node.id], [copies[node.row_id]])
-            if cosine < _MIN_COSINE_OF_COPY:
+            if vectors[node.id] @ decode_vector(copies[node.row_id]) < _MIN_COSINE_OF_COPY:
                 corrections[node.id] = vectors[node.id]
         if self._shared and corrections:
             with self._catch_failure():
@@ -109,7 +107,7 @@ class VectorSource:
                 )
                 present = self._shared.load([node.id for node in nodes])
                 vectors = {
-                    node.id: nearest.decode_float16(stored[node.row_id])
+                    node.id: decode_vector(stored[node.row_id])
                     for node in nodes
                     if node.id not in present
                 }
@@ -149,12 +147,10 @@ class VectorSource:
     def _store(
         self, nodes: Sequence[KnowledgeNode], vectors: Mapping[str, Array], *, is_copy: bool
     ) -> None:
-        rows = []
-        for node in nodes:
-            matrix = vectors[node.id][None]
-            (code,) = nearest.encode_sign_bits(matrix)
-            (embedding,) = nearest.encode_float16(matrix)
-            rows.append(NodeVector(node.row_id, code, embedding, is_copy))
+        rows = [
+            NodeVector(node.row_id, vectors[node.id].astype("<f2").tobytes(), is_copy)
+            for node in nodes
+        ]
         if rows:
             self._home[VectorStore].put(rows)
 

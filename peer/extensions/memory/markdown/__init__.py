@@ -2,5 +2,5 @@
 
 `files` finds and reads the files. `collection` adds their `references`, `rule_scope` derives their
 globs, and `sections` splits them. `importing` publishes the changes. `exporting` writes files that
-are never imported into the same network again.
+are never imported again.
 """

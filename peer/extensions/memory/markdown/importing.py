@@ -24,11 +24,9 @@ from peer.extensions.memory.markdown import files
 from peer.extensions.memory.markdown.collection import DocumentCollection, SkippedText
 from peer.extensions.memory.markdown.exporting import (
     GENERATOR,
-    abbreviate_network,
-    read_exported_text,
 )
 from peer.extensions.memory.markdown.rule_scope import Globs, build_triggers
-from peer.extensions.memory.markdown.sections import Document, Section, name_section, split_section
+from peer.extensions.memory.markdown.sections import Document, name_section, split_section
 from peer.extensions.memory.storage.imports import (
     ImportedPart,
     ImportOptions,
@@ -164,12 +162,14 @@ class _PathImport:
     def _add_document(
         self, file: str, document: Document, options: ImportOptions, globs: Globs
     ) -> None:
-        sections = list(self._select_sections(document))
-        if not sections:
+        sections = [section for section in document.sections if not section.is_exported]
+        self._exported_count += len(document.sections) - len(sections)
+        if not sections or document.fields.get("generator") == GENERATOR:
             return
         repository = options.repository
-        if repository is None and not options.everywhere:
-            repository = self._identify_repository(file, document)
+        # The user's general instructions apply everywhere, even if the home is a repository.
+        if repository is None and not options.everywhere and not files.is_personal_path(file):
+            repository = self._identify_directory(os.path.dirname(file))
         detector = self._open_detector(os.path.dirname(file), options.directory)
         tags = document.fields.get("topics") or document.fields.get("tags", "")
         topics = [convert_to_topic(tag) for tag in tags.split(",") if not detector.find(tag)]
@@ -179,7 +179,6 @@ class _PathImport:
         # A successor inherits the audience of the insight that it supersedes.
         audience = (repository or "", options.squad or "", LOCAL_TOPIC in topics)
         source = self._describe_source(file, document, repository, detector)
-        is_export = document.fields.get("generator") == GENERATOR
         for section in sections:
             key = _hash_values(section.heading, *audience)
             secret = detector.find(f"{section.heading}\n{section.body}")
@@ -188,7 +187,7 @@ class _PathImport:
                 self._skipped.append(SkippedText(file, heading, f"it seems to contain {secret}"))
                 self._skipped_keys.add((file, key))
                 continue
-            named = section if is_export else name_section(section, os.path.basename(file))
+            named = name_section(section, os.path.basename(file))
             for text in split_section(named):
                 body = build_insight(
                     text, topics, _CONFIDENCE, repository=repository, squad=options.squad
@@ -217,30 +216,6 @@ class _PathImport:
         # With the other sections, the digest would let a reader test guesses of a withheld secret.
         has_secret = any(detector.find(section.body) for section in document.sections)
         return InsightSource(path=path, digest=None if has_secret else document.digest)
-
-    def _select_sections(self, document: Document) -> Iterator[Section]:
-        """Yield the sections that are not copies of insights from this network (IMPORT-2)."""
-        peer = self._peer
-        for section in document.sections:
-            if section.export is None:
-                if document.fields.get("generator") != GENERATOR:
-                    yield section
-                continue
-            insight_id, network = section.export
-            is_known = network == abbreviate_network(peer) or peer.home.knowledge.get(insight_id)
-            if is_known:
-                self._exported_count += 1
-            elif text := read_exported_text(section.body):
-                yield Section("", text)
-
-    def _identify_repository(self, file: str, document: Document) -> str | None:
-        """Return the repository to which a file belongs, or raise UsageError if that is unknown."""
-        if document.fields.get("generator") == GENERATOR:
-            return one_line(document.fields.get("repository", ""), limits.line_chars_max) or None
-        # The user's general instructions apply everywhere, even if the home is a repository.
-        if files.is_personal_path(file):
-            return None
-        return self._identify_directory(os.path.dirname(file))
 
     def publish_changes(self, *, is_dry_run: bool = False) -> ImportResult:
         """Queue the insights and retractions. Must be called inside a transaction.

@@ -26,7 +26,7 @@ _FRONT_MATTER = re.compile(
 _FIELD = re.compile(r"(?m)^([\w-]+):(.*(?:\n+(?:[ \t]|- ).*)*)")
 _BLOCK_RULES = ("fence", "hr", "list", "html_block", "heading", "lheading")
 _INLINE_COMMENT = re.compile(r"(`[^`]*`)|<!--(?:(?!<!--).)*?-->")
-_EXPORT_MARKER = re.compile(r"<!-- peer insight ([a-z0-9]+) network (\S+) -->")
+_EXPORT_MARKER = re.compile(r"<!-- peer insight [a-z0-9 ]+ -->")
 # A file that is included, an entry of an index, and the sentence that `claude /init` writes.
 _POINTER = re.compile(
     r"@\S+|[-*] \[[^\]]*\]\((?:#[^)]*|[^):]*\.md)\)|This file provides guidance to Claude Code .*"
@@ -51,12 +51,12 @@ class Section:
     Attributes:
         heading: Its headings, outermost first and joined by ` > `, or "".
         body: Its text, which is never empty.
-        export: The insight id and the network, if `peer knowledge export` wrote the section.
+        is_exported: Whether `peer knowledge export` wrote the section.
     """
 
     heading: str
     body: str
-    export: tuple[str, str] | None = None
+    is_exported: bool = False
 
 
 @record
@@ -71,11 +71,6 @@ class Document:
     fields: dict[str, str]
     sections: list[Section]
     digest: str | None = None
-
-
-def format_export_marker(insight_id: str, network: str) -> str:
-    """Return the comment by which an import recognises an exported section."""
-    return f"<!-- peer insight {insight_id} network {network} -->"
 
 
 def parse_document(text: str) -> Document:
@@ -98,7 +93,7 @@ def parse_document(text: str) -> Document:
         description = f"{title}\n\n{description}".rstrip()
         title = ""
     sections = []
-    blocks = [*_split_at_headings(text), ([], [], None)]
+    blocks = [*_split_at_headings(text), ([], [], False)]
     for (headings, lines, export), (next_headings, _, _) in pairwise(blocks):
         body = "\n".join(lines).strip("\n")
         is_leaf = headings and len(next_headings) <= len(headings)
@@ -135,11 +130,11 @@ def _join_headings(headings: Sequence[str]) -> str:
     return " > ".join(names)
 
 
-def _split_at_headings(text: str) -> Iterator[tuple[list[str], list[str], tuple[str, str] | None]]:
-    """Yield each section's headings, its lines and its export marker."""
+def _split_at_headings(text: str) -> Iterator[tuple[list[str], list[str], bool]]:
+    """Yield each section's headings, its lines and whether it has an export marker."""
     headings: dict[int, str] = {}
     lines: list[str] = []
-    export = None
+    export = False
     text = "\n".join(_remove_comments(text))
     # Prompts often wrap Markdown in XML tags, which must not hide its headings.
     heading_lines, code_lines = _find_blocks(text, has_html=False)
@@ -154,11 +149,11 @@ def _split_at_headings(text: str) -> Iterator[tuple[list[str], list[str], tuple[
             is_too_long = len(name) > _MAX_HEADING_CHARS
             headings[level] = "" if is_too_long else name
             lines = [name if is_too_long else ""]
-            export = None
+            export = False
         elif number in code_lines:
             lines.append(line)
-        elif marker := _EXPORT_MARKER.fullmatch(line):
-            export = marker[1], marker[2]
+        elif _EXPORT_MARKER.fullmatch(line):
+            export = True
         elif not _POINTER.fullmatch(line):
             lines.append(line)
     yield list(headings.values()), lines, export

@@ -122,8 +122,7 @@ def export_files(
     """Write the current insights as Markdown files.
 
     DIR gets one file per repository and squad, including the lessons that only your machines can
-    read. A later export replaces these files and leaves all others alone. Importing them into the
-    same network adds nothing.
+    read. A later export replaces these files and leaves all others alone. An import ignores them.
 
     Raises:
         UsageError: The directory cannot be written, or another file is in the way.

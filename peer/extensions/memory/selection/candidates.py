@@ -12,11 +12,9 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from peer.extensions.memory.checkout import AgentCheckout
-from peer.extensions.memory.selection.rules import score_rule
 from peer.extensions.memory.selection.situation import Situation
-from peer.extensions.memory.triggers.headings import list_heading_globs
 from peer.extensions.memory.triggers.lookup import TriggerMatch, find_triggered
-from peer.extensions.memory.triggers.paths import list_cited_paths, matches_glob
+from peer.extensions.memory.triggers.paths import list_cited_paths
 from peer.extensions.memory.triggers.probe import TriggerProbe
 from peer.kernel.base.local_peer import LocalPeer
 from peer.knowledge.insights import gate, relevance
@@ -25,10 +23,18 @@ from peer.knowledge.insights.relevance import RelevantInsight
 MAX_MATCHES = 3  # Per prompt or error.
 _MAX_RULE_CANDIDATES = 400
 _MAX_FOCUSED_CITATIONS = 3  # A section with more is usually a map of the repository.
-_NAMED_BOOST = 3  # For a section whose heading or text names the file at hand.
 _SCOPED_WEIGHT = 0.6
-_MIN_RELATED_SCORE = 0.003
 _FILE_PATTERN = re.compile(r"/[^/*]*\.[^/*]*/\*\*$")
+
+
+def is_marked_always(insight: RelevantInsight) -> bool:
+    """Return whether an insight's author says that it applies to all work."""
+    return insight.body.triggers is not None and insight.body.triggers.always
+
+
+def rank_rule(insight: RelevantInsight) -> tuple[bool, int, int]:
+    """Order rules for when they do not all fit: standing ones, supported ones, and short ones."""
+    return not is_marked_always(insight), -insight.support, len(insight.text)
 
 
 class PathMatches(NamedTuple):
@@ -37,14 +43,12 @@ class PathMatches(NamedTuple):
     Attributes:
         notes: Approved insights that were written about these files.
         lessons: Insights that no person approved.
-        rules: Approved sections of rule files whose globs match.
-        related: Approved general sections whose heading or text mentions the paths.
+        rules: Approved sections of rule files whose globs match, and then those that cite a path.
     """
 
     notes: list[RelevantInsight]
     lessons: list[RelevantInsight]
     rules: list[RelevantInsight]
-    related: list[RelevantInsight]
 
 
 class CandidateFinder:
@@ -108,8 +112,7 @@ class CandidateFinder:
 
     def match_paths(self, paths: Sequence[str]) -> PathMatches:
         """Return the insights about some files."""
-        result = PathMatches([], [], [], [])
-        scores = {}
+        result = PathMatches([], [], [])
         probe = TriggerProbe(paths, "")
         for insight, match in self._match_triggers(paths, ""):
             globs = insight.globs
@@ -119,22 +122,13 @@ class CandidateFinder:
                 continue  # It cites a name that also exists outside of its directory.
             citations = len(list_cited_paths(insight.text))
             names_file = match.kind == "citation" and _FILE_PATTERN.search(match.pattern)
-            is_named = names_file or any(
-                matches_glob(glob, path)
-                for glob in list_heading_globs(insight.text)
-                for path in paths
-            )
-            scores[insight.id] = score_rule(insight) * (_NAMED_BOOST if is_named else 1)
             if not insight.is_approved:
                 result.lessons.append(insight)
             elif not insight.body.source or (names_file and citations <= _MAX_FOCUSED_CITATIONS):
                 result.notes.append(insight)
-            elif globs:
+            else:
                 result.rules.append(insight)
-            elif scores[insight.id] >= _MIN_RELATED_SCORE:
-                result.related.append(insight)
-        for insights in (result.rules, result.related):
-            insights.sort(key=lambda insight: -scores[insight.id])
+        result.rules.sort(key=lambda insight: (not insight.globs, rank_rule(insight)))
         return result
 
     def _match_triggers(

@@ -36,39 +36,20 @@ def format_selection(
         (_OMITTED_HEADING, omitted),
     ):
         if section:
-            lines += [heading, *map(_abbreviate, section, [None, *section])]
+            lines += [heading, *(entry.text for entry in section)]
     return "\n".join([*lines, closing] if entries and closing else lines)
 
 
-def _abbreviate(entry: PromptEntry, previous: PromptEntry | None) -> str:
-    """Return a convention without the outer headings that it shares with the previous one."""
-    if previous is None or not entry.is_convention or not entry.insight.heading:
-        return entry.text
-    shared = entry.insight.heading.split(" > ")[:-1]
-    while shared != previous.insight.heading.split(" > ")[: len(shared)]:
-        shared.pop()
-    if not shared:
-        return entry.text
-    origin, _, quotation = entry.text.partition("\n")
-    first, _, rest = quotation.partition("\n")
-    margin, _, line = first.partition(" ")
-    line = line.replace(f"{' > '.join(shared)} > ", "… > ", 1)
-    return "\n".join([origin, f"{margin} {line}", rest])
-
-
-def format_insight(
-    insight: RelevantInsight, text: str, repository: str | None, marks: Sequence[str]
-) -> str:
+def format_insight(insight: RelevantInsight, repository: str | None, marks: Sequence[str]) -> str:
     """Return an insight's origin and date, and its quoted scope and text.
 
     Args:
         insight: The insight.
-        text: Its text, without any passages that the conversation has seen.
         repository: The repository in which the agent works. Any other is named.
         marks: Warnings to add to the origin.
     """
     origin = ", ".join([_describe_origin(insight), format_timestamp(insight.node.at)[:10], *marks])
-    text = prefix_scope(text.strip(), insight.globs)
+    text = prefix_scope(insight.text.strip(), insight.globs)
     return f"{origin}:\n{quote_insight_text(text, insight.repository, repository)}"
 
 

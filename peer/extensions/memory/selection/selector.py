@@ -10,12 +10,16 @@ from __future__ import annotations
 import os
 from collections import Counter, deque
 from collections.abc import Iterable, Sequence
+from hashlib import sha256
 
-from peer.extensions.memory.selection import formatting, repetition
+from peer.extensions.memory.selection import formatting
 from peer.extensions.memory.selection.annotation import Annotator
-from peer.extensions.memory.selection.candidates import CandidateFinder, PathMatches
-from peer.extensions.memory.selection.repetition import digest_text
-from peer.extensions.memory.selection.rules import is_marked_always, is_rule, score_rule
+from peer.extensions.memory.selection.candidates import (
+    CandidateFinder,
+    PathMatches,
+    is_marked_always,
+    rank_rule,
+)
 from peer.extensions.memory.selection.situation import PromptEntry, Selection, Situation, Trigger
 from peer.extensions.memory.settings import MEMORY
 from peer.extensions.memory.storage.shown_insights import ShownInsightStore
@@ -27,13 +31,10 @@ from soma_protocol.records import replace
 
 # The budgets of one conversation.
 START_BYTES = 8_200
-SCOPE_RESERVE_BYTES = 1_500  # The part that waits for paths if their rules exceed their budget.
 LESSON_BYTES = 1_500  # The part of the start that rules leave to other insights.
 FILE_NOTE_BYTES = 4_000  # For approved notes on files, and as much again for others.
 SCOPE_BYTES = 4_500  # For the rules with the same globs.
 ALL_SCOPES_BYTES = 7_500
-RELATED_BYTES = 3_000  # For general sections that mention a file or its directory.
-CROWDED_BYTES = 12_500  # No such section is added beyond this total.
 LOOSE_MATCH_BYTES = 3_000  # Once prompts have added this much, only close matches follow.
 PROMPT_BYTES = 12_000
 TITLE_BYTES = 400  # For each trigger.
@@ -89,19 +90,19 @@ def _add_opening(
     # The lesson of an error is worth most at the moment when the error occurs.
     insights = [insight for insight in insights if not _waits_for_error(insight)]
     general = [insight for insight in insights if not insight.globs]
-    rules = sorted(filter(is_rule, general), key=score_rule, reverse=True)
-    lessons = [insight for insight in general if not is_rule(insight)]
+    rules = sorted((insight for insight in general if insight.is_approved), key=rank_rule)
+    lessons = [insight for insight in general if not insight.is_approved]
     builder.add(lessons, "start", LESSON_BYTES - builder.spent["start"])
-    scoped_bytes = sum(len(rule.text.encode()) for rule in insights if rule.globs and is_rule(rule))
-    reserve = SCOPE_RESERVE_BYTES if scoped_bytes > ALL_SCOPES_BYTES else 0
-    omitted = builder.add(rules, "start", START_BYTES - reserve - builder.spent["start"])
+    omitted = builder.add(rules, "start", START_BYTES - builder.spent["start"])
     builder.add_titles(omitted, "start")
     if sum(len(insight.text.encode()) for insight in insights) > START_BYTES:
         # An engine may report no tool calls, so a task also gets rules for paths in advance.
-        scoped = [insight for insight in insights if is_task and insight.globs and is_rule(insight)]
+        scoped = [
+            insight for insight in insights if is_task and insight.globs and insight.is_approved
+        ]
         # An unapproved rule gets only the room that approved ones leave.
         insights = [insight for insight in lessons if is_marked_always(insight)]
-        insights += sorted(scoped, key=score_rule, reverse=True)
+        insights += sorted(scoped, key=rank_rule)
     builder.add(insights, "start", START_BYTES - builder.spent["start"])
 
 
@@ -116,8 +117,6 @@ def _add_path_matches(builder: _SelectionBuilder, matches: PathMatches) -> None:
         total = sum(size for name, size in spent.items() if name.startswith("scope "))
         room = min(SCOPE_BYTES - spent[budget], ALL_SCOPES_BYTES - total)
         builder.add_titles(builder.add([rule], "path", room, budget), "path")
-    room = min(RELATED_BYTES - spent["path"], CROWDED_BYTES - spent.total())
-    builder.add(matches.related, "path", room)
 
 
 def _waits_for_error(insight: RelevantInsight) -> bool:
@@ -252,16 +251,16 @@ class _SelectionBuilder:
 
     def _build_entry(self, insight: RelevantInsight, *marks: str) -> PromptEntry:
         situation = self._situation
-        keys = repetition.list_keys(insight)
+        keys = (digest_text(insight.text, insight.globs), digest_text(insight.text))
         if digest_text(insight.text) in self._seen and not marks:
             text = formatting.format_further_scope(insight)
         else:
-            unseen = insight.text if marks else repetition.omit_seen_passages(insight, self._seen)
-            text = formatting.format_insight(insight, unseen, situation.scope.repository, marks)
+            text = formatting.format_insight(insight, situation.scope.repository, marks)
         return PromptEntry(insight, insight.is_approved, text, keys)
 
     def _has_seen(self, insight: RelevantInsight) -> bool:
-        return repetition.has_seen(insight, self._seen)
+        """Return whether an insight's text was shown for all files, or for the same ones."""
+        return any(digest_text(insight.text, globs) in self._seen for globs in ((), insight.globs))
 
 
 def _get_file_order(entry: PromptEntry) -> tuple[str, int]:
@@ -269,3 +268,9 @@ def _get_file_order(entry: PromptEntry) -> tuple[str, int]:
     if source is None or not entry.is_convention:
         return "", 0
     return source.path or source.digest or "", source.position
+
+
+def digest_text(text: str, globs: Sequence[str] | None = None) -> str:
+    """Return the key of a text in any scope, or for some paths. No globs mean all paths."""
+    scope = None if globs is None else sorted(globs)
+    return sha256(ascii((text.split(), scope)).encode()).hexdigest()[:32]

@@ -1,4 +1,4 @@
-"""Store the corrections and failed commands about which an agent may be asked for a lesson."""
+"""Store the failed commands about which an agent may be asked for a lesson."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ from typing import Literal, NamedTuple
 
 from peer.kernel.storage.database import Store
 
-CORRECTION = "correction"  # Stored in place of a digest.
 _SELECT = "SELECT conversation, digest, commands, error, state, author FROM lesson_cue"
 
 
@@ -15,7 +14,7 @@ class LessonCue(NamedTuple):
 
     Attributes:
         conversation: The program's ids of the session and of any subagent.
-        digest: A hash of the normalised error, or `CORRECTION`.
+        digest: A hash of the normalised error.
         commands: The fingerprints of the commands that had the error, separated by commas.
         error: The error line. It is masked when the agent is asked.
         state: See `peer.extensions.memory.learning.lessons`.

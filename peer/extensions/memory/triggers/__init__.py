@@ -6,7 +6,7 @@ proposes an insight: `peer.extensions.memory.selection` decides whether it is sh
 
 - `paths` and `errors` normalise and match patterns. Neither uses regular expressions.
 - `probe` compares one tool call with the indexed patterns.
-- `derivation` lists the triggers of an insight, including those that `headings` infers.
+- `derivation` lists the triggers of an insight.
 - `lookup` maintains and searches the index.
 
 The fast hook imports the first three, so they must not import `re` or `typing`.

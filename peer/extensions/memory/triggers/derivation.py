@@ -6,7 +6,6 @@ import re
 from collections.abc import Iterator, Sequence
 
 from peer.extensions.memory.triggers.errors import build_error_pattern, has_error_sign
-from peer.extensions.memory.triggers.headings import list_heading_globs
 from peer.extensions.memory.triggers.paths import expand_glob, list_cited_paths
 
 MAX_TRIGGERS = 128  # Per insight.
@@ -36,7 +35,7 @@ _ERROR_CODE = r"\b(?:ERR_[A-Z_]{4,60}|E(?:CONN|ADDR)[A-Z]{4,12}|TS\d{4,5})\b"
 
 
 def derive_triggers(
-    text: str, globs: Sequence[str], errors: Sequence[str], *, is_imported: bool = False
+    text: str, globs: Sequence[str], errors: Sequence[str]
 ) -> list[tuple[str, str]]:
     """Return the kind and the pattern of each trigger, without those that would match anything.
 
@@ -44,7 +43,6 @@ def derive_triggers(
         text: The insight's text.
         globs: The globs that its author declared.
         errors: The errors that its author declared.
-        is_imported: Whether it is a section of a file, and so starts with a heading.
     """
     text = text[:MAX_TEXT_CHARS]
     quoted = list(dict.fromkeys(_iterate_quoted_errors(text)))[:MAX_QUOTED_ERRORS]
@@ -54,8 +52,6 @@ def derive_triggers(
         # A text often omits the leading directories, and writes `<name>` for any name.
         glob = "**/" + re.sub(r"<[^/>]*>?", "*", path)
         triggers += [("citation", pattern) for pattern in expand_glob(glob)]
-    for glob in list_heading_globs(text) if is_imported else ():
-        triggers += [("heading", pattern) for pattern in expand_glob(glob)]
     return [
         (kind, pattern)
         for kind, pattern in dict.fromkeys(triggers)

@@ -20,7 +20,7 @@ class TriggerMatch(NamedTuple):
 
     Attributes:
         row_id: The row id of the insight's node.
-        kind: `error`, `glob` for a declared path, `citation` for a path in the text, or `heading`.
+        kind: `error`, `glob` for a declared path, or `citation` for a path in the text.
         pattern: The normalised error or glob that matched.
     """
 
@@ -59,8 +59,7 @@ def find_triggered(
 def _rank_match(match: TriggerMatch) -> tuple[int, int, int]:
     name = match.pattern.removesuffix("/**").rpartition("/")[2]
     # A citation of a directory or an extension is the weakest evidence.
-    ranks = [match.kind == "error", "." in name and "*" not in name, match.kind == "glob"]
-    ranks += [match.kind == "heading", True]
+    ranks = [match.kind == "error", "." in name and "*" not in name, match.kind == "glob", True]
     return ranks.index(True), -sum(map(str.isalnum, match.pattern)), -match.row_id
 
 
@@ -85,6 +84,5 @@ def _index_insight(home: Home, row_id: int, data: bytes) -> None:
         body.get("text", ""),
         declared.get("paths") or (),
         declared.get("errors") or (),
-        is_imported=bool(body.get("source")),
     ):
         home[TriggerStore].add(row_id, kind, pattern, list_possible_keys(kind, pattern))

@@ -6,7 +6,7 @@
 - With a tool call, the agent receives the insights about its files or its error.
 - With an edit, the agent is warned if the work in that tree was handed off.
 - At the end of a turn, new mail extends the turn if `peer.extensions.sessions.runtime.waking`
-  allows it. So does the request for a lesson, after a correction or a repaired failure.
+  allows it. So does the request for a lesson, after a repaired failure.
 
 A reminder only counts the mail, whereas an extension quotes it if it is short. The hooks also
 tell the session's watcher whether a turn is running, and whether its wake-up began one. They work
@@ -282,8 +282,8 @@ def _handle_prompt(call: HookCall) -> HookResponse:
     # Some programs submit the request for a lesson as if the user had.
     if not call.waker.is_automatic_prompt(prompt) and REQUEST_PREFIX not in prompt:
         if lessons := _open_lessons(call):
-            with _best_effort(call.peer, "record a correction"):
-                lessons.record_prompt(prompt)
+            with _best_effort(call.peer, "close the requests for lessons"):
+                lessons.close_requests()
         waking.record_user_prompt(peer, call.session_id)
         key = _identify_briefing(call) if call.session else ""
         if key and not peer.home[ShownInsightStore].list_digests(key):

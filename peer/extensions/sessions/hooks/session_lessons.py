@@ -1,4 +1,4 @@
-"""Pass a session's prompts, commands and turns on to `peer.extensions.memory.learning`."""
+"""Pass a session's commands and turns on to `peer.extensions.memory.learning`."""
 
 from __future__ import annotations
 
@@ -25,11 +25,6 @@ class SessionLessons:
         self._session_id = session.id if session else 0
         # In plan mode, the tool that shares a lesson would be refused or need a permission.
         self._may_ask = payload.get("permission_mode") != "plan"
-
-    def record_prompt(self, prompt: str) -> None:
-        """Note a user's prompt, which ends any request that the user has interrupted."""
-        self.close_requests()
-        lessons.record_correction(self._peer, self._conversation, prompt)
 
     def record_outcome(self, outcome: ToolOutcome) -> None:
         """Note that a command has failed, or has repaired earlier failures."""

@@ -63,4 +63,3 @@ class Program(AgentProgram):
     expands_references = True
     session_rules = repository_paths["rules"]
     fallback_rules = ("AGENTS.md", ".claude/AGENTS.md")
-    memory_index = "projects/{project}/memory/MEMORY.md"
