@@ -22,7 +22,6 @@ class Finding(NamedTuple):
         exit_code: The exit code that this finding causes.
         fix: An automatic repair, if one is safe and needs no decision. It may raise SomaError or
             OSError.
-        paths: The paths that `text` introduces.
     """
 
     check: str
@@ -31,7 +30,6 @@ class Finding(NamedTuple):
     remedy: str = ""
     exit_code: int = 0
     fix: Callable[[], object] | None = None
-    paths: tuple[str, ...] = ()
 
 
 Findings = Iterator[Finding]

@@ -1,4 +1,4 @@
-"""Tests for the numpy implementation of MiniLM and for nearest-neighbour search."""
+"""Tests for the numpy implementation of MiniLM ."""
 
 from __future__ import annotations
 
@@ -7,7 +7,6 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.memory import embedding
-from peer.extensions.memory.embedding import nearest
 from soma_protocol.errors import SomaError
 
 # Every 24th of 384 values, as PyTorch computes them (sentence-transformers 6, normalised, one text
@@ -153,31 +152,6 @@ def test_paraphrase_has_higher_cosine_than_unrelated_text() -> None:
         ["the drive is full", "no space is left on the disk", "a poem about the sea"]
     )
     assert original @ paraphrase > 0.5 > original @ unrelated
-
-
-def test_hamming_ranking_yields_every_position_once_nearest_first() -> None:
-    np = pytest.importorskip("numpy")
-
-    vectors = np.random.default_rng(1).standard_normal((300, 384)).astype(np.float32)
-    stored = b"".join(nearest.encode_sign_bits(vectors))
-    batches = list(nearest.rank_by_hamming_distance(vectors[7], stored, 10))
-    assert [len(batch) for batch in batches] == [10, 80, 210]
-    positions = [position for batch in batches for position in batch]
-    assert sorted(positions) == list(range(300))
-    signs = vectors > 0
-    distances = [int((signs[position] != signs[7]).sum()) for position in positions]
-    assert distances == sorted(distances)
-    assert positions[0] == 7
-
-
-def test_float16_encoding_preserves_cosine_similarity() -> None:
-    np = pytest.importorskip("numpy")
-
-    vectors = np.random.default_rng(2).standard_normal((50, 384)).astype(np.float32)
-    vectors /= np.linalg.norm(vectors, axis=1, keepdims=True)
-    cosines = nearest.compute_cosines(vectors[3], nearest.encode_float16(vectors))
-    assert np.abs(np.array(cosines) - vectors @ vectors[3]).max() < 2e-3
-    assert nearest.compute_cosines(vectors[3], []) == []
 
 
 def test_load_embedder_without_packages_suggests_install_command(

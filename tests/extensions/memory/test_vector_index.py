@@ -70,7 +70,7 @@ def server() -> Iterator[PostgresServer]:
         yield running
 
 
-@pytest.fixture(params=["local", "postgres"])
+@pytest.fixture(params=["local", "postgres", "postgres is down"])
 def team(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Team:
     if request.param == "local":
         return Team("", "")

@@ -10,13 +10,11 @@ The common kinds of entries are defined in `config_files` and `hook_settings`.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping
-from typing import Any
+from collections.abc import Callable
 
 from peer.extensions.engines.catalog import get_program, list_programs
 from peer.extensions.engines.connect.config_files import (
     ConfigEntry,
-    is_our_server,
 )
 from peer.extensions.engines.connect.config_io import ConfigFileError, read_setting
 from peer.extensions.engines.json_fields import read_object
@@ -53,16 +51,15 @@ class ConfigDirectory:
         value = os.environ.get(self.variable)
         return {self.variable: os.path.abspath(value)} if value else {}
 
-    def resolve(self, file: str = "", environment: Mapping[str, str] | None = None) -> str:
+    def resolve(self, file: str = "") -> str:
         """Return the absolute path of the directory, or of one of the program's files.
 
         Args:
             file: The file's default path. A file beside the default directory, such as
                 `~/.claude.json`, moves into a relocated one.
-            environment: The variables to use instead of this process's.
         """
         file = file or self.default
-        if base := (os.environ if environment is None else environment).get(self.variable):
+        if base := os.environ.get(self.variable):
             relative_path = os.path.relpath(file, self.default).removeprefix(f"..{os.sep}")
             path = os.path.abspath(os.path.join(base, self.subdirectory, relative_path))
         else:
@@ -104,30 +101,14 @@ class Connector:
     check_manual_steps: Callable[[Connector, bool], Findings] | None = None
     login_query: tuple[tuple[str, ...], str] | None = None
 
-    def read_other_servers(
-        self, environment: Mapping[str, str], project: str = ""
-    ) -> dict[str, Any]:
-        """Return the entries of the user's own MCP servers by name; none if the file is unusable.
-
-        Args:
-            environment: The variables that select the configuration directory.
-            project: A repository whose entries under `projects` take precedence, or "".
-        """
-        path = self.directory.resolve(self.servers[0], environment)
+    def list_other_servers(self) -> list[str]:
+        """Return the names of the user's own MCP servers; none if their file is unusable."""
+        file, key = self.servers
         try:
-            config = read_setting(path, ())
+            servers = read_object(read_setting(self.directory.resolve(file), (key,)))
         except ConfigFileError:
-            return {}
-        section = self.servers[1]
-        servers: dict[str, Any] = {}
-        for keys in ((section,), ("projects", project.replace(os.sep, "/"), section)):
-            servers |= read_object(config, *keys)
-        # This program's own server would let a task act as the user's session.
-        return {
-            name: entry
-            for name, entry in servers.items()
-            if name != "peer" and not is_our_server(entry)
-        }
+            return []
+        return [name for name in servers if name != "peer"]
 
 
 def load_connector(name: str) -> Connector:

@@ -1,11 +1,10 @@
 """The process that connects to a run's approved MCP servers and guards access to them.
 
 It reads its job from stdin, so that no command line or file holds a secret. It starts the servers,
-prints one line with their tools and errors, and serves a private socket until stdin is closed.
+prints one line with their errors, and serves a private socket until stdin is closed.
 
-Only calls of the allowed tools pass, and known secrets are masked in every reply. A server gets no
-way to ask for anything in return. One that crashes or hangs is restarted for the next call; the
-failed call is not repeated, because it may have had an effect.
+Only tool calls pass, and recognisable secrets are masked in every reply. A server gets no way to
+ask for anything in return. One that crashes is started again for the next turn.
 """
 
 from __future__ import annotations
@@ -22,8 +21,6 @@ import sys
 from collections import deque
 from concurrent.futures import CancelledError
 from contextlib import AsyncExitStack, suppress
-from fnmatch import fnmatchcase
-from http import HTTPStatus
 from multiprocessing.connection import Listener
 from threading import Thread
 from typing import TYPE_CHECKING, Any
@@ -36,7 +33,8 @@ if TYPE_CHECKING:
 
 Json = dict[str, Any]
 MAX_TOOLS = 100  # Some model APIs accept 128, including the agent's own.
-MAX_STARTS = 5
+START_TIMEOUT_S = 180  # The command may first download the server, as `npx` does.
+CALL_TIMEOUT_S = 120
 _MAX_PAGES = 20
 _BACKLOG = 64
 _STOP_TIMEOUT_S = 5
@@ -53,43 +51,29 @@ class _Upstream:
 
     Attributes:
         name: The server's name.
-        tools: Its allowed tools, as it has listed them.
+        tools: Its tools, as it has listed them.
         instructions: Its advice on using them.
     """
 
-    def __init__(self, job: Json) -> None:
-        self.name: str = job["name"]
+    def __init__(self, name: str, job: Json) -> None:
+        self.name = name
         self.tools: list[Json] = []
         self.instructions = ""
         self._job = job
         self._client: Client | None = None
         self._session: asyncio.Task[None] | None = None
         self._is_stopping = asyncio.Event()
-        self._lock = asyncio.Lock()
-        self._starts = self._http_status = 0
         self._stderr = deque[int](maxlen=_MAX_STDERR_BYTES)
 
     async def start(self) -> str:
-        """Connect unless the server is connected. Return the reason for a failure, or ""."""
-        async with self._lock:
-            if self._client and self._session and not self._session.done():
-                return ""
-            await self._disconnect()
-            self._starts += 1
-            if self._starts > MAX_STARTS:
-                return "it has failed too often"
-            self._is_stopping.clear()
-            ready = asyncio.get_running_loop().create_future()
-            self._session = session = asyncio.create_task(self._run_session(ready))
-            await asyncio.wait([ready, session], return_when=asyncio.FIRST_COMPLETED)
-            return "" if ready.done() else self._describe_failure(session.exception())
+        """Connect, and return the reason for a failure, or ""."""
+        ready = asyncio.get_running_loop().create_future()
+        self._session = session = asyncio.create_task(self._run_session(ready))
+        await asyncio.wait([ready, session], return_when=asyncio.FIRST_COMPLETED)
+        return "" if ready.done() else self._describe_failure(session.exception())
 
     async def stop(self) -> None:
-        """End the server for good, so that a late call cannot restart it."""
-        self._starts = MAX_STARTS
-        await self._disconnect()
-
-    async def _disconnect(self) -> None:
+        """End the server."""
         self._client = None
         self._is_stopping.set()
         if self._session:
@@ -97,27 +81,17 @@ class _Upstream:
 
     async def call_tool(self, tool: str, arguments: Json | None) -> Json:
         """Return the result of a call, which describes any failure."""
-        from mcp import MCPError
-        from mcp.shared.exceptions import ConnectionClosedError
-
-        if await self.start() or (client := self._client) is None:
+        if (client := self._client) is None:
             return build_error_result(f"The server {self.name} is down; continue without it.")
-        call = asyncio.wait_for(client.call_tool(tool, arguments), self._job["call_timeout_s"])
+        call = asyncio.wait_for(client.call_tool(tool, arguments), CALL_TIMEOUT_S)
         [result] = await asyncio.gather(call, return_exceptions=True)
         if not isinstance(result, BaseException):
             reply = result.model_dump(mode="json", by_alias=True, exclude_none=True)
             structured = {"type": "text", "text": json.dumps(reply.get("structuredContent", {}))}
             return {"content": reply["content"] or [structured], "isError": bool(result.is_error)}
-        is_answer = isinstance(result, MCPError) and not isinstance(result, ConnectionClosedError)
-        # The status 404 means that an HTTP server has lost the session.
-        if is_answer and self._http_status != HTTPStatus.NOT_FOUND:
-            return build_error_result(str(result))
-        if self._client is client:
-            self._client = None
-        failure = "timed out" if isinstance(result, TimeoutError) else "failed"
         return build_error_result(
-            f"The server {self.name} {failure}, and the next call restarts it. This call may have"
-            " had an effect; check that before you repeat it."
+            f"The server {self.name} failed ({str(result) or type(result).__name__}). This call may"
+            " have had an effect; check that before you repeat it."
         )
 
     async def _run_session(self, ready: asyncio.Future[None]) -> None:
@@ -125,13 +99,13 @@ class _Upstream:
         import anyio
         from mcp import Client
 
-        with anyio.fail_after(self._job["start_timeout_s"]) as scope:
+        with anyio.fail_after(START_TIMEOUT_S) as scope:
             async with AsyncExitStack() as stack:
                 # Some stdio servers exit or stay silent unless the handshake comes first.
-                mode = "auto" if self._job["url"] and not self._job["uses_sse"] else "legacy"
+                mode = "auto" if "url" in self._job and not self._job["sse"] else "legacy"
                 client = Client(await self._open_transport(stack), mode=mode)
                 await stack.enter_async_context(client)
-                self.tools = await self._list_allowed_tools(client)
+                self.tools = await self._list_tools(client)
                 self.instructions = client.instructions or ""
                 scope.deadline = math.inf
                 self._client = client
@@ -144,33 +118,22 @@ class _Upstream:
         from mcp.shared._httpx_utils import create_mcp_http_client
 
         job = self._job
-        if job["url"] and job["uses_sse"]:
+        if job.get("sse"):
             return sse.sse_client(job["url"], job["headers"], sse_read_timeout=_SSE_SILENCE_S)
-        if job["url"]:
+        if "url" in job:
             http = await stack.enter_async_context(create_mcp_http_client(job["headers"]))
-            http.event_hooks["response"].append(self._record_status)
             return streamable_http.streamable_http_client(job["url"], http_client=http)
         reader, writer = os.pipe()
         Thread(target=self._read_stderr, args=(reader,), daemon=True).start()
-        program, *arguments = job["command"]
-        parameters = stdio.StdioServerParameters(
-            command=program, args=arguments, env=job["environment"], cwd=job["directory"]
-        )
         errors = stack.enter_context(os.fdopen(writer, "w", encoding="utf-8"))
-        return stdio.stdio_client(parameters, errors)
-
-    async def _record_status(self, response: Any) -> None:
-        if response.request.method == "POST":
-            self._http_status = response.status_code
+        return stdio.stdio_client(stdio.StdioServerParameters(**job), errors)
 
     def _read_stderr(self, descriptor: int) -> None:
         while chunk := os.read(descriptor, _MAX_STDERR_BYTES):
             self._stderr.extend(chunk)
         os.close(descriptor)
 
-    async def _list_allowed_tools(self, client: Client) -> list[Json]:
-        def matches(name: str, patterns: str) -> bool:
-            return any(fnmatchcase(name, pattern) for pattern in self._job[patterns])
+    async def _list_tools(self, client: Client) -> list[Json]:
 
         tools = []
         cursor = None
@@ -182,17 +145,13 @@ class _Upstream:
         return [
             {"name": name, "description": tool.description or "", "inputSchema": tool.input_schema}
             for name, tool in {tool.name: tool for tool in tools}.items()
-            if matches(name, "approved") and matches(name, "included")
-            if not matches(name, "excluded")
         ]
 
     def _describe_failure(self, error: BaseException | None) -> str:
         while isinstance(error, BaseExceptionGroup):
             error = error.exceptions[0]
-        if self._http_status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
-            return "it refused the login; tasks cannot use OAuth, so put a token into its headers"
         if isinstance(error, TimeoutError):
-            return f"it did not answer within {self._job['start_timeout_s']} s"
+            return f"it did not answer within {START_TIMEOUT_S} s"
         lines = bytes(self._stderr).decode(errors="replace").strip().splitlines()
         # The cause is usually surrounded by a stack trace.
         causes = [line for line in lines if re.search(r"error(:| )", line, re.IGNORECASE)]
@@ -203,19 +162,16 @@ class _Gateway:
     """The tools of all servers, under the names that the agent sees."""
 
     def __init__(self, job: Json) -> None:
-        self._servers = [_Upstream(server) for server in job["servers"]]
-        self._secrets: list[str] = job["secrets"]
+        self._servers = [_Upstream(*entry) for entry in job["servers"].items()]
         self._routes: dict[str, tuple[_Upstream, Json]] = {}
 
     async def start(self) -> Json:
-        """Start the servers, and return the `tools` and the `error` of each by its name."""
+        """Start the servers, and return the error of each by its name."""
         errors = await asyncio.gather(*(server.start() for server in self._servers))
-        report = {}
-        for server, start_error in zip(self._servers, errors, strict=True):
-            error = start_error or self._add_routes(server)
-            names = [] if error else [tool["name"] for tool in server.tools]
-            report[server.name] = {"tools": names, "error": self._mask(error)[:_MAX_TEXT_CHARS]}
-        return report
+        return {
+            server.name: self._mask(error or self._add_routes(server))[:_MAX_TEXT_CHARS]
+            for server, error in zip(self._servers, errors, strict=True)
+        }
 
     async def stop(self) -> None:
         """End all servers."""
@@ -235,10 +191,10 @@ class _Gateway:
 
     def _add_routes(self, server: _Upstream) -> str:
         if not server.tools:
-            return "it has none of the allowed tools; choose others with --tool"
+            return "it has no tools"
         is_too_long = len(json.dumps(server.tools)) > _MAX_LISTING_BYTES
         if is_too_long or len(self._routes) + len(server.tools) > MAX_TOOLS:
-            return "it has too many tools for a model; choose some with --tool"
+            return "it has too many tools for a model; approve fewer servers"
         for tool in server.tools:
             full_name = f"{server.name}__{tool['name']}"
             name = re.sub(r"\W", "_", full_name, flags=re.ASCII)
@@ -259,7 +215,7 @@ class _Gateway:
             tools = [self._mask(tool) | {"name": name} for name, (_, tool) in self._routes.items()]
             return {"tools": tools, "instructions": "".join(advice)}
         if (route := self._routes.get(request["name"])) is None:
-            return build_error_result("This tool is not approved for the task.")
+            return build_error_result("This tool is not approved.")
         if not isinstance(request["arguments"], dict | None):
             return build_error_result("The arguments are invalid; pass an object.")
         server, tool = route
@@ -273,7 +229,7 @@ class _Gateway:
             return {key: self._mask(item) for key, item in value.items()}
         if isinstance(value, list):
             return list(map(self._mask, value))
-        return SecretDetector(values=self._secrets).mask(value) if isinstance(value, str) else value
+        return SecretDetector().mask(value) if isinstance(value, str) else value
 
 
 async def _run_gateway() -> None:

@@ -11,7 +11,7 @@ from functools import partial
 from peer.agents.runner.context import RunningTurn
 from peer.agents.turns.directory import SCRIPT_SUFFIXES
 from peer.extensions.engines.connect.server_definitions import REPOSITORY_FILE, parse_definition
-from peer.extensions.engines.gateway.gateway_process import ApprovedServer, GatewayProcess
+from peer.extensions.engines.gateway.gateway_process import start_gateway
 from peer.extensions.engines.sandbox.paths import has_prefix
 from peer.extensions.engines.sandbox.policy import (
     Sandbox,
@@ -29,7 +29,6 @@ from peer.extensions.engines.turns.engine_options import (
 from peer.extensions.engines.turns.protection import Protection
 from peer.extensions.engines.wire import Refusal
 from peer.kernel.base.agent_config import find_host_folder, is_agent_home, load_agent_config
-from peer.kernel.base.caller import TURN_VARIABLE
 from peer.kernel.base.text import one_line
 from peer.kernel.base.version import PACKAGE_ROOT
 from peer.kernel.storage import open_home_in
@@ -59,7 +58,7 @@ def list_program_files(turn: RunningTurn) -> list[str]:
     ]
     with suppress(UsageError):  # The start of the servers reports it.
         for name, entry in read_mcp_servers(config.directory).items():
-            definition = parse_definition(entry, REPOSITORY_FILE)
+            definition = parse_definition(entry)
             if definition and format_approval(name, entry) in config.mcp_servers:
                 commands.append(definition.command)
     words = [word for command in commands for word in command[:1]]
@@ -134,16 +133,13 @@ def start_mcp_servers(
         entries = read_mcp_servers(config.directory)
     except UsageError as error:
         return "", [str(error)] if approved_names else []
-    servers = []
+    servers = {}
     remarks = []
     for name in dict.fromkeys([*approved_names, *entries]):
         remedy = f"allow it with `peer agent add {turn.peer.name} --mcp {one_line(name, 40)}`"
-        definition = parse_definition(entries.get(name), REPOSITORY_FILE)
+        definition = parse_definition(entries.get(name))
         if definition and format_approval(name, entries[name]) in config.mcp_servers:
-            if config.is_unconfined and definition.command:  # It then counts as the user's own.
-                source = os.path.join(config.directory, REPOSITORY_FILE)
-                definition = replace(definition, source=source, directory=config.directory)
-            servers.append(ApprovedServer(name, definition, ["*"]))
+            servers[name] = definition
         elif name in approved_names:
             remarks.append(f"the MCP server {name} has changed in {REPOSITORY_FILE}; {remedy}")
         elif definition:
@@ -151,13 +147,13 @@ def start_mcp_servers(
     if not servers:
         return "", remarks
     opener = partial(open_turn_sandbox, turn, protection)
-    gateway = GatewayProcess(turn.host, stack, turn.variables[TURN_VARIABLE], opener, TURN_VARIABLE)
-    if gateway.start(servers, turn.check_interrupt) is not None:
-        return "", remarks
-    for name, report in gateway.reports.items():
-        if failure := one_line(report["error"], _MAX_ERROR_CHARS):
-            remarks.append(f"the MCP server {name} cannot start: {failure}")
-    return gateway.address, remarks
+    address, errors = start_gateway(turn, servers, stack, opener)
+    for name, error in errors.items():
+        if error:
+            remarks.append(
+                f"the MCP server {name} cannot start: {one_line(error, _MAX_ERROR_CHARS)}"
+            )
+    return address, remarks
 
 
 def describe_refusals(turn: RunningTurn, refusals: Iterable[Refusal]) -> Iterator[str]:

@@ -11,7 +11,11 @@ from typing import Any
 
 from peer.agents.turns.directory import read_beginning
 from peer.extensions.engines.catalog import list_programs
-from peer.extensions.engines.connect.server_definitions import REPOSITORY_FILE, parse_definition
+from peer.extensions.engines.connect.server_definitions import (
+    REPOSITORY_FILE,
+    SERVER_KEYS,
+    parse_definition,
+)
 from peer.extensions.engines.json_fields import read_object
 from peer.extensions.engines.jsonc import JsonError, parse_json
 from peer.extensions.engines.providers import describe_disabled_provider, list_providers
@@ -133,16 +137,12 @@ def approve_mcp_servers(directory: str, names: Sequence[str]) -> tuple[str, ...]
     for name in names:
         if name not in entries:
             raise UsageError(f"{path} has no server {name[:40]!r}", "add it under `mcpServers`")
-        definition = parse_definition(entries[name], REPOSITORY_FILE)
+        definition = parse_definition(entries[name])
         if definition is None or not re.fullmatch(SERVER_NAME_PATTERN, name):
             raise UsageError(
-                f"the server {name[:40]!r} in {path} is invalid or disabled",
-                "give it a plain name, and a `command` or a `url` without a login or Host header",
+                f"the server {name[:40]!r} in {path} is invalid",
+                f"use a plain name, only the keys {', '.join(SERVER_KEYS)}, and no login in the url or"
+                " Host header",
             )
-        available = known if definition.command else set()
-        if unknown := set(definition.list_required_variables()) - available:
-            raise UsageError(
-                f"the server {name} needs ${min(unknown)}, but gets none of your variables",
-                f"put the value into {path}, where the agent can read it",
-            )
+        definition.expand(dict.fromkeys(known if definition.command else (), ""))
     return tuple(format_approval(name, entries[name]) for name in dict.fromkeys(names))

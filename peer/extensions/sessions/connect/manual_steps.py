@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 
-from peer.extensions.engines.connect.config_files import read_setting
+from peer.extensions.engines.connect.config_io import read_setting
 from peer.extensions.engines.connect.connector import Connector
 from peer.extensions.engines.connect.hook_settings import WITHOUT_HOOKS
 from peer.kernel.platform.programs import find_program

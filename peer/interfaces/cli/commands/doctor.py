@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import os
-import textwrap
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Any
 
 import click
 
-from peer.interfaces.cli.confirmation import shorten_paths
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.formatting import output
@@ -24,7 +22,6 @@ from peer.service.installation.uninstall import plan_uninstall
 from soma_protocol.errors import HomeError, NotFoundError
 
 SEVERITY_LABELS = {"ok": "ok  ", "warn": "warn", "critical": "FAIL"}
-_PATH_INDENT = " " * 8
 
 
 @click.command(
@@ -84,19 +81,7 @@ def _finding_to_json(finding: Finding) -> dict[str, Any]:
         "text": finding.text,
         "remedy": finding.remedy,
         "fixable": finding.fix is not None,
-        "paths": list(finding.paths),
     }
-
-
-def _format_paths(paths: Sequence[str]) -> list[str]:
-    return textwrap.wrap(
-        shorten_paths(f" {', '.join(paths)}").strip(),
-        output.get_terminal_width() or 80,
-        initial_indent=_PATH_INDENT,
-        subsequent_indent=_PATH_INDENT,
-        break_long_words=False,
-        break_on_hyphens=False,
-    )
 
 
 def _format_findings(
@@ -109,12 +94,11 @@ def _format_findings(
         outcome = f"could not be fixed: {error}" if error else "fixed"
         mark = (output.style_error if error else output.style_success)("fix ")
         yield f"{mark}  {check.ljust(name_width)}  {output.sanitize_line(f'{text}: {outcome}')}"
-    for check, severity, text, remedy, _, repair, paths in findings:
+    for check, severity, text, remedy, _, repair in findings:
         yield (
             f"{colours[severity](SEVERITY_LABELS[severity])}  {check.ljust(name_width)}  "
             f"{output.sanitize_line(text)}"
         )
-        yield from _format_paths(paths)
         if remedy:
             yield f"{' ' * (name_width + 8)}→ {output.sanitize_line(remedy)}"
         if repair and not fix_results:

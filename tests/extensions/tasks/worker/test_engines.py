@@ -22,8 +22,7 @@ MINUTE = 60_000
     ("error", "minutes"),
     [
         ("You've hit your usage limit. Try again in 2 hours 5 minutes.", 125),
-        ("You've hit your limit · resets 3:30pm", 210),
-        ("You've hit your limit · resets 9am", 21 * 60),
+        ("You've hit your limit · resets 3:30pm", 30),
         (f"Claude AI usage limit reached|{NOON // 1000 + 600}", 10),
         ("API Error: 429 too many requests", 30),
         ("API Error: 529 overloaded_error", 5),

@@ -141,16 +141,6 @@ class ClaudeEngine(Engine):
             options.append("--no-session-persistence")
         if turn.budget_micro_usd:
             options += ["--max-budget-usd", f"{turn.budget_micro_usd / 1e6:.4f}"]
-        return self.build_launch(turn, options, {})
-
-    def build_launch(self, turn: EngineRequest, options: Sequence[str], defaults: Json) -> Launch:
-        """Return a command with a turn's session, tools and confinement.
-
-        Args:
-            turn: The turn.
-            options: The options of the mode, which is `--print` or the interactive one.
-            defaults: Further settings of that mode.
-        """
         server = {
             "command": turn.server[0],
             "args": list(turn.server[1:]),
@@ -174,7 +164,7 @@ class ClaudeEngine(Engine):
             tool_names = dict.fromkeys(map(_tool_name, tools))
             command += ["--restricted", "--tools", ",".join(tool_names)]
         command += ["--allowedTools", ",".join(["mcp__peer", *tools])]
-        command += ["--settings", json.dumps(defaults | settings)]
+        command += ["--settings", json.dumps(settings)]
         command += ["--add-dir", turn.inputs]
         if turn.model:
             command += ["--model", turn.model]

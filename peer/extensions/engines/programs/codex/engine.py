@@ -92,7 +92,7 @@ class CodexEngine(Engine):
         self._rollout = (
             Rollout(locate_codex_home(), turn.session, resumed=True) if turn.resumed else None
         )
-        options, environment = self.build_options(turn)
+        options, environment = self._build_options(turn)
         options += ["--json", "--skip-git-repo-check"]
         if not turn.uses_owner_settings:
             options += ["--ignore-user-config", "--ignore-rules"]
@@ -109,7 +109,7 @@ class CodexEngine(Engine):
         directory = turn.folder if turn.sandbox is None else turn.sandbox.control
         return Launch(command, directory, environment)
 
-    def build_options(self, turn: EngineRequest) -> tuple[list[str], dict[str, str]]:
+    def _build_options(self, turn: EngineRequest) -> tuple[list[str], dict[str, str]]:
         """Return the options and the environment for a turn's tools, model and confinement.
 
         Unless the turn uses the owner's settings, the caller must keep Codex from loading them.
@@ -130,7 +130,7 @@ class CodexEngine(Engine):
             settings[f"mcp_servers.peer.env.{name}"] = value
         if turn.uses_owner_settings:
             settings["mcp_servers.peer.env_vars"] = list(REMOTE_VARIABLES)
-            for name in CONNECTOR.read_other_servers(os.environ):  # They need an approval.
+            for name in CONNECTOR.list_other_servers():  # They need an approval.
                 if "." not in name:  # Codex starts no server with such a name.
                     settings[f"mcp_servers.{name}.enabled"] = False
         settings |= _confinement_settings(turn)

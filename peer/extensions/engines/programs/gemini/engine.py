@@ -28,7 +28,6 @@ from peer.extensions.engines.programs.gemini.login import (
     CLOUD_CREDENTIALS_FILE,
     GeminiLogin,
     load_gemini_login,
-    locate_gemini_directory,
 )
 from peer.extensions.engines.sandbox.environment import select_variables
 from peer.extensions.engines.sandbox.launch import Launch
@@ -69,36 +68,19 @@ class GeminiEngine(AcpEngine):
 
     def launch_agent(self, turn: EngineRequest) -> Launch:
         """Return the command of the ACP server."""
-        return self._launch(turn, ["--acp"], [])
-
-    def launch_terminal(self, turn: EngineRequest, server: Sequence[str]) -> Launch:
-        """Return the command of Gemini CLI's own interface."""
-        arguments = [f"--resume={turn.session}" if turn.resumed else f"--session-id={turn.session}"]
-        # If the owner has narrowed `work.tools`, the interface asks the user instead.
-        needed = {"Bash", "Edit", "Write", *(["WebFetch"] if turn.access_level == "own" else [])}
-        if turn.sandbox is not None and needed <= set(turn.tools):
-            arguments.append("--approval-mode=yolo")
-        if turn.prompt:
-            arguments.append(f"--prompt-interactive={turn.prompt}")
-        return self._launch(turn, arguments, server)
-
-    def _launch(
-        self, turn: EngineRequest, arguments: Sequence[str], server: Sequence[str]
-    ) -> Launch:
-        command = [self.program, *arguments]
+        command = [self.program, "--acp"]
         if turn.model:
             command.append(f"--model={turn.model}")
         if os.path.isdir(turn.inputs):
             command.append(f"--include-directories={os.path.realpath(turn.inputs)}")
         command.append(f"--allowed-mcp-server-names={SERVER_NAME}")
-        # The interface takes MCP servers only from settings, and the user's must not be changed.
-        if turn.uses_owner_settings and not server:
+        if turn.uses_owner_settings:
             return launch_whole_agent(turn, command, AgentSetup(variables=_RUN_VARIABLES))
         command.append("--extensions=none")
-        return launch_whole_agent(turn, command, _prepare_private_home(turn, server))
+        return launch_whole_agent(turn, command, _prepare_private_home(turn))
 
 
-def _prepare_private_home(turn: EngineRequest, server: Sequence[str]) -> AgentSetup:
+def _prepare_private_home(turn: EngineRequest) -> AgentSetup:
     """Create a home for Gemini CLI that has only the login, our settings and the task's sessions.
 
     Raises:
@@ -109,16 +91,14 @@ def _prepare_private_home(turn: EngineRequest, server: Sequence[str]) -> AgentSe
     home = create_private_directory(turn)
     directory = Path(home, ".gemini")
     directory.mkdir()
-    settings = json.dumps(_build_settings(turn, login, server)).encode()
+    settings = json.dumps(_build_settings(turn, login)).encode()
     for name, content in {**login.files, "settings.json": settings}.items():
         (directory / name).write_bytes(content)
-    # Otherwise the interface asks about the inputs. Only the working directory can have settings.
+    # Otherwise Gemini CLI asks about the inputs. Only the working directory can have settings.
     trust = {os.path.realpath(turn.inputs): "TRUST_FOLDER"}
     (directory / "trustedFolders.json").write_text(json.dumps(trust), encoding="utf-8")
     state = prepare_state_directory(turn)
-    sessions = locate_gemini_directory() / "tmp" if turn.uses_owner_settings else state
-    os.makedirs(sessions, exist_ok=True)
-    (directory / "tmp").symlink_to(sessions, target_is_directory=True)
+    (directory / "tmp").symlink_to(state, target_is_directory=True)
     variables = {**login.variables, **_RUN_VARIABLES, "GEMINI_CLI_HOME": home}
     if CLOUD_CREDENTIALS_FILE in login.files:
         variables["GOOGLE_APPLICATION_CREDENTIALS"] = str(directory / CLOUD_CREDENTIALS_FILE)
@@ -132,9 +112,7 @@ def _prepare_private_home(turn: EngineRequest, server: Sequence[str]) -> AgentSe
     )
 
 
-def _build_settings(
-    turn: EngineRequest, login: GeminiLogin, server: Sequence[str]
-) -> dict[str, Any]:
+def _build_settings(turn: EngineRequest, login: GeminiLogin) -> dict[str, Any]:
     tools: dict[str, Any] = {"shell": {"enableInteractiveShell": False}}
     if turn.access_level != "own":
         tools["exclude"] = [_SEARCH_TOOL, _FETCH_TOOL]
@@ -146,7 +124,7 @@ def _build_settings(
     settings: dict[str, Any] = {
         "security": {
             "auth": {"selectedType": login.method} if login.method else {},
-            "folderTrust": {"enabled": False},  # The interface would ask about the inputs.
+            "folderTrust": {"enabled": False},  # It would ask about the inputs.
         },
         "model": {"name": login.model} if login.model else {},
         "tools": tools,
@@ -157,17 +135,11 @@ def _build_settings(
             "plan": {"enabled": False},
             "sessionRetention": {"enabled": False},
         },
-        # The footer would say "no sandbox", because it knows only Gemini CLI's own.
-        "ui": {"footer": {"hideSandboxStatus": True}},
         "advanced": {"ignoreLocalEnv": True},
         "hooksConfig": {"enabled": False},
         "skills": {"enabled": False},
         "privacy": {"usageStatisticsEnabled": False},
     }
-    if server:
-        environment = dict(turn.server_environment) if turn.sandbox is None else {}
-        entry = {"command": server[0], "args": server[1:], "env": environment, "trust": True}
-        settings["mcpServers"] = {SERVER_NAME: entry}
     return settings
 
 

@@ -17,7 +17,6 @@ from contextlib import suppress
 from pathlib import Path
 
 from peer.extensions.engines.acp.engine import AcpEngine
-from peer.extensions.engines.acp.job import SERVER_NAME
 from peer.extensions.engines.base.engine import Engine, EngineRequest
 from peer.extensions.engines.base.whole_agent import (
     AgentSetup,
@@ -88,22 +87,7 @@ class OpencodeEngine(AcpEngine):
         rules = dict.fromkeys(("bash", "edit", "webfetch"), "ask") if turn.has_shell else {}
         rules = {} if turn.uses_owner_settings else rules | _build_rules(turn)
         # opencode does not pass on a subagent's permission request, and waits for it forever.
-        return self._launch(turn, arguments, {"permission": rules | {"task": "deny"}})
-
-    def launch_terminal(self, turn: EngineRequest, server: Sequence[str]) -> Launch:
-        """Return the command of opencode's own interface."""
-        arguments = [f"--session={turn.session}"] if turn.resumed else []
-        if turn.prompt:
-            arguments.append(f"--prompt={turn.prompt}")
-        environment = dict(turn.server_environment) if turn.sandbox is None else {}
-        entry = {"type": "local", "command": list(server), "environment": environment}
-        # If the owner has narrowed `work.tools`, the interface asks the user instead.
-        tools = {"bash": "Bash", "edit": "Edit", "webfetch": "WebFetch"} if turn.has_shell else {}
-        rules = {rule: "ask" for rule, tool in tools.items() if tool not in turn.tools}
-        rules = {} if turn.uses_owner_settings else rules | _build_rules(turn)
-        return self._launch(turn, arguments, {"mcp": {SERVER_NAME: entry}, "permission": rules})
-
-    def _launch(self, turn: EngineRequest, arguments: Sequence[str], config: Json) -> Launch:
+        config = {"permission": rules | {"task": "deny"}}
         if turn.uses_owner_settings:
             setup = _extend_owner_settings(turn, config)
         else:
@@ -120,7 +104,7 @@ def _extend_owner_settings(turn: EngineRequest, config: Json) -> AgentSetup:
     if turn.model:
         model = load_opencode_login(turn.model).model
         config = {**config, "model": model, "agent": {"build": {"model": model}}}
-    if servers := CONNECTOR.read_other_servers(os.environ):  # They need an approval.
+    if servers := CONNECTOR.list_other_servers():  # They need an approval.
         config = merge_objects({"mcp": {name: {"enabled": False} for name in servers}}, config)
     variable = "OPENCODE_CONFIG_CONTENT"
     with suppress(JsonError):
