@@ -18,6 +18,7 @@ from benchmarks import corpus
 from benchmarks.measure import Trial, compare, measure, print_verdict
 from benchmarks.network import find_tmpfs, temporary_network
 from peer.extensions.memory import embedding
+from peer.extensions.memory.embedding import load_embedder
 from peer.extensions.memory.embedding.search import ModelSearch
 from peer.extensions.memory.embedding.semantic import SemanticIndex
 from peer.extensions.memory.storage.vectors import NodeVector, VectorStore
@@ -87,11 +88,11 @@ def _compare_searches(path: str, rounds: int) -> None:
 
     trials: dict[str, Trial] = {FTS: measure_plain_fts, FULL_TEXT: measure_full_text}
     if not embedding.list_missing_requirements():
-        semantic_index = _add_random_vectors(home)
+        _add_random_vectors(home)
 
         def measure_hybrid() -> float:
             text = next(queries)
-            vector = semantic_index.embed_text(text)
+            vector = load_embedder().embed([text])[0]
             with patch.object(SemanticIndex, "embed_text", return_value=vector):
                 return measure(lambda: _search(home, text, semantic=True))
 
@@ -239,8 +240,6 @@ def _build_endorsement(item: Item, rng: random.Random) -> Item:
 def _add_random_vectors(home: Home) -> SemanticIndex:
     import numpy as np
 
-    from peer.extensions.memory.embedding import nearest
-
     rng = np.random.default_rng(7)
     row_ids: Iterable[int] = (
         row[0] for row in home.db.read("SELECT row_id FROM node ORDER BY row_id")
@@ -248,8 +247,6 @@ def _add_random_vectors(home: Home) -> SemanticIndex:
     for batch in iter(lambda: list(islice(row_ids, 500)), []):
         vectors = rng.standard_normal((len(batch), 384)).astype(np.float32)
         vectors /= np.linalg.norm(vectors, axis=1, keepdims=True)
-        rows = zip(
-            batch, nearest.encode_sign_bits(vectors), nearest.encode_float16(vectors), strict=True
-        )
-        home[VectorStore].put([NodeVector(*row) for row in rows], (batch[0], batch[-1]))
+        rows = zip(batch, (vector.astype("<f2").tobytes() for vector in vectors), strict=True)
+        home[VectorStore].put([NodeVector(*row) for row in rows])
     return SemanticIndex(home)

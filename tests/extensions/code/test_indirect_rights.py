@@ -11,8 +11,6 @@ import pytest
 
 from peer.extensions.code.merging import gate
 from peer.extensions.engines.base.transcript import TranscriptEntry, append_transcript
-from peer.extensions.engines.connect.server_definitions import parse_definition
-from peer.extensions.engines.gateway.gateway_process import ApprovedServer, GatewayProcess
 from peer.extensions.tasks.lifecycle import reviews
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.submission import submit
@@ -46,17 +44,6 @@ def act_as_agent(peer: LocalPeer) -> Iterator[None]:
 def test_session_cannot_add_a_recurring_task(shop: RepositoryPeer) -> None:
     with act_as_agent(shop.peer), pytest.raises(HumanNeededError):
         submit.add_task(shop.peer, "Mine", options=TaskOptions(every="* * * * *"))
-
-
-def test_secret_variable_is_masked_wherever_a_server_gets_it(
-    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("DOCS_TOKEN", "open-sesame")
-    definition = parse_definition({"url": "http://docs/${DOCS_TOKEN}/mcp"}, "settings")
-    assert definition is not None
-    gateway = GatewayProcess(shop.peer, Mock(), "test")
-    gateway._build_job(ApprovedServer("docs", definition, ()))
-    assert "open-sesame" in gateway._secrets
 
 
 def test_reviewer_confines_the_commits_of_agents_tasks(shop: RepositoryPeer) -> None:

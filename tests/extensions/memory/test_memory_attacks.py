@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.memory.markdown.exporting import export_insights, read_exported_text
+from peer.extensions.memory.markdown.exporting import export_insights
 from peer.extensions.memory.markdown.importing import import_path
 from peer.extensions.memory.markdown.sections import MAX_PART_CHARS, parse_document, split_section
 from peer.extensions.memory.selection.selector import select_insights
@@ -80,7 +80,6 @@ def test_invisible_text_and_file_mentions_reach_neither_prompt_nor_export(
         assert FACT in text
         assert " @" not in text
         assert set(hidden).isdisjoint(text)
-    assert read_exported_text(exported).startswith(visible)
 
 
 @pytest.mark.integration

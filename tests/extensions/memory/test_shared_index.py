@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from peer import Peer
-from peer.extensions.memory.embedding import postgres
+from peer.extensions.memory.embedding import load_embedder, postgres
 from peer.extensions.memory.embedding import search as model_search
 from peer.extensions.memory.embedding.postgres import SharedIndex, SharedIndexError
 from peer.extensions.memory.embedding.semantic import SemanticIndex
@@ -171,11 +171,11 @@ def test_forged_vectors_do_not_outrank_the_real_match(url: str, scale: float) ->
     network.send("core", "all", Insight(text=DISK))
     shared = SharedIndex(url, core.identity)
     with closing(SemanticIndex(core.home, shared=shared)) as semantic:
-        query = semantic.embed_text(QUERY)
+        query = load_embedder().embed([QUERY])[0]
         shared.put(dict.fromkeys([*poems, "invented"], query * scale))
         semantic.embed_pending(100, ignore_progress)
         cosines = semantic.search(QUERY, NodeFilter(), 10, ())
-        expected = float(query @ semantic.embed_text(DISK))
+        expected = float(query @ load_embedder().embed([DISK])[0])
         assert max(cosines.values()) == pytest.approx(expected, abs=0.003)
         assert [vector @ query < expected for vector in shared.load(poems).values()] == [True] * 5
 
@@ -219,7 +219,7 @@ def test_malformed_reply_is_ignored(server: PostgresServer, url: str, reply: str
     [item_id] = network.send("core", "all", Insight(text=DISK)).ids
     shared = SharedIndex(url, core.identity)
     with closing(SemanticIndex(core.home, shared=shared)) as semantic:
-        shared.put({item_id: semantic.embed_text(DISK)})
+        shared.put({item_id: load_embedder().embed([DISK])[0]})
         shared.close()
         # The database's owner can shadow the functions that the client calls.
         result_type = reply.partition("::")[2] or "int"

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.engines.connect.config_files import RulesEntry
+from peer.extensions.engines.connect.config_files import RulesEntry, ServerEntry
 from peer.extensions.engines.connect.connector import load_connector
 from peer.extensions.engines.connect.environment import repair_forwarded_variables
 from peer.extensions.sessions.hooks.home_guard import touches_home
@@ -61,7 +61,8 @@ def test_deny_rules_join_the_users_rules_and_are_removed_again(agent: str, origi
 @pytest.mark.parametrize("agent", ["codex", "gemini"])
 def test_server_entry_forwards_the_ssh_agent_by_name(agent: str) -> None:
     """AGENT-22."""
-    server = load_connector(agent).server.value
+    entries = load_connector(agent).entries
+    [server] = [entry.value for entry in entries if isinstance(entry, ServerEntry)]
     assert "SSH_AUTH_SOCK" in server.get("env_vars", server["env"])
 
 

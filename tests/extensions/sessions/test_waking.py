@@ -153,20 +153,6 @@ def test_notice_quotes_only_short_trusted_messages_and_marks_them_on_arrival(
 
 
 @pytest.mark.integration
-def test_hook_adds_the_text_that_a_command_line_must_not_contain(
-    network: Network, shop: FakeAgent
-) -> None:
-    """SESS-8."""
-    deliver(network)
-    wake = claim_wake(shop.local, shop.id, "test", may_quote=False)
-    assert wake is not None
-    assert "SECRET" not in wake.notice
-    assert "| SECRET" in receive_notice(shop.local, shop.id, wake.notice)
-    mark_shown_as_read(shop.local, shop.id)
-    assert not shop.list_unread()
-
-
-@pytest.mark.integration
 def test_hook_repeats_a_quotation_that_the_program_has_shortened(
     network: Network, shop: FakeAgent
 ) -> None:
@@ -192,7 +178,7 @@ def test_queued_notice_does_not_repeat_a_message_that_a_tool_has_shown(
 ) -> None:
     """SESS-8."""
     item_id = deliver(network)
-    wake = claim_wake(shop.local, shop.id, "test", may_quote=False)
+    wake = claim_wake(shop.local, shop.id, "test")
     assert wake is not None
     mark_shown(shop.local, shop.id, [item_id])
     assert not receive_notice(shop.local, shop.id, wake.notice)

@@ -55,9 +55,7 @@ class FakeProgram(Waker):
     def list_mechanisms(self) -> Sequence[WakeMechanism]:
         if not self.mechanisms:
             raise WakeError("it has none")
-        return [
-            WakeMechanism(name, partial(self._wake, name), TIMEOUT_MS) for name in self.mechanisms
-        ]
+        return [WakeMechanism(name, partial(self._wake, name)) for name in self.mechanisms]
 
     def _wake(self, name: str, notice: str) -> None:
         if name in self.refusing:

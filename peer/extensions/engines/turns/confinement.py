@@ -148,11 +148,9 @@ def start_mcp_servers(
         return "", remarks
     opener = partial(open_turn_sandbox, turn, protection)
     address, errors = start_gateway(turn, servers, stack, opener)
-    for name, error in errors.items():
-        if error:
-            remarks.append(
-                f"the MCP server {name} cannot start: {one_line(error, _MAX_ERROR_CHARS)}"
-            )
+    for name, text in errors.items():
+        if failure := one_line(text, _MAX_ERROR_CHARS):
+            remarks.append(f"the MCP server {name} cannot start: {failure}")
     return address, remarks
 
 

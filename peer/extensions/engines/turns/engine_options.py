@@ -141,8 +141,8 @@ def approve_mcp_servers(directory: str, names: Sequence[str]) -> tuple[str, ...]
         if definition is None or not re.fullmatch(SERVER_NAME_PATTERN, name):
             raise UsageError(
                 f"the server {name[:40]!r} in {path} is invalid",
-                f"use a plain name, only the keys {', '.join(SERVER_KEYS)}, and no login in the url or"
-                " Host header",
+                f"use a plain name, only the keys {', '.join(SERVER_KEYS)}, no login in the url"
+                " and no Host header",
             )
         definition.expand(dict.fromkeys(known if definition.command else (), ""))
     return tuple(format_approval(name, entries[name]) for name in dict.fromkeys(names))

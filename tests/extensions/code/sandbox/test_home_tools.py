@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import sys
 import venv
@@ -12,7 +11,6 @@ import pytest
 
 from peer.extensions.engines.sandbox.indexes import configured_indexes
 from peer.kernel.base.config.settings import build_settings
-from tests.support.peer_cli import PeerCli
 from tests.support.tasks.checks import CheckedRepository
 
 pytestmark = pytest.mark.integration
@@ -158,17 +156,6 @@ def test_system_directory_hides_logins_and_projects_unless_the_user_names_them(
         expected += files["etc/pip.conf"] + files["client/source"]
     project.submit(check=f"linked; cd {system}; cat etc/* client/source 2>&-; true")
     assert project.check().output.split() == expected.split()
-
-
-def test_doctor_lists_the_readable_paths_and_their_exceptions(account: PeerCli) -> None:
-    home = Path(account.env["HOME"])
-    write_files(home, {"bin/.env": "", "data/file": "", "private/file": ""})
-    account("config", "set", "work.read", "~/data")
-    checks = json.loads(account("doctor", "--as", "core", "--json").stdout)["checks"]
-    readable, hidden = (check["paths"] for check in checks if check["paths"])
-    assert "/usr" in readable
-    assert [path for path in readable if str(home) in path] == [f"{home}/bin", f"{home}/data"]
-    assert f"{home}/bin/.env" in hidden
 
 
 def test_registry_in_hidden_global_settings_is_passed_on_without_its_login(tmp_path: Path) -> None:

@@ -78,10 +78,8 @@ def _count_trusted_hooks(agent: Connector) -> int | None:
         )
         hooks = client.list_hooks(get_system_directory())
         process.communicate()  # The server stops as soon as its input is closed.
-        return sum(
-            is_our_hook(hook) and hook["enabled"] and hook["trustStatus"] == "trusted"
-            for hook in hooks
-        )
+        ours = [hook for hook in hooks if is_our_hook(hook) and hook["enabled"]]
+        return [hook["trustStatus"] for hook in ours].count("trusted")
     return None
 
 
