@@ -1,7 +1,7 @@
 """Parse a `SKILL.md` in the Agent Skills format (https://agentskills.io/specification).
 
 Many published skills depart from the specification in ways that agent programs accept, so such a
-departure is only a warning. A skill is refused if its meaning cannot be determined.
+departure is accepted. A skill is refused if its meaning cannot be determined.
 
 The text may come from another peer. Its YAML is loaded as plain strings, lists and mappings: tags
 construct nothing, and an alias is a reference that is never expanded, because only strings are
@@ -22,8 +22,7 @@ MAX_SKILL_BYTES = 100_000
 DIRECTORY_PLACEHOLDER = "${CLAUDE_SKILL_DIR}"
 SHARE_FILES_KEY = "peer-share-files"  # Under `metadata`.
 _MAX_FRONT_MATTER_CHARS = 16_000
-_MAX_FIELD_CHARS = {"name": 64, "description": 1024, "compatibility": 500}  # As specified.
-_SPECIFIED_NAME = re.compile(r"[a-z0-9]+(-[a-z0-9]+)*")
+_MAX_FIELD_CHARS = {"description": 1024, "compatibility": 500}  # As specified.
 _DELIMITER = re.compile(r"^---[ \t]*$", re.MULTILINE)
 # A top-level field with its continuation lines. Only a description may start on the next line.
 _FIELD = re.compile(
@@ -44,7 +43,6 @@ class SkillDocument(NamedTuple):
         compatibility: The skill's requirements for its environment, or "".
         is_manual: Whether only the user may select it (`disable-model-invocation`).
         shares_files: Whether the agents of other peers' tasks get its bundled files.
-        warnings: Its departures from the specification.
     """
 
     description: str
@@ -52,21 +50,16 @@ class SkillDocument(NamedTuple):
     compatibility: str = ""
     is_manual: bool = False
     shares_files: bool = False
-    warnings: tuple[str, ...] = ()
 
 
-def parse_skill(text: str, name: str) -> SkillDocument:
-    """Parse the text of a `SKILL.md`.
-
-    Args:
-        text: The file's content, with any line endings and an optional byte order mark.
-        name: The name under which the skill is installed.
+def parse_skill(text: str) -> SkillDocument:
+    """Parse the text of a `SKILL.md`, with any line endings and an optional byte order mark.
 
     Raises:
         SkillError: The front matter is malformed, or the skill is empty.
     """
     front_matter, body = _split_front_matter(text)
-    fields, warnings = _load_fields(front_matter)
+    fields = _load_fields(front_matter)
     description = _get_text(fields, "description")
     if not body and not description:
         raise SkillError("it has no instructions", "write them below the front matter")
@@ -78,14 +71,13 @@ def parse_skill(text: str, name: str) -> SkillDocument:
         compatibility=_get_text(fields, "compatibility")[: _MAX_FIELD_CHARS["compatibility"]],
         is_manual=_is_true(fields, "disable-model-invocation"),
         shares_files=isinstance(metadata, dict) and _is_true(metadata, SHARE_FILES_KEY),
-        warnings=(*warnings, *_list_departures(fields, name)),
     )
 
 
 def parse_front_matter(text: str) -> tuple[dict[str, Any], str]:
     """Return the fields and the body of any Markdown file, or raise SkillError."""
     front_matter, body = _split_front_matter(text)
-    return _load_fields(front_matter)[0], body
+    return _load_fields(front_matter), body
 
 
 def _split_front_matter(text: str) -> tuple[str, str]:
@@ -104,19 +96,17 @@ def _split_front_matter(text: str) -> tuple[str, str]:
     return parts[1], parts[2].strip()
 
 
-def _load_fields(front_matter: str) -> tuple[dict[str, Any], list[str]]:
-    """Return the fields of the front matter, and a warning if it had to be repaired."""
+def _load_fields(front_matter: str) -> dict[str, Any]:
+    """Return the fields of the front matter, quoting their values if necessary."""
     if not front_matter.strip():
-        return {}, []
-    warnings = []
+        return {}
     try:
         fields = _load_yaml(front_matter)
     except SkillError:
         fields = _load_yaml(_FIELD.sub(_quote_value, front_matter.expandtabs(2)))
-        warnings.append("the front matter is not valid YAML until its values are put in quotes")
     if not isinstance(fields, dict | None):
         raise SkillError("its front matter has no fields", "write lines such as `name: NAME`")
-    return fields or {}, warnings
+    return fields or {}
 
 
 def _load_yaml(source: str) -> object:
@@ -161,23 +151,3 @@ def _get_text(fields: dict[str, Any], key: str) -> str:
 
 def _is_true(fields: dict[str, Any], key: str) -> bool:
     return _get_text(fields, key).lower() in ("true", "yes", "on")
-
-
-def _list_departures(fields: dict[str, Any], name: str) -> list[str]:
-    """Describe each rule of the specification that a usable skill breaks."""
-    departures = []
-    if _get_text(fields, "name") != name:
-        departures.append(f"the front matter should have `name: {name}`")
-    if not _SPECIFIED_NAME.fullmatch(name):
-        departures.append("the name should have only letters and digits, with single hyphens")
-    if not _get_text(fields, "description"):
-        departures.append("the front matter should have a `description` that is a string")
-    departures += [
-        f"`{key}` should have at most {limit} characters"
-        for key, limit in _MAX_FIELD_CHARS.items()
-        if len(_get_text(fields, key)) > limit
-    ]
-    metadata = fields.get("metadata") or {}
-    if not isinstance(metadata, dict) or not all(isinstance(v, str) for v in metadata.values()):
-        departures.append("`metadata` should map keys to strings")
-    return departures

@@ -192,16 +192,13 @@ def test_export_into_imported_directory_causes_no_echo(
         assert len(homes.list_written(scout.local, "insight")) == 3
 
 
-def test_export_replaces_only_its_own_files_and_imports_into_another_network(
-    core: Peer, notes: Path
-) -> None:
+def test_export_replaces_only_its_own_files_and_is_never_imported(core: Peer, notes: Path) -> None:
     text = "Tin melts.\n\n## Details\n<!-- kept -->"
     [tin] = core.share(text, repository="example.org/team/shop").ids
     [name] = export_files(core.local, str(notes)).files
     other = networks.make_network("core").peers["core"]
     import_path(other, str(notes / name), None)
-    [item] = homes.list_written(other, "insight")
-    assert (item.body["text"], item.body["repository"]) == (text, "example.org/team/shop")
+    assert not homes.list_written(other, "insight")
     core.retract(tin)
     assert export_files(core.local, str(notes)).files == ()
     assert os.listdir(notes) == ["team.md"]

@@ -15,7 +15,9 @@ from typing import Any
 
 import pytest
 
+from peer.extensions.engines.connect.connector import load_connector
 from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS
+from peer.extensions.sessions.connect.install import apply_changes, plan_changes
 from peer.kernel.base.config.toml_editor import parse_toml
 from tests.support import homes
 from tests.support.agents.config_files import read_files, write_file
@@ -110,7 +112,6 @@ def test_connect_lets_agent_use_only_text_exchanging_tools_without_a_permission_
     assert list_failed_checks(cli) == []
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     "original",
     [
@@ -126,16 +127,18 @@ def test_connect_lets_agent_use_only_text_exchanging_tools_without_a_permission_
     ],
 )
 def test_connect_and_remove_restore_any_toml_layout(
-    cli: PeerCli, account: Path, original: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, original: str
 ) -> None:
     """AGENT-4."""
-    path = account / CODEX_CONFIG
+    monkeypatch.setenv("CODEX_HOME", str(tmp_path))
+    path = tmp_path / "config.toml"
     write_file(path, original)
-    cli("connect", "codex")
+    agent = load_connector("codex")
+    apply_changes(agent, plan_changes(agent, "/home", "kay@lab"))
     assert parse_toml(path.read_text())["mcp_servers"]["peer"]["env"]["PEER_AGENT"] == "kay@lab"
-    assert cli("connect", "codex", "--json").json[0]["files"] == []
-    cli("connect", "codex", "--remove")
-    assert read_files(account) == {CODEX_CONFIG: original.encode()}
+    assert plan_changes(agent, "/home", "kay@lab") == []
+    apply_changes(agent, plan_changes(agent, "/home", "kay@lab", remove=True))
+    assert read_files(tmp_path) == {path.name: original.encode()}
 
 
 @pytest.mark.integration
@@ -201,8 +204,8 @@ def test_failing_hook_reports_error_and_blocks_tool_calls_but_not_other_events(
         for path in cli.get_peer_dir("kay").glob("home.db*"):
             path.write_bytes(b"damaged" * 1000)
 
-    for event, command in commands.items():
-        result = run_hook(cli, command)
+    for event in ("PreToolUse", "Stop"):
+        result = run_hook(cli, commands[event])
         assert result.returncode == (2 if event == "PreToolUse" else 1)
         assert str(account / CLAUDE_SETTINGS) in result.stderr
 

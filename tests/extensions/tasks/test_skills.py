@@ -85,7 +85,7 @@ def run_for_scout(cli: PeerCli, method: str) -> TaskSummary:
     ],
 )
 def test_skill_that_agent_programs_accept_is_parsed(text: str, description: str) -> None:
-    document = parse_skill(text, "sort")
+    document = parse_skill(text)
     assert (document.description, document.body) == (description, "Sort.")
 
 
@@ -104,7 +104,7 @@ def test_skill_that_agent_programs_accept_is_parsed(text: str, description: str)
 )
 def test_malformed_skill_raises_skill_error(text: str) -> None:
     with pytest.raises(SkillError):
-        parse_skill(text, "sort")
+        parse_skill(text)
 
 
 @pytest.mark.integration
@@ -112,7 +112,7 @@ def test_builtin_skills_follow_the_specification_and_run_in_a_new_home(cli: Peer
     assert "independent sources" in cli("do", "--wait", "--method", "research", "valves").stdout
     rows = list_rows(cli)
     assert list(rows) == BUILTIN_SKILLS
-    assert not any(row["problem"] or row["warnings"] for row in rows.values())
+    assert not any(row["problem"] for row in rows.values())
 
 
 @pytest.mark.integration

@@ -16,7 +16,6 @@ from soma_protocol.errors import UsageError
 _SESSION_ID = re.compile(r"(?!.*\.\.)\w[\w.:-]{0,199}", re.ASCII)
 PROTOCOL_VERSION = 1
 _MAX_MODEL_CHARS = 200
-_MAX_LISTED_MODELS = 8
 
 
 async def initialize_agent(connection: Connection) -> object:
@@ -120,17 +119,7 @@ async def select_model(connection: Connection, session: str, response: object, m
     try:
         await connection.send_request(method, request)
     except RpcError as error:
-        names = ", ".join(_list_models(option, response)[:_MAX_LISTED_MODELS])
-        advice = f"; its models include {names}" if names else ""
-        raise UsageError(f"the agent cannot use the model {model} ({error}){advice}") from error
+        raise UsageError(
+            f"the agent cannot use the model {model} ({error}); name another"
+        ) from error
     return model
-
-
-def _list_models(option: Json | None, response: object) -> list[str]:
-    choices = [
-        choice
-        for group in list_objects(option, "options")
-        for choice in list_objects(group, "options") or [group]
-    ]
-    choices += list_objects(response, "models", "availableModels")
-    return [get_text(choice, "value") or get_text(choice, "modelId") for choice in choices]

@@ -121,7 +121,7 @@ class Instructions:
             return
         self.sources += [os.path.dirname(path), path]
         try:
-            skill = parse_skill(self._read(path, MAX_SKILL_BYTES), name)
+            skill = parse_skill(self._read(path, MAX_SKILL_BYTES))
         except SkillError as error:
             self.omissions.append(f"{path} is invalid: {error}")
             return

@@ -275,7 +275,7 @@ class _Loader:
         if (self._is_personal and name == _SESSION_SKILL) or not (text := self._read_text(file)):
             return None
         try:
-            document = parse_skill(text, name)
+            document = parse_skill(text)
         except SkillError as error:
             self._report("invalid", path, error.problem)
             return None

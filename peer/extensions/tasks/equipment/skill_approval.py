@@ -56,7 +56,7 @@ def read_skill_file(squad: str, path: str, name: str = "") -> SquadSkill:
         raise UsageError(f"{path} is not valid UTF-8; convert it first") from error
     _check_text(text, os.path.dirname(os.path.abspath(path)))
     try:
-        parse_skill(text, name)
+        parse_skill(text)
     except SkillError as error:
         raise UsageError(f"{path} cannot be used: {error.problem}", error.remedy) from error
     return SquadSkill(squad=squad, name=name, text=text)

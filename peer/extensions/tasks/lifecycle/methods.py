@@ -206,9 +206,9 @@ def load_skill(peer: LocalPeer, source: SkillSource) -> Skill:
     try:
         _check_name(peer, source.name)
         if source.squad:
-            return Skill(source.name, parse_skill(source.text, source.name), squad=source.squad)
+            return Skill(source.name, parse_skill(source.text), squad=source.squad)
         text, has_files = _read_skill_folder(source)
-        return Skill(source.name, parse_skill(text, source.name), source.path if has_files else "")
+        return Skill(source.name, parse_skill(text), source.path if has_files else "")
     except SkillError as error:
         raise UnusableSkillError(source, error) from error
 

@@ -142,5 +142,3 @@ def _format_skills(rows: Sequence[Row]) -> Iterator[str]:
     for row in rows:
         if row["problem"]:
             yield output.sanitize_line(f"{row['problem']}; {row['remedy']}")
-        for warning in row["warnings"]:
-            yield output.sanitize_line(f"{row['name']} works, but {warning}")

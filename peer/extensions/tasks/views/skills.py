@@ -34,7 +34,6 @@ def _describe_skill(peer: LocalPeer, source: SkillSource) -> Row:
         "description": "",
         "problem": None,
         "remedy": None,
-        "warnings": [],
     }
     if source.is_builtin:
         row["source"] = "built-in"
@@ -42,7 +41,7 @@ def _describe_skill(peer: LocalPeer, source: SkillSource) -> Row:
         document = load_skill(peer, source).document
     except UnusableSkillError as error:
         return row | {"problem": error.problem, "remedy": error.remedy}
-    return row | {"description": document.description, "warnings": list(document.warnings)}
+    return row | {"description": document.description}
 
 
 def _make_printable(path: str) -> str:
