@@ -98,7 +98,7 @@ def test_fast_hook_does_not_clear_a_call_on_the_home(cli: PeerCli) -> None:
 @pytest.mark.parametrize(
     ("agent", "file", "original"),
     [
-        ("claude", ".claude/settings.json", '{"permissions": {"deny": []}}\n'),
+        ("claude", ".claude/settings.json", '{\n  "model": "opus"\n}\n'),
         ("codex", ".codex/config.toml", '[permissions.own]\nextends = ":workspace"\n'),
     ],
 )
@@ -111,9 +111,9 @@ def test_doctor_reports_a_missing_rule_and_removal_restores_the_settings(
     path.write_text(original)
     assert "indirect command" in cli("connect", agent, "--every", "never").stderr
     connected = path.read_text()
-    assert "rules that deny" not in cli.run(["doctor", "--json"]).stdout
+    assert str(path) not in cli.run(["doctor", "--json"]).stdout
     path.write_text(connected.replace("stewards/*/key*", "other"))
-    assert "rules that deny" in cli.run(["doctor", "--json"]).stdout
+    assert str(path) in cli.run(["doctor", "--json"]).stdout
     path.write_text(connected)
     cli("connect", agent, "--remove")
     assert path.read_text() == original

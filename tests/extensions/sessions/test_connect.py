@@ -77,7 +77,7 @@ USER_FILES = {
     '    }\n  },\n  "z": 1,\n  "a": 0.5\n}',
     ".claude/settings.json": '{\n\t"model": "opus",\n\t"hooks": {\n\t\t"Stop": [\n\t\t\t{\n'
     '\t\t\t\t"hooks": []\n\t\t\t}\n\t\t]\n\t},\n\t"permissions": {\n\t\t"allow": [\n'
-    '\t\t\t"Bash(ls:*)"\n\t\t],\n\t\t"deny": []\n\t}\n}\n',
+    '\t\t\t"Bash(ls:*)"\n\t\t]\n\t}\n}\n',
     ".codex/config.toml": '# mine\nmodel = "m"\n\n[sandbox_workspace_write]\nnetwork_access = true',
     ".codex/AGENTS.md": "# Rules\r\n\r\nBe kind.",
     ".gemini/settings.json": '{\r\n    "theme": "dark"\r\n}\r\n',

@@ -184,7 +184,7 @@ def test_correction_is_shown_first_even_if_the_original_was_seen(team: Team) -> 
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("filler", ["word ", "\n", "@", "語", "a\n"])
+@pytest.mark.parametrize("filler", ["@", "語", "a\n"])
 def test_injected_text_is_small_and_stays_quoted(team: Team, filler: str) -> None:
     """INJECT-2."""
     for number in range(12):

@@ -18,6 +18,7 @@ from peer.extensions.sessions.connect.connect import (
     ConnectResult,
     connect_agent,
     disconnect_agent,
+    find_peers,
 )
 from peer.extensions.sessions.connect.connections import list_installed_agents
 from peer.interfaces.cli.invocation import Invocation
@@ -117,14 +118,14 @@ def _connect_program(
     """Connect one agent, schedule its peer's syncs, and return a JSON summary."""
     result = connect_agent(invocation, agent, dry_run=dry_run)
     cron = None if dry_run else schedule_and_tick(invocation, result.identity, every)
-    summary = _summarize_result(agent, result, dry_run=dry_run)
+    summary = _summarize_result(invocation, agent, result, dry_run=dry_run)
     return summary | {"every": cron, "replaced": result.replaced}
 
 
 def _disconnect_program(invocation: Invocation, agent: Connector, *, dry_run: bool) -> Json:
     """Disconnect one agent, and return a JSON summary."""
     result = disconnect_agent(invocation, agent, dry_run=dry_run)
-    return _summarize_result(agent, result, dry_run=dry_run) | {"removed": True}
+    return _summarize_result(invocation, agent, result, dry_run=dry_run) | {"removed": True}
 
 
 def _warn_about_unencrypted_keys(invocation: Invocation) -> None:
@@ -137,10 +138,13 @@ def _warn_about_unencrypted_keys(invocation: Invocation) -> None:
             )
 
 
-def _summarize_result(agent: Connector, result: ConnectResult, *, dry_run: bool) -> Json:
+def _summarize_result(
+    invocation: Invocation, agent: Connector, result: ConnectResult, *, dry_run: bool
+) -> Json:
+    is_ambiguous = len(find_peers(invocation, result.identity.name)) > 1
     return {
         "agent": agent.name,
-        "peer": result.identity.name,
+        "peer": result.identity.address if is_ambiguous else result.identity.name,
         "dry_run": dry_run,
         "files": [{"path": change.path, "lines": change.diff()} for change in result.changes],
         "steps": list(result.steps),

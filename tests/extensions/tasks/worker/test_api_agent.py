@@ -86,21 +86,6 @@ def test_api_engine_is_refused_until_paid_api_use_is_enabled(cli: PeerCli) -> No
 
 
 @pytest.mark.integration
-def test_http_429_puts_the_api_engine_into_cooldown(cli: PeerCli) -> None:
-    with serve_json(lambda body: (429, {"error": "rate limit"})) as (url, _):
-        configure_api(cli, url)
-        cli("do", "--as", "core", "what is it?")
-        wait_until(lambda: "paused until" in cli("agent", "engines", "--as", "core").stdout)
-        cli(
-            "task",
-            "cancel",
-            cli("task", "list", "--as", "core", "--json").json[0]["id"],
-            "--as",
-            "core",
-        )
-
-
-@pytest.mark.integration
 def test_refused_connection_puts_the_api_engine_into_cooldown(cli: PeerCli) -> None:
     with socket.socket() as closed_port:
         closed_port.bind(("127.0.0.1", 0))

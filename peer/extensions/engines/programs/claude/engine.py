@@ -259,6 +259,8 @@ class ClaudeEngine(Engine):
         cause = read_text(self._failed_request.get("error"))
         if cause and not result.error and cause != "max_output_tokens":
             result = replace(result, answer="", error=result.answer or cause)
+        if result.answer.startswith("Claude AI usage limit reached|"):  # It may lack `is_error`.
+            result = replace(result, answer="", error=result.answer)
         if not result.error:
             return replace(result, is_cut_off=bool(cause) or has_early_stop(event))
         kind = _ERROR_KINDS.get(cause, "")
