@@ -37,7 +37,6 @@ class Manifest:
     item_traits: Mapping[str, Sequence[str]] = {}  # See `list_kinds_with`.
     jobs: Mapping[str, str] = {}  # A sequence of `Job` for each stage of a tick.
     setup_steps: Mapping[str, str] = {}  # Subclasses of `SetupStep`, for `peer setup`.
-    conversions: Mapping[str, str] = {}  # SQL files for old tables; see `storage.migrations`.
     item_refusals: Mapping[str, str] = {}  # See `peer.kernel.item_kinds.find_refusal`.
     approval_kinds: Mapping[str, str] = {}  # An `ApprovalKind` for each name.
     item_receivers: Mapping[str, str] = {}  # The function that applies a received item, by kind.

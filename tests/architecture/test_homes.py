@@ -27,7 +27,7 @@ EXEMPT = (
     "simulation/bugs/",
     "crash/planted_bugs.py",
     "knowledge/test_full_text_search.py",
-    "extensions/collective/test_migration.py",
+    "service/test_migration.py",
     "extensions/collective/test_votes.py::test_erasure_during_the_absence_of_the_extension_applies_on_its_return",
     "extensions/memory/test_vectors.py",
     "extensions/tasks/test_statistics.py",

@@ -22,7 +22,6 @@ class Extension(Manifest):
         "peer": ("charter vote",),
     }
     jobs = {"processed": "jobs:PROCESSED", "sending": "jobs:SENDING", "retention": "jobs:RETENTION"}
-    conversions = {"'certificate' IN (SELECT name FROM sqlite_master)": "from_0_4.sql"}
     item_refusals = {
         "send proposal": "cannot be sent directly; use `propose` or `vote`",
         "send vote": "cannot be sent directly; use `propose` or `vote`",

@@ -19,6 +19,3 @@ class Extension(Manifest):
         "knowledge index": "commands.index:index_knowledge",
     }
     jobs = {"written": "jobs:WRITTEN"}
-    conversions = {
-        "'branches' IN (SELECT name FROM pragma_table_info('imported_path'))": "from_0_4.sql"
-    }

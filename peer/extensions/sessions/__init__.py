@@ -29,9 +29,6 @@ class Extension(Manifest):
         "urgent": ("hook",),
     }
     jobs = {"retention": "jobs:RETENTION", "written": "jobs:WRITTEN", "ended": "jobs:ENDED"}
-    conversions = {
-        "'is_from_turn' NOT IN (SELECT name FROM pragma_table_info('agent_inbox'))": "from_0_4.sql"
-    }
     heartbeat_sections = {"sessions": "runtime.announcements:SessionsSection"}
     setup_steps = {"connections": "setup_step:SessionSetup"}
     options = {"setup": "setup_step:options"}

@@ -23,12 +23,6 @@ class Extension(Manifest):
 
     requires = ("sessions",)
     tables = "schema.sql"
-    conversions = {
-        "'agent_claim' IN (SELECT name FROM sqlite_master)": "from_0_4.sql",
-        "'own_record' NOT IN (SELECT name FROM pragma_table_info('task_standby'))": (
-            "own_record.sql"
-        ),
-    }
     settings = {"methods": "settings:CUSTOM_METHODS"}
     item_kinds = {
         "task": "wire.task_messages:TaskRequest",

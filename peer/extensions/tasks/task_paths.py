@@ -21,12 +21,8 @@ AGENT_STATE = "state"  # In a task's directory, before `-ENGINE`: the sessions o
 
 
 def get_skills_dir(folder: str) -> str:
-    """Return the directory for a peer's own skills, which may not exist yet.
-
-    A peer that has skills in `brain/skills`, where version 0.4 kept them, continues to use that.
-    """
-    former = os.path.join(folder, "brain", "skills")
-    return former if os.path.lexists(former) else os.path.join(folder, "skills")
+    """Return the directory for a peer's own skills, which may not exist yet."""
+    return os.path.join(folder, "skills")
 
 
 def get_task_dir(peer: LocalPeer, task_id: str) -> str:

@@ -10,6 +10,7 @@ import os
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
+from peer.interfaces.formatting.output import print_note
 from peer.interfaces.handle import PeerHandle
 from peer.interfaces.locator import Locator
 from peer.kernel.base.caller import TURN_VARIABLE, UNREGISTERED, Caller, get_agent_name
@@ -47,6 +48,10 @@ class Invocation(Locator):
         super().__init__(home=home, network=network, name=name, environment=os.environ)
         self.json = json
         self._allows_secrets = allows_secrets
+
+    def _show_migration(self, report: str) -> None:
+        for line in report.splitlines():
+            print_note(line)
 
     def refresh_environment(self) -> None:
         """Let background work follow a change of the shell's proxies, certificates or SSH agent."""

@@ -24,8 +24,8 @@ HOME_ENTRIES = frozenset(
         *("setup.json", "setup.lock"),
     )
 )
-# In a peer's directory, a task's agent also uses these. Version 0.4 kept skills in `brain`.
-_TASK_FOLDERS = ("brain", "checks", "mirrors", "repositories", "skills")
+# In a peer's directory, a task's agent also uses these.
+_TASK_FOLDERS = ("checks", "mirrors", "repositories", "skills")
 
 
 def is_closed_path(path: str, home: str) -> bool:

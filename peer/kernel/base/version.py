@@ -9,7 +9,7 @@ from importlib.util import find_spec
 from peer.kernel.platform.programs import get_console_python
 from peer.kernel.platform.shell import join_command
 
-VERSION = "0.4.0"
+VERSION = "0.5.0"
 NAME = f"soma-network {VERSION}"
 PACKAGE_ROOT = os.path.abspath(os.path.join(__file__, *[os.pardir] * 4))
 # -E ignores PYTHONPATH and -P the current directory, so a project's `protocol.py` or

@@ -18,7 +18,7 @@ from peer.kernel.base.clock import ClockReading, read_clock
 from peer.kernel.base.encryption.keyring import find_cluster_key
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.tick_report import TickReport
-from peer.kernel.delivery import remote_epochs, spending
+from peer.kernel.delivery import remote_epochs, spending, versions
 from peer.kernel.delivery.heartbeat_age import date_heartbeat, measure_heartbeat_age_ms
 from peer.kernel.delivery.heartbeat_sections import (
     CAPACITY_SECTION,
@@ -73,6 +73,7 @@ def read_member_heartbeats(
     # A heartbeat can announce the very roster that holds its key.
     if unlocked := frozenset(row.name for row in changed if _has_key_arrived(peer, row)):
         _read_heartbeats(peer, get_authorization(peer), unlocked, report)
+    report.problems += versions.report_versions(peer, names)
     return [neighbour.name for neighbour in changed]
 
 
@@ -98,6 +99,7 @@ def _read_heartbeats(
                 if reading is not None:
                     heartbeats.append(reading.heartbeat)
                     _apply_feed_head(peer, reading.heartbeat, data)
+                    versions.compare_version(peer, member, reading.heartbeat)
                     private_fields.store(member.name, reading, neighbour)
                     changed.append(
                         _build_neighbour(peer, member.name, reading, data, neighbour, now)
@@ -221,8 +223,8 @@ def _verify_heartbeat(
         _quarantine_heartbeat(peer, member.name, data, error, report)
         return None
     if previous is not None and previous.epoch == heartbeat.epoch:
-        is_usable = heartbeat.seq > previous.seq or content_digest(data) == previous.digest
-        return reading if is_usable else None
+        is_same = heartbeat.seq == previous.seq and previous.digest in (b"", content_digest(data))
+        return reading if is_same or heartbeat.seq > previous.seq else None
     if heartbeat.epoch in remote_epochs.get_ended_epochs(peer, address):
         remote_epochs.record_ended_epoch_heartbeat(peer, heartbeat)
         return None
@@ -291,7 +293,9 @@ def _build_neighbour(
     if previous is not None and missing_key_id is not None:
         work, agent = previous.work, previous.agent
     if previous is not None and _is_same_heartbeat(previous, heartbeat):
-        return previous._replace(work=work, agent=agent, missing_key_id=missing_key_id)
+        return previous._replace(
+            digest=content_digest(data), work=work, agent=agent, missing_key_id=missing_key_id
+        )
     mean_ms = 0 if previous is None else previous.mean_interval_ms
     if (
         previous is not None

@@ -19,14 +19,12 @@ from typing import Any
 
 from peer.kernel.extension_points import list_manifests
 from peer.kernel.manifest import Manifest
-from peer.kernel.storage.migrations import MIGRATIONS
-from peer.kernel.storage.paths import OldHomeError, diagnose_unwritable_disk, make_private_file
+from peer.kernel.storage.paths import diagnose_unwritable_disk, make_private_file
 from peer.kernel.storage.reserve import make_room, release_reserve
 from soma_protocol.errors import DamagedHomeError, HomeError, SomaError
 
 BUSY_TIMEOUT_S = 30.0
-_OLDEST_VERSION = 15  # That of release 0.4.0.
-SCHEMA_VERSION = _OLDEST_VERSION + len(MIGRATIONS)  # Stored as SQLite's `user_version`.
+SCHEMA_VERSION = 20  # Stored as SQLite's `user_version`.
 _SCHEMA_PATH = os.path.join(os.path.dirname(__file__), "schema.sql")
 _SELECT_SCRIPTS_STAMP = "SELECT value FROM key_value WHERE name = 'extension_tables'"
 # The key that is set until erasures have reached the extensions that were absent at the time.
@@ -289,7 +287,7 @@ class Database:
         """
         execute = self._connection.execute
         if durable and self._read_only:
-            raise _classify_error(self.path, "readonly", sqlite3.SQLITE_READONLY)
+            raise classify_error(self.path, "readonly", sqlite3.SQLITE_READONLY)
         self._make_room()
         try:
             if durable != self._durable and self.path != _MEMORY:
@@ -420,15 +418,18 @@ class Database:
             return error
         # Errors that Python detects in the data returned by SQLite have no error code.
         code = getattr(error, "sqlite_errorcode", sqlite3.SQLITE_CORRUPT)
-        translated = _classify_error(self.path, str(error), code)
+        translated = classify_error(self.path, str(error), code)
         if self._folder and code & 0xFF in (sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR):
             release_reserve(self._folder)  # The free space does not reveal an exhausted quota.
         return translated
 
     def _ensure_schema(self, version: int) -> None:
-        """Create the tables of a new database, migrate an earlier one, and refuse any other."""
-        if 0 < version < _OLDEST_VERSION:
-            raise OldHomeError(self.path)
+        """Create the tables of a new database, and refuse that of another version."""
+        if 0 < version < SCHEMA_VERSION:  # `peer.service.migration` runs before this.
+            raise HomeError(
+                f"{self.path} was written by an earlier version",
+                "if it is from a backup of version 0.4, restore its identity.json too",
+            )
         if version > SCHEMA_VERSION:
             raise HomeError(
                 f"{self.path} was written by a newer version",
@@ -436,15 +437,12 @@ class Database:
             )
         if self.path == _MEMORY:
             _get_empty_template().backup(self._connection)
-        elif version < SCHEMA_VERSION:
-            # In a read-only directory, only the copy in memory is migrated.
-            with self.transaction(durable=version == 0 or not self._read_only):
+        elif version == 0:
+            with self.transaction():
                 # Another process may have done the work during the wait for the lock.
                 (version,) = self._connection.execute("PRAGMA user_version").fetchone()
                 if version == 0:
-                    _create_schema(self._connection)
-                elif version < SCHEMA_VERSION:
-                    _migrate_schema(self._connection, version)
+                    create_schema(self._connection)
         self._ensure_extension_tables()
 
     def _ensure_extension_tables(self) -> None:
@@ -482,15 +480,16 @@ def _copy_read_only(path: str, target: sqlite3.Connection) -> None:
         source.backup(target)
 
 
-def _run_script(connection: sqlite3.Connection, path: str) -> None:
-    # `executescript` would commit the caller's transaction.
+def run_script(connection: sqlite3.Connection, path: str) -> None:
+    """Run a file of SQL inside the caller's transaction, which `executescript` would commit."""
     with open(path, encoding="utf-8") as file:
         for statement in _split_statements(file):
             connection.execute(statement)
 
 
-def _create_schema(connection: sqlite3.Connection) -> None:
-    _run_script(connection, _SCHEMA_PATH)
+def create_schema(connection: sqlite3.Connection) -> None:
+    """Create the tables of the core and of the installed extensions."""
+    run_script(connection, _SCHEMA_PATH)
     _create_extension_tables(connection)
     connection.execute(f"PRAGMA user_version = {SCHEMA_VERSION}")
 
@@ -505,10 +504,6 @@ def _create_extension_tables(connection: sqlite3.Connection) -> None:
             if error.sqlite_errorcode != sqlite3.SQLITE_ERROR:  # The disk is at fault.
                 raise
             raise manifest.make_error(f"has invalid SQL in {manifest.tables} ({error})") from error
-    for manifest in list_manifests():
-        for condition, name in manifest.conversions.items():
-            if connection.execute(f"SELECT {condition}").fetchone()[0]:
-                _run_script(connection, manifest.get_path(name))
     connection.execute("REPLACE INTO key_value VALUES ('extension_tables', ?)", (stamp,))
 
 
@@ -526,27 +521,12 @@ def _read_extension_scripts() -> tuple[dict[Manifest, str], int]:
     return scripts, zlib.crc32("".join(scripts.values()).encode())
 
 
-def _migrate_schema(connection: sqlite3.Connection, version: int) -> None:
-    for script in MIGRATIONS[version - _OLDEST_VERSION :]:
-        for statement in _split_statements(f"{script}\n;\n".splitlines(keepends=True)):
-            try:
-                connection.execute(statement)
-            except sqlite3.OperationalError as error:
-                if error.sqlite_errorcode != sqlite3.SQLITE_ERROR:
-                    raise
-                raise HomeError(
-                    f"cannot migrate the database ({error})",
-                    "install the previous version again; no data is lost",
-                ) from error
-    connection.execute(f"PRAGMA user_version = {SCHEMA_VERSION}")
-
-
 @lru_cache(maxsize=1)
 def _get_empty_template() -> sqlite3.Connection:
     """Return an empty in-memory database, which is much faster to copy than to create."""
     connection = sqlite3.connect(_MEMORY, isolation_level=None, check_same_thread=False)
     connection.execute(_SMALL_PAGES)
-    _create_schema(connection)
+    create_schema(connection)
     return connection
 
 
@@ -565,7 +545,7 @@ def _split_statements(lines: Iterable[str]) -> Iterator[str]:
             statement = ""
 
 
-def _classify_error(path: str, message: str, code: int) -> HomeError:
+def classify_error(path: str, message: str, code: int) -> HomeError:
     """Convert a SQLite result code to a `HomeError` that suggests a fix.
 
     Damage is the last resort, because `peer member repair` replaces the database.

@@ -13,7 +13,7 @@ class Neighbour(NamedTuple):
 
     Attributes:
         name: Its short name.
-        digest: The digest of the heartbeat file, to detect changes.
+        digest: The digest of the heartbeat file, to detect changes, or b"" to read it again.
         epoch: Its current epoch.
         seq: The heartbeat's sequence number.
         tick: Its tick counter.

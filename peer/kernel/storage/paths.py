@@ -200,7 +200,7 @@ def diagnose_unwritable_disk(path: str) -> str | None:
 
 IdentityRole = Literal["peers", "stewards"]
 DATABASE_FILE = "home.db"
-IDENTITY_FORMAT = 1  # Of `identity.json`. Versions 0.1 to 0.3 stated none.
+IDENTITY_FORMAT = 2  # Of `identity.json`. Version 0.4 stated 1, and earlier versions none.
 START_AGAIN_REMEDY = (
     "to keep its insights, use version 0.3 on the old home for `knowledge export DIR`, `connect "
     "--remove` and `schedule remove --all`; then move that home away, and with this version run "
@@ -333,6 +333,18 @@ def refuse_old_home(home: str) -> None:
         with suppress(OSError):
             for name in os.listdir(os.path.join(home, role)):
                 refuse_old_identity(os.path.join(home, role, name), f"the home {home}")
+
+
+def list_outdated_peers(home: str) -> list[str]:
+    """Return the directories of the peers that have yet to be migrated from version 0.4."""
+    folders = []
+    with suppress(OSError):
+        for name in sorted(os.listdir(os.path.join(home, "peers"))):
+            folder = os.path.join(home, "peers", name)
+            with suppress(OSError), open(os.path.join(folder, "identity.json"), "rb") as file:
+                if file.read().startswith(b'{"format":1,'):  # The JSON is canonical.
+                    folders.append(folder)
+    return folders
 
 
 def refuse_old_identity(folder: str, source: str) -> None:

@@ -33,6 +33,7 @@ _LIFETIME_DAYS: dict[str, int] = {
     "message": HISTORY_DAYS,
     "new_member": 1,
     "unverified_alert": HISTORY_DAYS,
+    "upgraded": 7,
 }
 
 

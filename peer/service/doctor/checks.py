@@ -20,6 +20,7 @@ from peer.kernel.base.config import settings
 from peer.kernel.base.git_remote.access import DEPLOY_KEY_ADVICE, check_push, is_public
 from peer.kernel.base.shared_folder import open_share, start_watchdog
 from peer.kernel.delivery.key_state import CLONE_FIX
+from peer.kernel.delivery.versions import OTHER_VERSION
 from peer.kernel.platform.files import HAS_PERMISSION_BITS
 from peer.kernel.platform.shell import quote_argument
 from peer.kernel.storage import Home, open_home_in, state_keys
@@ -235,6 +236,8 @@ def _check_database(folder: str, identity: Identity, clock: Clock) -> Findings:
             home.db.check_integrity()
             yield finding_ok(check, "intact")
             yield from _check_paused(identity, home)
+            for problem in home.problems.list_open(OTHER_VERSION):
+                yield finding_warn(f"{identity.name}: version", str(problem.text), problem.remedy)
             yield from _check_clock(identity, home, clock)
     except HomeError as error:
         yield finding_from_error(check, error)

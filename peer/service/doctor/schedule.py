@@ -25,7 +25,6 @@ def check_schedule(home: str, identities: Sequence[tuple[str, Identity]]) -> Fin
     jobs = list(install.list_jobs())
     own_jobs = [job for job in jobs if job.belongs_to(home)]
     folders = install.list_scheduled_folders(home) if identities else []
-    folders += [folder for job in own_jobs for folder in job.list_own_folders()]
     if folders:
         yield _check_job(folders[0], own_jobs)
     for job in jobs:
@@ -84,7 +83,7 @@ def _check_service(folder: str, check: str) -> Finding:
 
 
 def _repair_job(folder: str) -> None:
-    """Install the job with this shell's environment, which a home of version 0.4 has not stored."""
+    """Install the job with this shell's environment."""
     peer = open_peer(folder, read_identity(folder))
     with closing(peer.home):
         record_user_environment(peer)

@@ -43,15 +43,10 @@ class InstalledJob(NamedTuple):
     @property
     def home(self) -> str:
         """The home that the command names, which may no longer exist, or ""."""
-        return self._get_option("--home")
+        return self.get_option("--home")
 
-    def list_own_folders(self) -> list[str]:
-        """Return the directory of the peer that a job of version 0.4 names, or else none."""
-        named = (self._get_option("--as"), self._get_option("--network"))
-        identities = list_identities(self.home, "peers", errors=[]) if all(named) else []
-        return [folder for folder, each in identities if (each.name, each.share) == named]
-
-    def _get_option(self, name: str) -> str:
+    def get_option(self, name: str) -> str:
+        """Return the value of an option in the command, or ""."""
         words = self.command
         return words[words.index(name) + 1] if name in words[:-1] else ""
 
@@ -148,10 +143,6 @@ def install_schedule(
         for other in list(list_jobs()):
             is_wanted = (other.scheduler.name, other.label) == (scheduler.name, job.label)
             if other.belongs_to(job.home) and not is_wanted:
-                for named in other.list_own_folders():  # The new job takes over its peer.
-                    marks.set_mark(named, marks.SCHEDULED)
-                    if service.SERVICE_OPTION in other.command:
-                        marks.set_mark(named, marks.ENABLED)
                 other.remove()
         every = save_schedule(folder, every)
         marks.set_mark(folder, marks.SCHEDULED)

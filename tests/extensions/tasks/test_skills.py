@@ -156,15 +156,6 @@ def test_manual_skill_is_not_offered_to_agents(cli: PeerCli) -> None:
 
 
 @pytest.mark.integration
-def test_skills_in_the_directory_of_an_earlier_version_are_still_used(cli: PeerCli) -> None:
-    former = cli.get_peer_dir("core") / "brain" / "skills"
-    (former / "sort").mkdir(parents=True)
-    (former / "sort" / "SKILL.md").write_text("Sort.")
-    assert "sort" in list_rows(cli)
-    assert Path(cli("agent", "engines", "--skills-folder", "--json").json["path"]) == former
-
-
-@pytest.mark.integration
 def test_own_task_gets_bundled_files_but_no_front_matter(cli: PeerCli) -> None:
     file = write_skill(cli, "sort", "---\nallowed-tools: Bash(*)\n---\n${CLAUDE_SKILL_DIR}/run.sh")
     file.with_name("run.sh").write_text("sort")

@@ -174,10 +174,3 @@ def test_environment_variable_similar_to_a_setting_is_reported_as_typo() -> None
         ("PEER_RUNWATCH", "PEER_RUN_WATCH"),
     ):
         assert find_mistyped_variables({"PEER_NAME": "core", typo: "3"}) == [(typo, intended)]
-
-
-def test_removed_sections_of_an_earlier_file_are_ignored(tmp_path: Path) -> None:
-    (tmp_path / settings.SETTINGS_FILE).write_text(
-        '[answer]\nengine = "codex"\n[brain]\nevery = 60\n'
-    )
-    assert settings.load_settings(str(tmp_path), {}) == settings.load_settings(None, {})

@@ -21,7 +21,7 @@ STATEMENT = re.compile(r"\s*(SELECT|INSERT|UPDATE|DELETE|WITH|CREATE) ")
 # These identify the subqueries that refer to a table of their outer query.
 SUBQUERIES = ("FROM outgoing_page AS other",)
 # These modules use another database, or an earlier version of this one.
-OTHER_SCHEMAS = ("postgres", "tokenizer", "migrations")
+OTHER_SCHEMAS = {"postgres", "tokenizer", "migration"}
 
 
 def iter_strings(node: ast.AST, module: str) -> Iterator[str]:
@@ -41,7 +41,7 @@ def iter_strings(node: ast.AST, module: str) -> Iterator[str]:
 def iter_statements() -> Iterator[str]:
     for file in PACKAGE.rglob("*.py"):
         source = file.read_text(encoding="utf-8")
-        if "SELECT " in source and file.stem not in OTHER_SCHEMAS:
+        if "SELECT " in source and not {file.stem, file.parent.name} & OTHER_SCHEMAS:
             module = ".".join(file.relative_to(PACKAGE.parent).with_suffix("").parts)
             yield from filter(STATEMENT.match, iter_strings(ast.parse(source), module))
 

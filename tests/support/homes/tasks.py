@@ -255,13 +255,6 @@ def set_submitter(owner: HomeOwner, task: Task, submitter: str) -> Task:
     return home[TaskStore].get(task.id)
 
 
-def store_task_origin(owner: HomeOwner, task: Task, text: str) -> None:
-    """Replace the stored JSON of a task's origin, as an earlier version may have written it."""
-    home = _get_home(owner)
-    with home.transaction():
-        home.db.write("UPDATE task SET origin = ? WHERE row_id = ?", text, task.row_id)
-
-
 def move_to_merge_queue(owner: HomeOwner, task: Task, queue: MergeQueue, coordinator: str) -> None:
     """Put a task into a new copy of a merge queue, as if another peer had coordinated it."""
     home = _get_home(owner)

@@ -30,8 +30,6 @@ from peer.kernel.extension_points import ExtensionPoint
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
 
-# A file of version 0.4 may have these sections. They are ignored.
-_REMOVED_SECTIONS = ("answer", "brain", "mentor")
 SETTINGS_FILE = "settings.toml"
 SETTINGS_LOCK = "settings.lock"
 _EXTENSION_SECTIONS = ExtensionPoint[Section[Any]]("settings")
@@ -296,7 +294,8 @@ def _iter_definitions(sections: Sequence[str] | None = None) -> Iterator[tuple[s
             yield f"{section.name}.{key}", definition
 
 
-def _find_definition(name: str) -> Any | None:
+def find_definition(name: str) -> Any | None:
+    """Return the result of `get_definition`, or None if there is no such setting."""
     section_name, _, key = name.partition(".")
     section = _find_section(section_name)
     return None if section is None else section.find_definition(key)
@@ -308,7 +307,7 @@ def get_definition(name: str) -> Any:
     Raises:
         UsageError: There is no such setting.
     """
-    definition = _find_definition(name)
+    definition = find_definition(name)
     if definition is None:
         remedy = _suggest_setting(name) or "run `peer config show` to list all settings"
         raise UsageError(f"unknown setting {name}", remedy)
@@ -332,8 +331,6 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
         raise UsageError(f"{path} is not valid TOML: {error}", "fix or remove that file") from error
     parsed = dict[str, SettingValue]()
     for section, values in sections.items():
-        if section in _REMOVED_SECTIONS:
-            continue
         if not isinstance(values, dict):
             raise UsageError(
                 f"{path}{describe_line(text, '', section)}: {section} is outside any section",
@@ -342,7 +339,7 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
         for table, key, value in _list_table_values(section, values):
             name = f"{table}.{key}"
             location = f"{path}{describe_line(text, table, key)}"
-            if _find_definition(name) is None:
+            if find_definition(name) is None:
                 is_known = _find_section(section) is not None
                 fallback = "remove that line" + ("" if is_known else ", or install its extension")
                 raise UsageError(

@@ -1,1 +1,0 @@
-ALTER TABLE task_standby ADD COLUMN own_record BLOB NOT NULL DEFAULT x'';
