@@ -31,6 +31,7 @@ from soma_protocol.errors import HomeError, HumanNeededError
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 from tests.support.previous_release import (
+    ANY_PEER,
     FAKE_CLAUDE,
     ReleasedCli,
     export_release,
@@ -108,21 +109,16 @@ def query(folder: Path, sql: str) -> list[Any]:
 
 
 def read_files(directory: Path) -> dict[str, object]:
-    """Return the content of all files but locks and temporary ones, with databases as SQL."""
+    """Return the content of all files but locks and temporary ones, and the rows of databases."""
     files: dict[str, object] = {}
     for path in list(directory.rglob("*")):
         name = str(path.relative_to(directory))
         if path.name == "home.db":
-            tables = query(path.parent, "SELECT name FROM sqlite_master WHERE type = 'table'")
-            files[name] = {
-                # The notice of the upgrade has the current time.
-                table: [
-                    row
-                    for row in query(path.parent, f"SELECT * FROM {table}")
-                    if row[0] != "upgraded"
-                ]
-                for (table,) in tables
-            }
+            with closing(sqlite3.connect(path)) as db:
+                for (table,) in db.execute("SELECT name FROM sqlite_master WHERE type = 'table'"):
+                    rows = db.execute(f"SELECT * FROM {table}")
+                    # The notice of the upgrade has the current time.
+                    files[f"{name}/{table}"] = [row for row in rows if row[0] != "upgraded"]
         elif path.is_file() and not name.endswith(("lock", "-wal", "-shm", ".new")):
             files[name] = path.read_bytes()
     return files
@@ -151,7 +147,7 @@ def test_first_command_keeps_keys_members_mail_knowledge_and_orders(machines: Ma
     keys = {path: path.read_bytes() for path in laptop.home.glob("*/*/key*")}
     [old_hit] = machines.old_laptop("knowledge", "search", "valves", "--json").json["hits"]
 
-    assert str(folder / migration.BACKUP_FOLDER) in laptop("tick", "--all").stderr
+    assert str(folder / migration.BACKUP_FOLDER) in laptop("tick", "--all", env=ANY_PEER).stderr
     assert {path: path.read_bytes() for path in keys} == keys
     assert list_actions(laptop, "upgraded")
     states = {row["name"]: row["state"] for row in laptop("member", "list", "--json").json}
@@ -168,7 +164,7 @@ def test_first_command_keeps_keys_members_mail_knowledge_and_orders(machines: Ma
 
     laptop("knowledge", "add", "Pumps need oil.", "--topic", "pumps", "--everywhere")
     for _ in range(2):
-        laptop("tick", "--all")
+        laptop("tick", "--all", env=ANY_PEER)
     assert laptop("knowledge", "search", "pumps", "--as", "pia", "--json").json["hits"]
     schema = "SELECT name, sql FROM sqlite_master WHERE name NOT LIKE '%fts%' ORDER BY name"
     with closing(Database(":memory:")) as new:
@@ -218,7 +214,7 @@ def test_mixed_network_names_the_old_machine_and_loses_no_mail(machines: Machine
     laptop, old_server = machines.laptop, machines.old_server
     machines.old_laptop("tick")  # The server's heartbeat is not new after the upgrade.
     for _ in range(2):
-        laptop("tick", "--all")
+        laptop("tick", "--all", env=ANY_PEER)
     [item] = list_actions(laptop, "other_version")
     assert "core" in item["remedy"]
     assert any(item["remedy"] in line for line in laptop("tick", "--json").json["problems"])
@@ -258,7 +254,7 @@ def test_old_job_migrates_and_restarts_the_service_until_it_is_replaced(machines
     try:
         laptop(*shlex.split(job[1]))
         assert wait_for_service(folder).state == "syncing"
-        laptop.run(["doctor", "--fix", "--yes"])
+        laptop.run(["doctor", "--fix"])
         assert set(re.findall(r" peer (\w+ \S+)", machines.tools.crontab or "")) == {
             "tick --scheduled"
         }
@@ -307,7 +303,8 @@ def test_removed_feature_is_refused(machines: Machines, use: str, undo: str) -> 
     (machines.laptop.base / "budget.toml").write_text(budget)
     key = f"ann:{read_identity(str(machines.laptop.get_peer_dir('pia'))).key}"
     machines.old_laptop(*use.replace("KEY", key).split())
-    assert_refused(machines.laptop)
+    remedy = " ".join(undo.split()[:2]) or "knowledge export"
+    assert f"`peer {remedy}" in assert_refused(machines.laptop)
     if undo:
         machines.old_laptop(*undo.replace("KEY", key).split())
         machines.laptop("resume", "scout")

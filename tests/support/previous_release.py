@@ -18,6 +18,7 @@ from tests.support.peer_cli import ROOT, Argument, PeerCli
 from tests.support.polling import wait_until
 
 COMMIT = "e84f3f314d83c0878c6379ad3e6cf440e7f0fb3d"
+ANY_PEER = {"PEER_NAME": ""}
 CHARTER = """\
 [[goals]]
 id = "prices"
@@ -81,11 +82,11 @@ def finish_task(laptop: PeerCli) -> str:
 def write_network(laptop: PeerCli, server: PeerCli) -> None:
     """Create an encrypted network with a link, mail in every state, knowledge and a merged task.
 
-    The laptop has the steward kay with a scheduled mailbox, the halted peer scout, a bridge, and
+    The laptop has the steward kay with a mailbox, the halted peer scout, a bridge, and
     the member pia of the linked cluster. The server has the peer core.
     """
     share = str(laptop.share)
-    laptop("init", share, "--cluster", "lab", "--no-passphrase")
+    laptop("init", share, "--cluster", "lab", "--no-passphrase", "--every", "never")
     laptop("join", share, "--name", "scout")
     laptop("member", "admit", "scout")
     fingerprint = server("join", share, "--name", "core", "--json").json["fingerprint"]
@@ -110,7 +111,7 @@ def write_network(laptop: PeerCli, server: PeerCli) -> None:
     server("send", "kay", "unread", "--attach", "prices.txt")
     server("send", "scout", "held", "--kind", "question", code=6)
     server("knowledge", "add", "Valves stick in frost.", "--topic", "valves")
-    laptop("tick", "--all")
+    laptop("tick", "--all", env=ANY_PEER)
     [hit] = laptop("knowledge", "search", "valves", "--json").json["hits"]
     laptop("knowledge", "endorse", hit["id"])
 

@@ -20,7 +20,6 @@ from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import (
     HEAD,
     ROOT,
-    ROSTER,
     Charter,
     Delegation,
     DocumentHead,
@@ -362,8 +361,7 @@ def has_unknown_fields(document: StewardDocument) -> bool:
     Signing a new version based on it would silently drop them.
     """
     received = canonical.decode(document.data)["signed"]
-    if document.type == ROSTER:  # Version 0.4 listed pools apart from tickets; they have ended.
-        received = received | {"pools": None}
+    received = received | {"pools": None, "votable": None}  # These ended with version 0.4.
     return _has_unknown_fields(received, wire.dump(_get_signed_form(document.body)))
 
 
