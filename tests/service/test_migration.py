@@ -10,11 +10,12 @@ import shlex
 import shutil
 import signal
 import sqlite3
-import subprocess
 import sys
 import tomllib
 from collections.abc import Iterator
 from contextlib import closing
+from dataclasses import replace
+from multiprocessing import get_context
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -36,29 +37,31 @@ from tests.support.previous_release import (
     ReleasedCli,
     export_release,
     finish_task,
+    wait_for_processes,
     write_network,
 )
 from tests.support.scheduler_tools import FakeSchedulerTools
 
 pytestmark = [pytest.mark.integration, pytest.mark.posix, pytest.mark.timeout(300)]
 
-# This dies before the Nth renaming of a file, COMMIT, or copying of the messages.
-KILLED_MIGRATION = """
-import itertools, os, sqlite3, sys
-from peer.service.migration.home import migrate_home
-steps, connect = itertools.count(), sqlite3.connect
-def step(name, *_):
-    if name.startswith(("os.rename", "COMMIT", "INSERT INTO item ")):
-        if next(steps) == int(sys.argv[2]):
-            os.kill(os.getpid(), 9)
-def trace(*args, **options):
-    db = connect(*args, **options)
-    db.set_trace_callback(step)
-    return db
-sqlite3.connect = trace
-sys.addaudithook(step)
-migrate_home(sys.argv[1])
-"""
+
+def migrate_until_killed(home: str, last_step: int) -> None:
+    """Die before a numbered step: the renaming of a file, a commit, or the copying of messages."""
+    steps, connect = itertools.count(), sqlite3.connect
+
+    def count_step(name: str, *_: object) -> None:
+        is_step = name.startswith(("os.rename", "COMMIT", "INSERT INTO item "))
+        if is_step and next(steps) == last_step:
+            os.kill(os.getpid(), signal.SIGKILL)
+
+    def connect_traced(path: str, **options: Any) -> Any:
+        db = connect(path, **options)
+        db.set_trace_callback(count_step)
+        return db
+
+    pytest.MonkeyPatch().setattr(sqlite3, "connect", connect_traced)
+    sys.addaudithook(count_step)
+    migration.migrate_home(home)
 
 
 class Machines(NamedTuple):
@@ -72,6 +75,7 @@ class Machines(NamedTuple):
 
     def reset(self) -> None:
         """Restore all files in place, because homes and jobs contain absolute paths."""
+        wait_for_processes(self.laptop)
         base = self.laptop.base.parent
         shutil.rmtree(base)
         shutil.copytree(base.with_name("saved"), base, symlinks=True)
@@ -195,6 +199,7 @@ def test_settings_skills_and_spending_are_kept_and_tasks_work(machines: Machines
     assert (folder / "skills/sort/SKILL.md").exists()
     assert "1.25" in laptop("status", "spend", "--json").stdout
     assert laptop("task", "list", "--all", "--json").json == []
+    laptop = replace(laptop, warm=False)  # Forked workers cannot be found by their arguments.
     task_id = finish_task(laptop)
     laptop("task", "diff", task_id)
     laptop("task", "merge")
@@ -342,6 +347,7 @@ def test_full_disk_at_the_last_peer_leaves_all_peers_old(
     assert "unread" in list_texts(machines.laptop)
 
 
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_kill_at_each_step_gives_the_same_home_and_backup(machines: Machines) -> None:
     """FORMAT-2. Two peers suffice for a kill between their commits."""
     home, original = machines.laptop.home, machines.laptop.base / "original"
@@ -354,10 +360,12 @@ def test_kill_at_each_step_gives_the_same_home_and_backup(machines: Machines) ->
     for step in itertools.count():
         shutil.rmtree(home)
         shutil.copytree(original, home)
-        code = subprocess.call([sys.executable, "-c", KILLED_MIGRATION, home, str(step)])
-        if code == 0:
+        child = get_context("fork").Process(target=migrate_until_killed, args=(str(home), step))
+        child.start()
+        child.join()
+        if child.exitcode == 0:
             break
-        assert code == -9
+        assert child.exitcode == -signal.SIGKILL
         assert list_outdated_peers(str(home))
         migration.migrate_home(str(home))
         assert read_files(home) == expected, step

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import os
 import shutil
 import subprocess
 import sys
@@ -13,7 +12,6 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.base.lock import is_held
 from tests.support.peer_cli import ROOT, Argument, PeerCli
 from tests.support.polling import wait_until
 
@@ -69,13 +67,17 @@ def export_release(target: Path) -> None:
     zipfile.ZipFile(io.BytesIO(archive.stdout)).extractall(target)
 
 
+def wait_for_processes(cli: PeerCli) -> None:
+    """Wait until the workers and ticks that a home's commands have started are gone."""
+    command = ["pgrep", "-f", str(cli.home)]
+    wait_until(lambda: subprocess.run(command, capture_output=True).returncode)
+
+
 def finish_task(laptop: PeerCli) -> str:
     """Have a task add a line to `work.txt` in the repository `shop`, and return its id."""
     options = ("--on", "kay", "--repo", "shop", "--engine", "claude", "--check", "test -d .")
     task_id: str = laptop("do", *options, "--wait", "--json", "Add a line.").json["id"]
-    folder = str(laptop.get_peer_dir("kay"))
-    locks = [name for name in os.listdir(folder) if name.endswith("lock")]
-    wait_until(lambda: not any(is_held(folder, name) for name in locks))
+    wait_for_processes(laptop)
     return task_id
 
 
@@ -122,6 +124,7 @@ def write_network(laptop: PeerCli, server: PeerCli) -> None:
     subprocess.run(["sh", "-c", script], cwd=laptop.base, check=True, capture_output=True)
     finish_task(laptop)
     laptop("task", "merge")
+    wait_for_processes(laptop)
 
     server("send", "kay", "in the folder")
     unmounted = laptop.share.rename(laptop.base / "unmounted")
