@@ -84,14 +84,12 @@ def test_interrupted_correction_sees_no_step_from_before_the_feedback(shop: Repo
 
 
 @pytest.mark.parametrize("by_agent", [False, True])
-def test_only_the_users_task_recalls_other_tasks_results(
-    shop: RepositoryPeer, by_agent: bool
-) -> None:
+def test_no_task_recalls_other_tasks_results(shop: RepositoryPeer, by_agent: bool) -> None:
     """SESS-46: a woken session or an A2A client could ask its task to repeat them."""
     submit.add_task(shop.peer, "Find the budget", options=TaskOptions(engine="hand"))
     shop.run_agents("echo The budget is CONFIDENTIAL")
     task = submit.add_task(shop.peer, "Search", origin=TaskOrigin(by_agent=by_agent))
     with Peer.open(home=str(shop.cli.home), name="core") as peer, act_as_agent(peer.local):
         tools = task_tools.AttemptTools(f"{task.id}:1", lambda: peer)
-        text = "\n".join(task_tools._OwnerRecall(tools).recall(peer, "budget"))
-    assert ("CONFIDENTIAL" in text) != by_agent
+        text = "\n".join(tools.recall(peer, "budget"))
+    assert "CONFIDENTIAL" not in text

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import subprocess
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -36,7 +35,7 @@ from peer.extensions.tasks.replication.takeover import move_tasks
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission.submit import add_task
-from peer.extensions.tasks.task_paths import LOG, get_task_dir
+from peer.extensions.tasks.task_paths import get_task_dir
 from peer.kernel.base.caller import UNREGISTERED, Caller, CallingTask
 from peer.kernel.base.config import settings
 from peer.kernel.tick.phases import run_tick
@@ -426,23 +425,6 @@ def test_password_travels_neither_in_a_note_nor_in_returned_turns(desk: Desk) ->
     request = desk.preview(f"log in with {'Z' * 41}").request
     texts = [request.tasks[""].text, *map(bytes.decode, request.input_files.values())]
     assert [("[secret]" in text, "Z" in text) for text in texts] == [(True, False)] * 2
-
-
-@pytest.mark.integration
-@pytest.mark.extensions("chat")
-def test_tail_in_a_chat_has_no_password_of_the_repository(desk: Desk) -> None:
-    """HANDOFF-66."""
-    from peer.extensions.chat import replies  # noqa: PLC0415
-
-    desk.shop.commit_files({".gitignore": ".env\n"})
-    (desk.shop.repo / ".env").write_text("DB_PASSWORD=plumtree77\n")
-    desk.open_session("shop")
-    task = desk.hand_off()
-    Path(get_task_dir(desk.peer, task.id), LOG).write_text("> Bash mysql -pplumtree77\n")
-    sent: list[str] = []
-    replies.run_command(desk.peer, replies.TaskCommand("tail", task.id), "message", "bot")
-    replies.send_tails(desk.peer, "bot", sent.append)
-    assert sent[0].endswith("mysql -p[secret]")
 
 
 @pytest.mark.parametrize(

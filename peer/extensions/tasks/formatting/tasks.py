@@ -220,9 +220,13 @@ def format_obstacles(tasks: Sequence[TaskSummary]) -> Iterator[str]:
     """Yield each reason why tasks wait or are stalled, after the IDs of those tasks."""
     ids_by_reason: dict[str, list[str]] = {}
     for task in tasks:
-        is_pending = task.pending_action not in (None, "merged")
-        if task.progress.is_troubled or task.phase in ("waiting", "baseline") or is_pending:
-            ids_by_reason.setdefault(describe_task_state(task), []).append(task.id[:ID_CHARS])
+        reasons = []
+        if task.progress.is_troubled or task.phase in ("waiting", "baseline"):
+            reasons.append(describe_task_state(replace(task, pending_action=None)))
+        if task.pending_action not in (None, "merged"):
+            reasons.append(_describe_pending_action(task))
+        for reason in reasons:
+            ids_by_reason.setdefault(reason, []).append(task.id[:ID_CHARS])
     for reason, ids in ids_by_reason.items():
         yield f"{' '.join(ids)}: {reason}"
 

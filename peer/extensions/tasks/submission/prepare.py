@@ -493,7 +493,7 @@ def describe_limits(peer: LocalPeer, tasks: Sequence[Task]) -> list[str]:
         task for task in tasks if not task.is_finished and _runs_elsewhere(peer, task.options)
     ]
     stalls = [each for each in assess_tasks(peer, tasks).values() if each.state == "stalled"]
-    notes = [f"the work has to wait: {stall.reason}; see `peer status`" for stall in stalls]
+    notes = [f"the work has to wait: {stall.reason}\n{stall.remedy}" for stall in stalls]
     if any(task.options.pull_request for task in remote):
         notes.append("the pull request is opened and updated only while this machine is awake")
     return notes

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from peer.extensions.engines.base.transcript import read_transcript
 from peer.extensions.tasks.operations.task import get_task
 from peer.extensions.tasks.waiting import wait_for_task
-from peer.extensions.tasks.web.tasks import build_transcript
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, ToolCall
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.support import (
@@ -47,10 +47,10 @@ def test_answer_resumes_the_session_and_the_task_page_shows_both_turns(
     first, second = task.details["attempts"]
     assert first["session_id"] == second["session_id"]
 
-    steps = build_transcript(task)["steps"]
-    assert ["Cobalt blue." in step["text"] for step in steps if step["kind"] == "note"] == [True]
-    calls = [step for step in steps if step["kind"] == "call"]
-    assert [call["result"].kind for call in calls] == ["result", "result", "error", "result"]
-    assert "42" in calls[2]["result"].text
+    steps, _ = read_transcript(task.details["folder"], 1 << 20)
+    assert ["Cobalt blue." in step.text for step in steps if step.kind == "note"] == [True]
+    results = [step for step in steps if step.kind in ("result", "error")]
+    assert [step.kind for step in results] == ["result", "result", "error", "result"]
+    assert "42" in results[2].text
     for text in ("tee draft", "Which colour?", "I will wait.", "Cobalt blue.", "Good bye."):
         assert text in page
