@@ -10,7 +10,7 @@
                  outbox/feed/<epoch8>.<seq>.page
                  outbox/mail/<to>/<epoch8>.<seq>.page
                  receipts/<cluster>/<author>.json
-                 links/<cluster>.json, summaries.json, sketches.json
+                 links/<cluster>.json, summaries.json
                  blobs/<sha256>
 
 A name that does not match its format exactly is ignored, which covers the conflict copies and
@@ -239,11 +239,6 @@ def roster_chain_path(name: str, cluster: str) -> str:
 def summaries_path(name: str) -> str:
     """Return the path at which the bridge `name` publishes the summaries of other clusters."""
     return f"{PEERS}/{name}/summaries.json"
-
-
-def sketches_path(name: str) -> str:
-    """Return the path at which the bridge `name` publishes the sketches of its links."""
-    return f"{PEERS}/{name}/sketches.json"
 
 
 def is_temporary(name: str, writer: str) -> bool:

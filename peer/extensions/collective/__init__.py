@@ -1,4 +1,4 @@
-"""Mentoring, voting, the summaries of regions, and the routing of questions by sketches."""
+"""Mentoring, voting, and the summaries of regions."""
 
 from peer.kernel.manifest import Manifest
 

@@ -15,7 +15,6 @@ from contextlib import suppress
 from hashlib import sha256
 
 from peer.extensions.collective.state_keys import (
-    ANNOUNCED_SKETCH_HASH,
     BUNDLE_FETCH,
     BUNDLE_REJECTIONS,
     OWN_SUMMARY,
@@ -148,17 +147,7 @@ def _fetch_bundle(peer: LocalPeer, bridge: str, digest: str | None) -> bool:
                 accepted[cluster] = replace(stored, is_withdrawn=True)
     _store(peer, bridge, list(accepted.values()), rejected)
     is_announced = sha256(data).hexdigest() == digest
-    if is_announced:  # Only the heartbeat's signature vouches for the hash of the sketches.
-        _store_sketch_hash(peer, bridge, bundle.sketches or "")
     return is_announced and not rejected
-
-
-def _store_sketch_hash(peer: LocalPeer, bridge: str, digest: str) -> None:
-    state = peer.home.state
-    key = ANNOUNCED_SKETCH_HASH[bridge]
-    if digest != (state.get(key) or "").partition(" ")[0]:
-        with peer.home.transaction(durable=False):
-            state.put(key, f"{digest} {state.get(state_keys.TICK)}")
 
 
 def _accept_entry(

@@ -6,7 +6,6 @@ original author's signature.
 
 - `forward` gossips published knowledge, within a budget. `selection` orders it, with the evidence
   from `appraisal`.
-- `hooks` routes questions, and lets an extension do that better.
 - `alerts` forwards critical alerts.
 - `routing` forwards direct messages hop by hop.
 - `erasure` forwards erasures.

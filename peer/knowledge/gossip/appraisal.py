@@ -3,21 +3,16 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
 
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
-from peer.knowledge.gossip.link import Link
 from peer.knowledge.insights.beliefs import Beliefs
-from peer.knowledge.insights.visibility import filter_visible
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.muting import filter_unmuted
-from soma_protocol.knowledge import OPINION_EDGES, IncomingEdge
+from soma_protocol.knowledge import IncomingEdge
 from soma_protocol.messages import Insight
 from soma_protocol.relay import (
     NO_SUPPORT,
     Support,
-    cluster_of,
     compute_support,
     is_held,
 )
@@ -104,22 +99,3 @@ def is_outdated(node: KnowledgeNode, edges: list[IncomingEdge], now_ms: int) -> 
     return any(
         end is not None and end <= now_ms for end in (valid_until, item.head.expires)
     ) or any(edge.link == "supersedes" and edge.author == node.author for edge in edges)
-
-
-def filter_exportable(link: Link, insights: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
-    """Return the source's insights that only the budget keeps from crossing a link."""
-    remote = link.remote
-    foreign = [node for node in insights if cluster_of(node.author) != link.peer.identity.cluster]
-    nodes = filter_visible(remote, [link.peer.address], filter_unmuted(remote.home, foreign))
-    ids = {node.id for node in nodes}
-    ids -= link.find_unlinked_items(ids)
-    edges = remote.home.knowledge.get_incoming_links(ids, OPINION_EDGES)
-    bridges = remote.home.knowledge.get_bridges(ids)
-    appraiser = Appraiser(remote)
-    return [
-        node
-        for node in nodes
-        if node.id in ids
-        and not is_outdated(node, edges[node.id], link.peer.clock.wall_ms())
-        and not appraiser.should_hold(node, edges[node.id], bridges[node.id])
-    ]

@@ -18,12 +18,10 @@ from contextlib import suppress
 
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.tick_report import TickReport
-from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.gossip.alerts import forward_alerts
 from peer.knowledge.gossip.erasure import forward_erasures
-from peer.knowledge.gossip.hooks import GossipHooks, QuestionRouter
 from peer.knowledge.gossip.link import (
     Link,
     get_target_id,
@@ -106,8 +104,6 @@ def _clear_link_state(peer: LocalPeer, cluster: str) -> None:
     """Delete the cursor and queue of a link. Must be called inside a transaction."""
     peer.home.state.delete(state_keys.LINK_START_ROW_ID[cluster])
     peer.home.state.delete(state_keys.LINK_CURSOR[cluster])
-    for hooks in list_hooks(GossipHooks):
-        hooks.clear_link(peer, cluster)
     peer.home.relays.clear_pending(cluster)
 
 
@@ -115,25 +111,20 @@ def _forward_queued_items(link: Link) -> int:
     """Queue new items, forward the best eligible ones and return the number of relays published."""
     home = link.peer.home
     _queue_new_items(link)
-    routers = (hooks.open_router(link) for hooks in list_hooks(GossipHooks))
-    router = next(filter(None, routers), None) or QuestionRouter(link)
-    if due_ids := [*_list_lost_items(link), *router.find_new_matches()]:
+    if due_ids := _list_lost_items(link):
         with home.transaction(durable=False):
             home.relays.add_pending(link.source, due_ids, link.peer.age_ms)
-    selection = Selection(link, router)
+    selection = Selection(link)
     selection.choose_items()
     if not selection.due:
-        router.save_matches()
         return 0
-    visits = {item_id: count - 1 for item_id, count in router.visits.items()}
+    visits = {item_id: count - 1 for item_id, count in selection.visits.items()}
     bundles = link.build_relays((node.item for node in selection.chosen.values()), visits)
     deferred = [(item_id, *delay) for item_id, delay in selection.deferred.items()]
     with home.transaction(durable=bool(bundles)):
         link.publish(bundles)
         home.relays.postpone(link.source, deferred)
         home.relays.remove_pending(link.source, sorted(selection.due.keys() - selection.deferred))
-        router.save_matches()
-        router.save_routes()
         selection.priority.save_counts()
     return len(bundles)
 

@@ -68,13 +68,6 @@ class Link:
         """The number of items that this bridge may forward in a week."""
         return get_forwarding_budget(get_authorization(self.peer), self.source)
 
-    @cached_property
-    def source_authors(self) -> ForwardedAuthors:
-        """Verifies the authors of the items that reached the source from third clusters."""
-        remote = self.remote
-        roster = get_authorization(remote).roster
-        return ForwardedAuthors(remote.home, roster, remote.clock.wall_ms())
-
     def count_forwarded(self) -> int:
         """Count the items that are charged to `budget`."""
         home = self.peer.home
@@ -93,6 +86,28 @@ class Link:
             # Items of one page share one copy of it.
             self._sources[item_id] = source and self._pages.setdefault(source, source)
         return self._sources[item_id]
+
+    def allot_visits(self, question: KnowledgeNode) -> int:
+        """Return how many clusters a question may reach over this link, maybe none (LINK-35)."""
+        relays = self.remote.home.relays.list_first_relays(question.id)
+        # Each bridge's copy counts, or one could stop a question by repeating it without visits.
+        return max(self._divide_visits(question, data) for data in relays or [b""])
+
+    def _divide_visits(self, question: KnowledgeNode, relay_data: bytes) -> int:
+        """Divide the visits in one relay, or those of a local question if `relay_data` is empty."""
+        destination = self.peer.identity.cluster
+        visits = limits.question_visits_max
+        visited = {cluster_of(question.author)}
+        if relay_data:
+            body = canonical.decode(relay_data).get("body", {})
+            path = body.get("path", ())
+            visits = min(body.get("visits", 0), visits - len(path) - 1)
+            visited.update(map(cluster_of, path))
+        if visits <= 0 or destination in visited:
+            return 0
+        branches = sorted({*_count_bridges(get_authorization(self.remote)), destination} - visited)
+        share, remainder = divmod(visits, len(branches))
+        return share + (branches.index(destination) < remainder)
 
     def find_unlinked_items(self, ids: Collection[str]) -> set[str]:
         """Return the ids of the items that reached the source only over links that have ended.

@@ -6,7 +6,6 @@ from collections import Counter
 from functools import cached_property
 from math import ceil
 
-from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage import state_keys
 from peer.knowledge.gossip.link import Link
 from soma_protocol import canonical
@@ -27,6 +26,7 @@ class PriorityQuota:
 
     def __init__(self, link: Link) -> None:
         self._state = link.peer.home.state
+        self._knowledge = link.remote.home.knowledge
         self._key = state_keys.LINK_PRIORITY_COUNTS[link.source]
         self._period = str(self._state.age_days // PERIOD_DAYS)
         self._limit = max(MIN_ITEMS_PER_MEMBER, link.budget // _SHARES_PER_BUDGET)
@@ -36,15 +36,9 @@ class PriorityQuota:
         by_period = canonical.decode(self._state.get(self._key) or b"{}")
         return Counter[str](by_period.get(self._period))
 
-    def try_charge(self, holder: LocalPeer, item_id: str, author: str) -> bool:
-        """Charge the member responsible for an item, or return False if its quota is used up.
-
-        Args:
-            holder: The bridge's identity that received the item.
-            item_id: The urgent item, or the question that an insight answers.
-            author: That item's author.
-        """
-        member = next(iter(holder.home.knowledge.get_bridges([item_id])[item_id]), author)
+    def try_charge(self, item_id: str, author: str) -> bool:
+        """Charge the member responsible for an item, or return False if its quota is used up."""
+        member = next(iter(self._knowledge.get_bridges([item_id])[item_id]), author)
         if self._counts[member] >= self._limit:
             return False
         self._counts[member] += 1

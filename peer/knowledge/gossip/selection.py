@@ -1,16 +1,16 @@
 """Decide which queued knowledge items cross a link, and in which order.
 
-Every item is checked again in the tick in which it crosses, whether it is new, backfilled or wanted
-by a question. The eligible items then share the link's budget in this order (LINK-24):
+Every item is checked again in the tick in which it crosses, whether it is new or backfilled.
+The eligible items then share the link's budget in this order (LINK-24):
 
 1. Retractions, which need no budget.
-2. Routed questions, their answers, the insights that match them, and revisions of forwarded ones.
+2. Routed questions, their answers, and revisions of forwarded insights.
 3. Endorsed insights, by the reputation of their endorsers, followed by the opinions on them.
 4. Other new insights, with their authors in round-robin order.
 5. The *backlog*: unendorsed insights that predate the link or have waited for a week. It leaves
    half of the budget unused, so that it never blocks new items.
 
-Disputes and the items of step 2, except unpromising questions, may exceed the budget by half.
+Disputes and the items of step 2, except questions, may exceed the budget by half.
 `peer.knowledge.gossip.priority` limits each member's use of that and of step 2, and reserves half
 of the budget for established authors. Nothing here writes to a home;
 `peer.knowledge.gossip.forward` commits the result.
@@ -22,11 +22,9 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.kernel.storage.knowledge.relays import PendingForward
 from peer.knowledge.gossip.appraisal import Appraiser, is_outdated
-from peer.knowledge.gossip.hooks import QuestionRouter
 from peer.knowledge.gossip.link import Link, get_target_id, has_body
 from peer.knowledge.gossip.priority import PriorityQuota, Reserve
 from peer.knowledge.insights.visibility import filter_visible
@@ -62,7 +60,7 @@ class _Candidate(NamedTuple):
     Attributes:
         opinion_ids: The endorsements and disputes of it.
         is_backlog: Whether it belongs to the backlog.
-        is_awaited: Whether it is an answer to a known question, a promising question, or its
+        is_awaited: Whether it is an answer to a known question, or its
             author's revision of an insight that has crossed.
     """
 
@@ -81,13 +79,14 @@ class Selection:
 
     Attributes:
         priority: The members' quotas for items that go ahead of others.
+        visits: The number of clusters that each question may reach over this link, by id.
         due: The queue entries that were considered, by item id.
         chosen: The items to forward by id, best first.
         deferred: The home's age at which to decide again, and the reason, by item id. The other due
             items leave the queue.
     """
 
-    def __init__(self, link: Link, router: QuestionRouter) -> None:
+    def __init__(self, link: Link) -> None:
         self._link = link
         self._peer = link.peer
         self._remote = link.remote
@@ -102,7 +101,7 @@ class Selection:
         self._chosen_sides: set[tuple[str, str]] = set()
         self._loaded: dict[str, KnowledgeNode] = {}
         self._reserve = Reserve(link)
-        self._router = router
+        self.visits: dict[str, int] = {}
         self.priority = PriorityQuota(link)
         self.due: dict[str, PendingForward] = {}
         self.chosen: dict[str, KnowledgeNode] = {}
@@ -120,12 +119,8 @@ class Selection:
             is_urgent = candidate.is_awaited or (
                 candidate.kind == Question.kind and self._used < self._link.budget
             )
-            if is_urgent and self._try_prioritize(self._remote, candidate.id, candidate.author):
+            if is_urgent and self._try_prioritize(candidate.id, candidate.author):
                 self._choose_insight(candidate, may_overdraw=candidate.is_awaited)
-        for question, item_id in self._router.iter_matches():
-            is_waiting = item_id in by_id and item_id not in self.chosen
-            if is_waiting and self._try_prioritize(self._peer, question.id, question.author):
-                self._choose_insight(by_id[item_id], may_overdraw=True)
         for is_endorsed in (True, False):
             for candidate in ranked:
                 if (candidate.support > NO_SUPPORT) == is_endorsed:
@@ -179,7 +174,6 @@ class Selection:
             self._defer(node.id, _HELD, self._peer.next_tick_ms)
             return None
         is_answer = node.kind == Answer.kind and self._is_known(get_target_id(node))
-        is_awaited = is_answer or self._router.is_promising(node.id)
         support = self._appraiser.measure_support(node.author, edges)
         is_old = node.row_id <= self._start_row_id or self._is_overdue(node.id)
         return _Candidate(
@@ -190,13 +184,14 @@ class Selection:
             support,
             opinion_ids=tuple(edge.id for edge in edges if edge.link in ("supports", "refutes")),
             is_backlog=is_old and support <= NO_SUPPORT,
-            is_awaited=is_awaited or self._is_revision(node),
+            is_awaited=is_answer or self._is_revision(node),
         )
 
     def _is_on_route(self, node: KnowledgeNode) -> bool:
         """Return False for a question that goes elsewhere, or an answer to one from elsewhere."""
         if node.kind == Question.kind:
-            return self._router.route_question(node) > 0
+            self.visits[node.id] = self._link.allot_visits(node)
+            return self.visits[node.id] > 0
         home = self._remote.home
         question = home.knowledge.get(get_target_id(node)) if node.kind == Answer.kind else None
         if question is None or question.kind != Question.kind:
@@ -219,10 +214,10 @@ class Selection:
             or (node.kind == Question.kind and bool(find_closed_ids(self._remote, [node])))
         )
 
-    def _try_prioritize(self, holder: LocalPeer, item_id: str, author: str) -> bool:
+    def _try_prioritize(self, item_id: str, author: str) -> bool:
         """Return whether an item gets priority, which is free while half of the budget is left."""
         return self._used < self._backlog_limit or (
-            self._used < self._overdraft_limit and self.priority.try_charge(holder, item_id, author)
+            self._used < self._overdraft_limit and self.priority.try_charge(item_id, author)
         )
 
     def _choose_insight(self, candidate: _Candidate, *, may_overdraw: bool) -> None:
@@ -276,7 +271,7 @@ class Selection:
                 if (
                     node.kind == Dispute.kind
                     and self._used >= limit
-                    and self._try_prioritize(self._remote, node.id, node.author)
+                    and self._try_prioritize(node.id, node.author)
                 ):
                     limit = self._overdraft_limit
                 self._choose(node.id, limit, OVER_BUDGET)

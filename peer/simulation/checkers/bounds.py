@@ -27,7 +27,7 @@ MAX_QUARANTINE_BYTES = (64 + 16) * 1024 * 1024
 _match_protocol_path = re.compile(
     r"peers/[a-z0-9-]+/(card\.json|heartbeat\.json|canary|inbox/[a-z0-9-]+\.[a-z2-7]{8}\.\d+\.page"
     r"|outbox/(feed|mail/[a-z0-9-]+)/[a-z2-7]{8}\.\d+\.page|receipts/[a-z0-9.-]+/[a-z0-9-]+\.json"
-    r"|(sketches|summaries)\.json|links/[a-z0-9.-]+\.json|blobs/[0-9a-f]{64})"
+    r"|summaries\.json|links/[a-z0-9.-]+\.json|blobs/[0-9a-f]{64})"
     r"|NETWORK\.json"  # Peers restore a deleted marker.
     r"|charter/\d+\.(root|charter|roster)\.[0-9a-f]{8}\.json|orders/[0-9a-f]{16}\.json"
     r"|charter/(revocation|(request|admission)\.[0-9a-f]{16})\.[0-9a-f]{16}\.json"
@@ -437,7 +437,7 @@ class QuiescenceChecker(Checker):
 
 def _is_periodic(path: str) -> bool:
     """Return whether a file is renewed even in an idle network, as proof of liveness."""
-    return is_heartbeat_path(path) or path.endswith(("/summaries.json", "/sketches.json"))
+    return is_heartbeat_path(path) or path.endswith("/summaries.json")
 
 
 def _list_item_hashes(page: bytes) -> list[str]:

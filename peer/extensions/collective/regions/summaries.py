@@ -15,13 +15,10 @@ from contextlib import ExitStack
 from hashlib import sha256
 
 from peer.extensions.collective.regions.summarize import build_summary, compute_input_stamp
-from peer.extensions.collective.routing.branches import fetch_sketches
-from peer.extensions.collective.routing.sketches import refresh_sketches
 from peer.extensions.collective.state_keys import (
     BUNDLE_HAS_VOTES,
     BUNDLE_STAMP,
     OWN_SUMMARY,
-    SKETCH_FILE,
     SUMMARY_REVISION,
     SUMMARY_STAMP,
 )
@@ -64,7 +61,6 @@ def exchange_summaries(peer: LocalPeer, *, publish: bool = True) -> list[str]:
     except (HomeError, ShareError, UsageError) as error:
         problems.append(f"cannot publish the summaries of other clusters: {error}")
     fetch_summaries(peer)
-    fetch_sketches(peer)
     _sign_own_summary(peer)
     return problems
 
@@ -92,12 +88,11 @@ def _sign_own_summary(peer: LocalPeer) -> None:
 
 
 def _publish_bundle(peer: LocalPeer) -> None:
-    """Write the bundle and the sketches if they changed, and daily in case they were deleted."""
+    """Write the bundle if it changed, and daily in case it was deleted."""
     state = peer.home.state
     linked = get_authorization(peer).linked_clusters
     if not peer.share.can_write(layout.summaries_path(peer.name)):
         return
-    location = f"{peer.share_stamp}|"
     last_stamp = state.get(BUNDLE_STAMP) or ""
     with ExitStack() as stack:
         opened = [stack.enter_context(open_linked_identity(peer, cluster)) for cluster in linked]
@@ -106,26 +101,21 @@ def _publish_bundle(peer: LocalPeer) -> None:
             for remote in opened
             if remote and not is_blocked_by_charter(remote, remote.address, "summary")
         ]
-        sketches_hash = refresh_sketches(peer, remotes)
-        sketches_stamp = f"{location}{sketches_hash}|"
-        stamp = sketches_stamp + " ".join(
+        location = f"{peer.share_stamp}|"
+        stamp = location + " ".join(
             f"{remote.home.state.epoch}/{remote.home.state.get(SUMMARY_REVISION)}"
             for remote in remotes
         )
         if stamp == last_stamp:
             return
         entries = _collect_entries(remotes, peer.identity.cluster)
-        data = encode_bundle(entries, sketches_hash)
+        data = encode_bundle(entries)
         digest = sha256(data).hexdigest()
         is_changed = digest != state.get(state_keys.ANNOUNCED_BUNDLE_HASH[peer.name])
-        is_sketch_due = not last_stamp.startswith(sketches_stamp)
-        if is_changed or is_sketch_due:
+        if is_changed or not last_stamp.startswith(location):
             with get_batching(peer.share).batch():
                 for remote in remotes:  # Readers need the rosters to verify the summaries.
                     publish_remote_rosters(peer, remote, linked)
-                if is_sketch_due and (sketches := state.get(SKETCH_FILE[peer.name])):
-                    path = layout.sketches_path(peer.name)
-                    peer_folder.write_own_file(peer.share, peer.name, path, sketches)
                 path = layout.summaries_path(peer.name)
                 peer_folder.write_own_file(peer.share, peer.name, path, data)
     contents = [entry.summary["signed"] for entry in entries]

@@ -1,1 +1,1 @@
-"""The wire types and decision rules of votes, summaries and routing, as pure functions."""
+"""The wire types and decision rules of votes and summaries, as pure functions."""

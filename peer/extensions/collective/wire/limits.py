@@ -8,4 +8,3 @@ summary_ballots_max = 2_000
 regional_proposal_bytes_max = 4_096
 summaries_max = 256  # Per bundle.
 bundle_bytes_max = 1024 * 1024
-sketches_bytes_max = 4 * 1024 * 1024  # One bridge's file of sketches.

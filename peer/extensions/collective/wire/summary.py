@@ -158,14 +158,9 @@ class BundleEntry:
 
 @record(kw_only=True)
 class SummaryBundle:
-    """The summaries that one bridge publishes for the members of its cluster.
-
-    Attributes:
-        sketches: The hash of the bridge's file of sketches, if it has one.
-    """
+    """The summaries that one bridge publishes for the members of its cluster."""
 
     summaries: Annotated[tuple[BundleEntry, ...], AtMost(summaries_max)]
-    sketches: Hash | None = None
 
 
 @memoized
@@ -196,16 +191,16 @@ def check_summary_signer(summary: Summary, roster: Roster | None) -> None:
         raise RuleError("SUM-4", "the summary is not signed by a bridge of that cluster")
 
 
-def encode_bundle(entries: Iterable[BundleEntry], sketches_hash: str | None = None) -> bytes:
+def encode_bundle(entries: Iterable[BundleEntry]) -> bytes:
     """Encode as many summaries as the limits allow, the nearest and then the smallest first."""
     sized = [(len(canonical.encode_unchecked(wire.dump(entry))) + 1, entry) for entry in entries]
-    free_bytes = bundle_bytes_max - len('{"sketches":"","summaries":[]}' + (sketches_hash or ""))
+    free_bytes = bundle_bytes_max - len('{"summaries":[]}')
     fitting: list[BundleEntry] = []
     for size, entry in sorted(sized, key=lambda pair: (len(pair[1].via), pair[0], pair[1].cluster)):
         if size <= free_bytes and len(entry.route) <= limits.path_max:
             fitting.append(entry)
             free_bytes -= size
-    bundle = SummaryBundle(summaries=tuple(fitting[:summaries_max]), sketches=sketches_hash)
+    bundle = SummaryBundle(summaries=tuple(fitting[:summaries_max]))
     return canonical.encode_unchecked(wire.dump(bundle))
 
 

@@ -256,25 +256,6 @@ class KnowledgeStore(Store):
             f"{_build_round_robin_clause(condition)} ORDER BY row_id DESC", max_nodes
         )
 
-    def list_cluster_insights(self, cluster: str, max_nodes: int) -> list[KnowledgeNode]:
-        """Return the newest insights of each of a cluster's authors, the most endorsed first."""
-        condition = "kind = 'insight' AND substr(author, instr(author, '@') + 1) = ?"
-        return self._select_nodes(
-            f"{_build_round_robin_clause(condition)} ORDER BY supporter_count DESC, row_id DESC",
-            cluster,
-            max_nodes,
-        )
-
-    def list_forwarded_questions(
-        self, source: str, since_day: int, max_nodes: int
-    ) -> list[KnowledgeNode]:
-        """Return the questions that came from a linked cluster since a day, newest first."""
-        newest = _build_round_robin_clause(
-            "kind = 'question' AND received_day >= ? AND EXISTS (SELECT 1 FROM forwarded_item"
-            " WHERE forwarded_item.id = node.id AND source = ?)"
-        )
-        return self._select_nodes(f"{newest} ORDER BY row_id DESC", since_day, source, max_nodes)
-
     def list_questions_for(self, address: str, max_nodes: int) -> list[KnowledgeNode]:
         """Return other peers' questions that are directed at an address, newest first.
 
