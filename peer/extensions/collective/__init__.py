@@ -12,7 +12,6 @@ class Extension(Manifest):
         "TurnHooks": "turn_hooks:CollectiveTurnHooks",
         "KnowledgeHooks": "knowledge_hooks:CollectiveKnowledgeHooks",
         "GossipHooks": "gossip_hooks:CollectiveGossipHooks",
-        "StorageHooks": "storage_hooks:VoteStorageHooks",
         "ViewHooks": "view_hooks:VoteViewHooks",
     }
     commands = {
@@ -28,7 +27,7 @@ class Extension(Manifest):
         "erase vote": "is a vote and cannot be erased, because other peers have counted it",
     }
     approval_kinds = {"proposal": "voting.vetoes:ProposalVetoes"}
-    item_receivers = dict.fromkeys(item_kinds, "voting.receive:count_vote")
+    item_receivers = dict.fromkeys(item_kinds, "voting.store:store_vote")
     heartbeat_sections = {"summaries": "heartbeat:SummariesSection"}
     item_traits = {"lasting": ("proposal", "vote"), "unscreened": ("vote",), "immediate": ("vote",)}
     pages = {"collective": "web.pages:PAGES"}

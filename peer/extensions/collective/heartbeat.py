@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.extensions.collective.state_keys import BUNDLE_HAS_VOTES
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery.heartbeat_sections import (
     HeartbeatSection,
@@ -19,15 +18,9 @@ from soma_protocol.wire import Hash
 
 @record(kw_only=True)
 class BundleHead:
-    """A heartbeat's reference to the summaries of other clusters that its author publishes.
-
-    Attributes:
-        hash: The SHA-256 hash of the file.
-        votes: Whether any of the summaries holds regional proposals or ballots.
-    """
+    """A heartbeat's reference, by its SHA-256 hash, to the file of summaries of its author."""
 
     hash: Hash
-    votes: bool = False
 
 
 @record(kw_only=True)
@@ -47,8 +40,7 @@ class SummariesSection(HeartbeatSection[BundleHead]):
         digest = peer.home.state.get(state_keys.ANNOUNCED_BUNDLE_HASH[peer.name])
         if digest is None:
             return None
-        has_votes = bool(peer.home.state.get(BUNDLE_HAS_VOTES[peer.name]))
-        return BundleHead(hash=digest, votes=has_votes)
+        return BundleHead(hash=digest)
 
     def classify_change(self, peer: LocalPeer, last: Any, current: Any) -> Urgency:
         """Treat every change as urgent, because other peers wait for it."""
@@ -68,9 +60,3 @@ class SummariesSection(HeartbeatSection[BundleHead]):
         name = peer.short_name(heartbeat.author)
         if value.hash != state.get(state_keys.ANNOUNCED_BUNDLE_HASH[name]):
             state.put(state_keys.ANNOUNCED_BUNDLE_HASH[name], value.hash)
-        if value.votes == bool(state.get(BUNDLE_HAS_VOTES[name])):
-            return
-        if value.votes:
-            state.put(BUNDLE_HAS_VOTES[name], 1)
-        else:
-            state.delete(BUNDLE_HAS_VOTES[name])

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from peer.extensions.collective.state_keys import BUNDLE_HAS_VOTES, HAS_REGIONAL_VOTES
 from peer.extensions.collective.statistics import has_any_vote
 from peer.kernel.tick.jobs import Job, Tick
 
 
 def _count_votes(tick: Tick) -> None:
-    from peer.extensions.collective.voting.team import record_results
+    from peer.extensions.collective.voting.proposals import record_results
 
     record_results(tick.peer)
 
@@ -23,27 +22,13 @@ def _exchange_summaries(tick: Tick) -> None:
     tick.report.problems += exchange_summaries(tick.peer, publish=tick.is_alone)
 
 
-def _has_regional_votes(tick: Tick) -> bool:
-    state = tick.peer.home.state
-    return bool(state.list_suffixes(BUNDLE_HAS_VOTES) or state.get(HAS_REGIONAL_VOTES))
-
-
-def _follow_regional_votes(tick: Tick) -> None:
-    from peer.extensions.collective.regional_votes import follow_regional_votes
-
-    follow_regional_votes(tick.peer)
-
-
 def _prune_votes(tick: Tick) -> None:
     db = tick.peer.home.db
     with db.transaction():
-        db.write("DELETE FROM proposal WHERE id NOT IN (SELECT id FROM item)")
-        db.write("DELETE FROM ballot WHERE item NOT IN (SELECT id FROM item)")
+        db.write("DELETE FROM team_proposal WHERE id NOT IN (SELECT id FROM item)")
+        db.write("DELETE FROM team_ballot WHERE item NOT IN (SELECT id FROM item)")
 
 
 PROCESSED = (Job("votes", _count_votes, lambda tick: has_any_vote(tick.peer.home.db)),)
-SENDING = (
-    Job("summaries", _exchange_summaries, _can_exchange_summaries, acts=False),
-    Job("regional votes", _follow_regional_votes, _has_regional_votes),
-)
+SENDING = (Job("summaries", _exchange_summaries, _can_exchange_summaries, acts=False),)
 RETENTION = (Job("old votes", _prune_votes, lambda tick: has_any_vote(tick.peer.home.db)),)

@@ -2,16 +2,11 @@
 
 from peer.kernel.storage.state_keys import BytesKey, IntKey, KeyFamily, TextKey
 
-HAS_REGIONAL_VOTES = IntKey("has_regional_votes")  # A flag.
-REGIONAL_VOTES_STAMP = TextKey("regional_votes_stamp")
 SUMMARY_REVISION = IntKey("summary_revision")  # Increases when a stored summary changes.
 SUMMARY_BUNDLE = KeyFamily(BytesKey, "summary_bundle")
-BUNDLE_HAS_VOTES = KeyFamily(IntKey, "bundle_has_votes")  # A flag.
 BUNDLE_REJECTIONS = KeyFamily(BytesKey, "bundle_rejections")
 BUNDLE_FETCH = KeyFamily(TextKey, "bundle_fetch")  # A stamp, the next tick and the delay.
 TEAM_VOTES_STAMP = TextKey("team_votes_stamp")
-BALLOTS_RECOVERED_EPOCH = TextKey("ballots_recovered_epoch")
-REGIONAL_RESETS = KeyFamily(TextKey, "regional_resets")  # By proposal id, when it passed.
 OWN_SUMMARY = BytesKey("own_summary")
 SUMMARY_STAMP = TextKey("summary_stamp")
 BUNDLE_STAMP = TextKey("bundle_stamp")

@@ -1,7 +1,7 @@
 """Fetch, verify and store the summaries of other clusters that the local bridges publish.
 
 A bridge announces its bundle of summaries by hash in its heartbeat, so an unchanged bundle is never
-read. Bridges fetch in every tick. Other members do so only for a regional vote, or when the user
+read. Bridges fetch in every tick. Other members do so only when the user
 asks. `peer.extensions.collective.regions.summaries` writes the bundles.
 
 The summaries of each bridge are stored separately, so that one bridge cannot displace those of
@@ -37,7 +37,6 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import (
     fetch_remote_roster,
     get_remote_roster,
-    list_cluster_roots,
 )
 from soma_protocol import canonical, wire
 from soma_protocol.cache import memoized
@@ -51,7 +50,6 @@ from soma_protocol.errors import (
 from soma_protocol.governance.documents import Roster
 from soma_protocol.records import record, replace
 from soma_protocol.relay import linked_clusters
-from soma_protocol.signing import root_fingerprint
 from soma_registry import layout
 
 RENEWAL_TICKS = 4
@@ -289,15 +287,6 @@ class ClusterDirectory:
         if cluster not in self._rosters:
             self._rosters[cluster] = get_remote_roster(self._peer, cluster)
         return self._rosters[cluster]
-
-    def get_linked_roster(self, parent: Roster, cluster: str) -> Roster | None:
-        """Return a cluster's roster if it has the root that `parent` pins for it, or else None."""
-        roster = self.get_roster(cluster)
-        pinned = parent.get_linked_root(cluster)
-        if roster is None or pinned == root_fingerprint(roster.network):
-            return roster
-        roots = list_cluster_roots(self._peer, cluster)
-        return roster if pinned in set(map(root_fingerprint, roots)) else None
 
     def list_valid(self, cluster: str) -> list[StoredSummary]:
         """Return a cluster's summaries whose signers are still authorized, newest first."""

@@ -85,9 +85,9 @@ def _format_digest(digest: Row) -> str:
 
 def _list_votes(peer: LocalPeer, given: Sequence[Cause]) -> list[Row]:
     """Return the team's proposals: the open, the vetoed, the agreed and then the failed ones."""
-    from peer.extensions.collective.voting.proposals import is_shown_to_agents, list_proposals
+    from peer.extensions.collective.voting.proposals import list_proposals
 
-    proposals = [entry for entry in list_proposals(peer) if is_shown_to_agents(peer, entry)]
+    proposals = [entry for entry in list_proposals(peer) if entry.state != "untrusted"]
     proposals.sort(key=lambda entry: _VOTE_RANKS.get(entry.state, len(_VOTE_RANKS)))
     return [
         {

@@ -31,7 +31,7 @@ def _list_open_proposals(peer: LocalPeer) -> list[ProposalStatus]:
 
 
 class VoteViewHooks(ViewHooks):
-    """The votes of the team and of its regions."""
+    """The votes of the team, and the summaries of other clusters."""
 
     def list_clusters(self, home: str, steward: Identity) -> Iterator[str]:
         """Yield the clusters of the steward's network that the peers in this home can reach."""

@@ -7,7 +7,6 @@ from typing import Annotated, Literal
 
 from peer.extensions.collective.voting.proposals import (
     ProposalStatus,
-    is_shown_to_agents,
     list_proposals,
 )
 from peer.extensions.collective.voting.publishing import (
@@ -15,7 +14,6 @@ from peer.extensions.collective.voting.publishing import (
     publish_proposal,
     validate_proposal,
 )
-from peer.extensions.collective.voting.regional import ClusterTally
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Result, Tool, operation
 from peer.interfaces.parameters import Id, Param, Reason
@@ -63,9 +61,7 @@ def _describe_next_step(peer: LocalPeer, sent: Sent) -> Iterator[str]:
         yield "End your turn; the result will wake you."
         return
     for proposal in list_proposals(peer, include_closed=False):
-        if proposal.id in sent.ids and proposal.region:
-            yield "the members of the region's clusters can vote once their bridges sync"
-        elif proposal.id in sent.ids:
+        if proposal.id in sent.ids:
             yield f"waiting for the votes of{_format_names(proposal.missing)}"
 
 
@@ -116,9 +112,7 @@ def list_votes(
     proposals = [
         proposal
         for proposal in list_proposals(peer, include_closed=everything)
-        if not peer.caller.is_agent
-        or proposal.state == "agreed"
-        or is_shown_to_agents(peer, proposal)
+        if not peer.caller.is_agent or proposal.state != "untrusted"
     ]
     return Result(proposals, _format_proposals(proposals, everything))
 
@@ -146,14 +140,7 @@ def _format_proposal(proposal: ProposalStatus) -> Iterator[str]:
     yield output.dim(f"    by {output.sanitize_line(proposal.sender)}, {proposed_at}{until}")
     if proposal.reason:
         yield f"{output.MARGIN}{output.sanitize_line(proposal.reason)}"
-    if proposal.region is not None:
-        yield from _format_region(proposal.region, "    ")
-        if proposal.state == "unverified":
-            yield "    reported as agreed, but the ballots received here do not prove it"
-        if proposal.needed is None:
-            return
-        yield "    in your cluster:"
-    if proposal.needed is None or proposal.state == "untrusted":
+    if proposal.state == "untrusted":
         yield "    its author is not in your team, so its votes are not counted here"
         return
     yield (
@@ -165,20 +152,8 @@ def _format_proposal(proposal: ProposalStatus) -> Iterator[str]:
     if proposal.missing and proposal.state == "open":
         count = format_count(len(proposal.missing), "has", "have")
         yield f"    {count} not voted yet{_format_names(proposal.missing)}"
-    if proposal.deadline and proposal.state == "agreed" and len(proposal.yes) < proposal.needed:
+    if proposal.state == "agreed" and len(proposal.yes) < proposal.needed:
         yield "    it passed with votes of peers that are no longer in your team"
-
-
-def _format_region(tally: ClusterTally, indent: str) -> Iterator[str]:
-    """Yield the tally of a region or cluster, followed by those of the clusters inside it."""
-    if tally.vote == "unknown":
-        yield f"{indent}{tally.cluster}: unknown, because its roster has not been verified"
-        return
-    voters = format_count(tally.voters, "cluster" if tally.clusters else "member")
-    counts = f"{tally.yes} yes, {tally.no} no of {voters}; {tally.needed} needed"
-    yield f"{indent}{tally.cluster}: {tally.vote} ({counts})"
-    for part in tally.clusters:
-        yield from _format_region(part, indent + "  ")
 
 
 def _format_names(names: Sequence[str]) -> str:

@@ -16,7 +16,6 @@ from hashlib import sha256
 
 from peer.extensions.collective.regions.summarize import build_summary, compute_input_stamp
 from peer.extensions.collective.state_keys import (
-    BUNDLE_HAS_VOTES,
     BUNDLE_STAMP,
     OWN_SUMMARY,
     SUMMARY_REVISION,
@@ -118,14 +117,9 @@ def _publish_bundle(peer: LocalPeer) -> None:
                     publish_remote_rosters(peer, remote, linked)
                 path = layout.summaries_path(peer.name)
                 peer_folder.write_own_file(peer.share, peer.name, path, data)
-    contents = [entry.summary["signed"] for entry in entries]
     with peer.home.transaction(durable=False):
         state.delete(BUNDLE_STAMP)
         state.put(state_keys.ANNOUNCED_BUNDLE_HASH[peer.name], digest)
-        if any(content.get("proposals") or content.get("ballots") for content in contents):
-            state.put(BUNDLE_HAS_VOTES[peer.name], 1)
-        else:
-            state.delete(BUNDLE_HAS_VOTES[peer.name])
 
     def record_outcome(is_durable: bool) -> None:
         if is_durable:  # Without the stamp, the next tick writes the bundle again.

@@ -10,7 +10,6 @@ from collections import Counter
 from hashlib import sha256
 
 from peer.extensions.collective.state_keys import SUMMARY_REVISION
-from peer.extensions.collective.statistics import has_any_vote, summarize_votes
 from peer.extensions.collective.summaries import RENEWAL_TICKS, ClusterDirectory, is_stale
 from peer.extensions.collective.wire.limits import summary_alerts_max, summary_topics_max
 from peer.extensions.collective.wire.summary import (
@@ -57,7 +56,6 @@ def compute_input_stamp(peer: LocalPeer) -> str:
         sorted(get_authorization(peer).all_halts),
         statistics.get_last_item_row_id(peer.home.db),
         peer.home.knowledge.get_newest_row_id(),
-        summarize_votes(peer.home.db),
         _measure_cluster(peer),
         _list_confirmations(peer),
     )
@@ -81,7 +79,7 @@ def build_summary(peer: LocalPeer, *, for_export: bool) -> Summary:
         for alert in alerts[:summary_alerts_max]
         if not (for_export and is_blocked_by_charter(peer, alert.head.author, Alert.kind))
     ]
-    summary = Summary(
+    return Summary(
         network=peer.identity.network,
         author=peer.address,
         key=peer.signer.key,
@@ -95,12 +93,6 @@ def build_summary(peer: LocalPeer, *, for_export: bool) -> Summary:
         topics=_list_topics(peer),
         orders=_list_confirmations(peer),
     )
-    if for_export and has_any_vote(peer.home.db):
-        # Deferred: most clusters never vote, and a bridge loads this module in every tick.
-        from peer.extensions.collective.voting.reporting import add_votes
-
-        return add_votes(peer, summary)
-    return summary
 
 
 def _choose_renewal_ms(peer: LocalPeer) -> int:

@@ -1,5 +1,5 @@
-"""Let a team, or the clusters of a region, decide by vote.
+"""Let a team decide by vote.
 
-`team` counts the votes of a team, and `regional` and `tally` those of a region. A decision is only
-a text that agents are shown. The stewards alone set goals, values and permissions.
+A decision is only a text that agents are shown. The stewards alone set goals, values and
+permissions.
 """

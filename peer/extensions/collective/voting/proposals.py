@@ -1,207 +1,192 @@
-"""Find proposals and report the state of each."""
+"""Count the votes of a team, which is a peer together with the peers that it trusts.
+
+A proposal lists its voters, so agents that join or pause later do not move the quorum. It passes
+once more than half of them have voted yes, and counts as its author's own yes. A reader counts only
+the ballots of peers that it trusts. It records a result, which then outlasts the removal of a
+voter. The newest decision on a key stands until a steward vetoes it.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import json
 from typing import Literal
 
-from peer.extensions.collective.statistics import has_any_vote
-from peer.extensions.collective.voting.electorate import get_regional_keys, get_vetoes
-from peer.extensions.collective.voting.regional import ClusterTally, RegionalVotes
-from peer.extensions.collective.voting.store import StoredProposal, VoteStore
-from peer.extensions.collective.voting.tally import (
-    RoundState,
-    find_regional_decision,
-    get_round_state,
-)
-from peer.extensions.collective.voting.team import TeamVote, TeamVoteState, list_team_votes
-from peer.extensions.collective.wire.voting import (
-    Electorate,
-    Proposal,
-    compute_quorum,
-    tally_ballots,
-)
+from peer.extensions.collective.state_keys import TEAM_VOTES_STAMP
+from peer.extensions.collective.statistics import summarize_votes
+from peer.extensions.collective.voting.store import VoteStore
+from peer.kernel.base.effective_documents import parse_readable_body
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel, Row, format_timestamp
-from peer.trust.policy import Action, allows
-from soma_protocol import DAY_MS
-from soma_protocol.errors import NotFoundError, UsageError
-from soma_protocol.messages import id_of_hash
-from soma_protocol.names import to_short_name
-from soma_protocol.page import ALL
+from peer.kernel.storage.mail.messages import StoredMessage
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.policy import Action, allows, build_classifier
+from soma_protocol import DAY_MS, canonical
+from soma_protocol.governance.documents import DECISION, Decision, scope_contains
 from soma_protocol.records import record, replace
 
-ProposalState = RoundState | TeamVoteState | Literal["unverified"]
+VOTING_PERIOD_MS = DAY_MS
 RECENT_MS = 7 * DAY_MS  # A proposal that has failed is listed for this long.
+MIN_VOTERS = 2
+
+ProposalState = Literal["open", "agreed", "rejected", "lapsed", "vetoed", "outdated", "untrusted"]
 
 
 @record
 class ProposalStatus(JsonModel):
-    """A proposal together with the current state of its vote, as shown by `peer charter vote list`.
+    """A proposal with the state of its vote, as shown by `peer charter vote list`.
 
     Attributes:
-        id: The id of the proposal's item.
-        key: The setting that is voted on.
-        value: The proposed value.
-        reason: The proposer's reason.
-        sender: The proposer's name.
-        at: When it was proposed, as a formatted timestamp.
-        state: `open`, `agreed`, `rejected` (too many voted no), `lapsed` (undecided at its
-            deadline), `vetoed`, `outdated` (a later decision on the key stands), or `untrusted`
-            (its author is not in the local peer's team). A region's proposal can also be `void`
-            (its round was invalidated), `early` (an earlier round is still open) or `unverified`
-            (the ballots do not prove its reported win).
-        deadline: When a team's proposal lapses, as a formatted timestamp.
-        yes: The members who voted yes.
-        no: The members who voted no.
-        missing: The other voters.
-        needed: The number of yes votes required.
+        hash: The hash of its item, by which votes and vetoes name it.
+        value: Untrusted text, like `key` and `reason`.
+        state: `outdated` after a newer decision on the key, and `untrusted` if its author is not
+            in the local peer's team.
+        deadline: The time at which it lapses if it is still open.
+        missing: The voters that are in neither `yes` nor `no`.
+        needed: The number of yes votes that decide.
         voters: The number of voters.
-        region: For a regional vote, the tally by cluster. The other counts then cover only the
-            local cluster, and are empty or None if its members cast no ballots.
     """
 
     id: str
+    hash: str
     key: str
     value: str
     reason: str
     sender: str
     at: str
     state: ProposalState
-    deadline: str | None = None
-    yes: tuple[str, ...] = ()
-    no: tuple[str, ...] = ()
-    missing: tuple[str, ...] = ()
-    needed: int | None = None
-    voters: int | None = None
-    region: ClusterTally | None = None
+    deadline: str
+    yes: tuple[str, ...]
+    no: tuple[str, ...]
+    missing: tuple[str, ...]
+    needed: int
+    voters: int
+
+
+def select_voters(peer: LocalPeer) -> tuple[str, ...]:
+    """Return the names of the trusted agents that can be woken now, including the local one.
+
+    In a team without agents, its other live members vote instead, except the stewards' mailboxes.
+    """
+    authorization = get_authorization(peer)
+    team = [
+        name for name in authorization.active_members if allows(peer, Action.COUNT_OPINION, name)
+    ]
+    agents = [name for name in team if (member := authorization.find_member(name)) and member.host]
+    available = {
+        name
+        for name, neighbour in peer.home.neighbours.all().items()
+        if neighbour.state in ("alive", "late") and neighbour.lifecycle not in ("paused", "left")
+        if json.loads(neighbour.agent or "{}").get("state") != "paused"
+    }
+    if not authorization.is_mailbox:
+        available.add(peer.name)
+    return tuple(sorted(available.intersection(agents or team).difference(authorization.mailboxes)))
 
 
 def list_proposals(peer: LocalPeer, *, include_closed: bool = False) -> list[ProposalStatus]:
-    """Return proposals with their votes: a team's, newest first, and then the regional ones.
-
-    Args:
-        peer: The local peer.
-        include_closed: Whether to return all of them. By default they are the open and the agreed
-            ones, a team's others of the last seven days, and a region's rejected ones.
-    """
-    vetoes = get_vetoes(peer)
+    """Return the open, agreed and recently failed proposals, or else all of them, newest first."""
+    vetoes = peer.home.documents.get_derived("vetoed", lambda: _load_vetoes(peer))
     since_ms = peer.clock.wall_ms() - RECENT_MS
-    statuses = [
-        _describe_team_vote(peer, vote)
-        for vote in list_team_votes(peer)
-        if include_closed
-        or vote.state in ("open", "agreed")
-        or (
-            vote.state != "outdated"
-            and max(vote.proposal.at, vetoes.get(vote.proposal.hash, 0)) >= since_ms
-        )
-    ]
-    return [*statuses, *_iter_regional_statuses(peer, include_closed)]
+    decided_keys = set()
+    proposals = []
+    for item_id, digest, has_passed in peer.home[VoteStore].list_proposals():
+        message = peer.home.messages.get(item_id)
+        if not message.has_content:
+            continue
+        proposal = _count_votes(peer, message, digest, has_passed=bool(has_passed))
+        if digest in vetoes and proposal.state != "untrusted":
+            proposal = replace(proposal, state="vetoed")
+        elif proposal.state == "agreed":
+            if proposal.key in decided_keys:
+                proposal = replace(proposal, state="outdated")
+            decided_keys.add(proposal.key)
+        changed_ms = max(message.at, vetoes.get(digest, 0))
+        is_news = proposal.state != "outdated" and changed_ms >= since_ms
+        if include_closed or is_news or proposal.state == "agreed":
+            proposals.append(proposal)
+    return proposals
 
 
-def list_agreed_values(peer: LocalPeer) -> list[Row]:
-    """Return the `key`, the `value` and the `proposal` id of each decision that stands, by key.
-
-    A region's decisions are included only in the region's own cluster.
-    """
-    if not has_any_vote(peer.home.db):
-        return []
-    choices = {key: find_regional_decision(peer, key) for key in get_regional_keys(peer)}
-    for vote in list_team_votes(peer):
-        if vote.state == "agreed":
-            choices[vote.proposal.key] = vote.proposal.choice
-    return [
-        {"key": key, "value": choice.value, "proposal": id_of_hash(choice.proposal)}
-        for key, choice in sorted(choices.items())
-        if choice is not None
-    ]
-
-
-def is_shown_to_agents(peer: LocalPeer, proposal: ProposalStatus) -> bool:
-    """Return whether the text of a proposal comes from the local peer's team (VOTE-24)."""
-    if proposal.region is not None:
-        return allows(peer, Action.SHOW_TEXT, proposal.sender)
-    return proposal.state != "untrusted"
-
-
-def _describe_team_vote(peer: LocalPeer, vote: TeamVote) -> ProposalStatus:
-    return replace(
-        _build_status(peer, vote.proposal, vote.state),
-        deadline=format_timestamp(vote.deadline_ms),
-        yes=tuple(sorted(vote.yes)),
-        no=tuple(sorted(vote.no)),
-        missing=tuple(sorted(set(vote.electors.names) - vote.yes - vote.no)),
-        needed=vote.quorum,
-        voters=len(vote.electors.names),
-    )
-
-
-def _iter_regional_statuses(peer: LocalPeer, include_closed: bool) -> Iterator[ProposalStatus]:
-    votes = RegionalVotes(peer)
-    for vote in votes.list_own():
-        state: ProposalState = get_round_state(peer, vote.proposal)
-        if include_closed or state in ("open", "agreed"):
-            region = votes.count(vote)
-            if state == "open" and region.vote == "no":
-                state = "rejected"
-            yield replace(_build_status(peer, vote.proposal, state), region=region)
-    for vote in votes.list_received():
-        region = votes.count(vote)
-        state = "rejected" if region.vote == "no" else "open"
-        if vote.is_reported_agreed:
-            state = "agreed" if region.vote == "yes" or votes.has_passed(vote) else "unverified"
-        status = _build_status(peer, vote.proposal, state)
-        if electors := votes.get_local_electorate(vote):
-            status = replace(status, **_count_ballots(peer, vote.proposal, electors))
-        # Only the region's bridge has signed the proposal, and it could name any author.
-        yield replace(status, region=region, sender=f"{status.sender} (unverified)")
-
-
-def _build_status(
-    peer: LocalPeer, proposal: StoredProposal, state: ProposalState
+def _count_votes(
+    peer: LocalPeer, message: StoredMessage, digest: str, *, has_passed: bool
 ) -> ProposalStatus:
+    """Return a proposal's tally, and its state regardless of vetoes and newer decisions."""
+    body = canonical.decode(message.data)["body"]
+    voters = set(body.get("voters", ()))
+    sender = peer.short_name(message.author)
+    classifier = build_classifier(peer)
+
+    def is_trusted(action: Action, item: StoredMessage) -> bool:
+        return bool(item.is_local) or classifier.allows_signer(action, item.author, item.key)
+
+    yes, no = set[str](), set[str]()
+    for item_id, is_yes in peer.home[VoteStore].list_ballots(digest):
+        ballot = peer.home.messages.get(item_id)
+        if is_trusted(Action.COUNT_OPINION, ballot):
+            (yes if is_yes else no).update(voters & {peer.short_name(ballot.author)})
+    yes, no = yes - no, no - yes - {sender}
+    if is_from_team := is_trusted(Action.SHOW_TEXT, message):
+        yes |= voters & {sender}
+    needed = len(voters) // 2 + 1
+    deadline_ms = message.at + VOTING_PERIOD_MS
+    state: ProposalState = "lapsed" if peer.clock.wall_ms() >= deadline_ms else "open"
+    # A decision outlasts the trust in its author for as long as a trusted voter stands behind it.
+    if not (is_from_team or (has_passed and yes)):
+        state = "untrusted"
+    elif len(voters) < MIN_VOTERS:
+        state = "outdated"
+    elif has_passed or len(yes) >= needed:
+        state = "agreed"
+    elif len(voters - no) < needed:
+        state = "rejected"
     return ProposalStatus(
-        id=proposal.id,
-        key=proposal.key,
-        value=proposal.value,
-        reason=proposal.reason,
-        sender=to_short_name(proposal.author, peer.identity.cluster),
-        at=format_timestamp(proposal.at),
+        id=message.id,
+        hash=digest,
+        key=body["key"],
+        value=body["value"],
+        reason=body.get("reason", ""),
+        sender=sender,
+        at=format_timestamp(message.at),
         state=state,
+        deadline=format_timestamp(deadline_ms),
+        yes=tuple(sorted(yes)),
+        no=tuple(sorted(no)),
+        missing=tuple(sorted(voters - yes - no)),
+        needed=needed,
+        voters=len(voters),
     )
 
 
-def _count_ballots(peer: LocalPeer, proposal: StoredProposal, electors: Electorate) -> Row:
-    """Return the fields of `ProposalStatus` that count the local ballots in a regional vote."""
-    slot = electors.make_slot(proposal.key, proposal.version)
-    result = tally_ballots(electors, slot, peer.home[VoteStore].list_ballots(slot))
-    yes, no = (
-        tuple(sorted(by_choice.get(proposal.choice, ()))) for by_choice in (result.yes, result.no)
-    )
+def _load_vetoes(peer: LocalPeer) -> dict[str, int]:
+    """Return the time of each veto for the whole cluster, by the hash of its proposal."""
+    decisions = [
+        parse_readable_body(Decision, stored)
+        for stored in peer.home.documents.list_by_type(DECISION)
+    ]
     return {
-        "yes": yes,
-        "no": no,
-        "missing": tuple(sorted(set(electors.names) - result.disqualified - {*yes, *no})),
-        "needed": compute_quorum(len(electors.names)),
-        "voters": len(electors.names),
+        decision.subject: decision.at
+        for decision in decisions
+        if decision.decision == "deny" and scope_contains(decision.scope, peer.identity.cluster)
     }
 
 
-def load_proposal(peer: LocalPeer, prefix: str) -> StoredProposal:
-    """Return the stored proposal whose id starts with `prefix`."""
-    message = peer.home.messages.get(prefix)
-    proposal = peer.home[VoteStore].get_proposal(message.id)
-    if message.state == "erased":
-        raise NotFoundError(
-            f"proposal {message.id[:8]} was erased by its author and cannot be voted on"
-        )
-    if proposal is None and (message.kind, message.audience) == (Proposal.kind, ALL):
-        raise NotFoundError(
-            f"proposal {message.id[:8]} has not been processed yet; run `peer tick`"
-        )
-    if proposal is None:
-        raise UsageError(
-            f"{message.id[:8]} is not a proposal; list proposals with `peer charter vote list`"
-        )
-    return proposal
+def list_agreed_values(peer: LocalPeer) -> list[Row]:
+    """Return the `key`, the `value` and the `proposal` id of each decision that stands, by key."""
+    return [
+        {"key": proposal.key, "value": proposal.value, "proposal": proposal.id}
+        for proposal in sorted(list_proposals(peer), key=lambda proposal: proposal.key)
+        if proposal.state == "agreed"
+    ]
+
+
+def record_results(peer: LocalPeer) -> None:
+    """Record the proposals that have passed, if a proposal, ballot or document has arrived."""
+    stamp = summarize_votes(peer.home.db)
+    if stamp == peer.home.state.get(TEAM_VOTES_STAMP):
+        return
+    votes = list_proposals(peer, include_closed=True)
+    with peer.home.transaction():
+        for vote in votes:
+            if vote.state in ("agreed", "outdated") and len(vote.yes) >= vote.needed:
+                peer.home[VoteStore].mark_passed(vote.id)
+        peer.home.state.put(TEAM_VOTES_STAMP, stamp)

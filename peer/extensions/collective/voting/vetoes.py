@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.extensions.collective.voting.store import VoteStore
+from peer.extensions.collective.voting.proposals import list_proposals
 from peer.trust.approvals.kinds import ApprovalKind
 from peer.trust.approvals.store import Approval
 
@@ -19,13 +19,13 @@ class ProposalVetoes(ApprovalKind):
     def list_vetoable(self) -> Iterator[Approval]:
         """Yield the stored proposals. A veto applies to the whole cluster."""
         cluster = self.peer.identity.cluster
-        for proposal in self.peer.home[VoteStore].list_proposals():
+        for proposal in list_proposals(self.peer, include_closed=True):
             yield Approval(
                 proposal.id,
                 "proposal",
                 proposal.id,
                 proposal.hash,
-                summary=f"{proposal.author} proposes a value for {proposal.key}",
+                summary=f"{proposal.sender} proposes a value for {proposal.key}",
                 text=f"{proposal.key} = {proposal.value}",
                 decider="steward",
                 details={"scope": cluster},

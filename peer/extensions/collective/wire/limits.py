@@ -3,8 +3,5 @@
 summary_bytes_max = 512 * 1024
 summary_alerts_max = 5
 summary_topics_max = 64
-summary_votes_max = 16
-summary_ballots_max = 2_000
-regional_proposal_bytes_max = 4_096
 summaries_max = 256  # Per bundle.
 bundle_bytes_max = 1024 * 1024

@@ -1,8 +1,7 @@
 """Signed summaries of clusters, and the bundles in which bridges pass them on.
 
 A bridge signs a summary of its own cluster. Other bridges copy it unchanged, so a reader at any
-distance can verify it against that cluster's roster. Its figures are the signer's report. Only its
-ballots carry the signatures of other members.
+distance can verify it against that cluster's roster. Its figures are the signer's report.
 
 Regions follow from names: `lab.eu` lies in the region `eu`.
 """
@@ -14,13 +13,10 @@ from typing import Annotated, Any, Final, Literal
 
 from peer.extensions.collective.wire.limits import (
     bundle_bytes_max,
-    regional_proposal_bytes_max,
     summaries_max,
     summary_alerts_max,
-    summary_ballots_max,
     summary_bytes_max,
     summary_topics_max,
-    summary_votes_max,
 )
 from soma_protocol import DAY_MS, canonical, limits, wire
 from soma_protocol.cache import memoized
@@ -36,13 +32,11 @@ from soma_protocol.wire import (
     Count,
     Hash,
     Key,
-    Length,
     Line,
     Millis,
     NetworkId,
     PeerName,
     Seq,
-    Signature,
     Word,
 )
 
@@ -94,26 +88,6 @@ class OrderConfirmation:
 
 
 @record(kw_only=True)
-class RegionalProposal:
-    """The encoded item of a region's proposal, and whether the signer saw it pass."""
-
-    item: Annotated[str, Length(1, regional_proposal_bytes_max)]
-    agreed: bool = False
-
-
-Ballots = Annotated[tuple[tuple[Key, Signature], ...], AtMost(summary_ballots_max)]
-
-
-@record(kw_only=True)
-class ClusterBallots:
-    """The keys and signatures of the members' ballots on one regional proposal."""
-
-    proposal: Hash
-    yes: Ballots = ()
-    no: Ballots = ()
-
-
-@record(kw_only=True)
 class Summary:
     """A bridge's signed report on its own cluster.
 
@@ -138,8 +112,6 @@ class Summary:
     alerts: Annotated[tuple[OpenAlert, ...], AtMost(summary_alerts_max)] = ()
     topics: Annotated[tuple[Word, ...], AtMost(summary_topics_max)] = ()
     orders: Annotated[tuple[OrderConfirmation, ...], AtMost(limits.heads_max)] = ()
-    proposals: Annotated[tuple[RegionalProposal, ...], AtMost(summary_votes_max)] = ()
-    ballots: Annotated[tuple[ClusterBallots, ...], AtMost(summary_votes_max)] = ()
 
 
 @record(kw_only=True)
@@ -236,11 +208,4 @@ def list_subclusters(roster: Roster) -> list[str]:
     """Return the linked clusters that make up the region of a roster's cluster."""
     return select_outermost(
         [link for link in list_links(roster) if is_inside(link, roster.cluster)]
-    )
-
-
-def list_voting_clusters(roster: Roster) -> list[str]:
-    """Return the clusters that have one vote each on a region's proposals (REGION-1)."""
-    return list_subclusters(roster) or select_outermost(
-        [link for link in list_links(roster) if not is_inside(roster.cluster, link)]
     )
