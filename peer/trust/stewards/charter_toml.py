@@ -26,7 +26,6 @@ from soma_protocol.governance.documents import (
     Charter,
     Goal,
     Rule,
-    VotableKey,
 )
 from soma_protocol.governance.effective import RUN_EFFECT, STRICTNESS
 from soma_protocol.records import record
@@ -52,12 +51,11 @@ class CharterDraft:
     goals: Annotated[tuple[Goal, ...], AtMost(limits.goals_max)] = ()
     policy: Annotated[tuple[Rule, ...], AtMost(limits.rules_max)] = ()
     budgets: Annotated[tuple[Budget, ...], AtMost(limits.rules_max)] = ()
-    votable: Annotated[tuple[VotableKey, ...], AtMost(limits.rules_max)] = ()
 
     @property
     def sections(self) -> dict[str, Any]:
         """The draft's content as keyword arguments for `Charter`."""
-        names = ("goals", "values", "policy", "budgets", "votable")
+        names = ("goals", "values", "policy", "budgets")
         return {name: getattr(self, name) for name in names}
 
 
@@ -82,17 +80,12 @@ _SECTION_COMMENTS = {
         "Limits for each peer: at most `amount` in any period of length `per` (30m, 1h, 7d).",
         "resource: tokens, or money (in millionths of a dollar).",
     ),
-    "votable": (
-        "Settings that the linked clusters of a region may vote on. Each cluster has one vote.",
-        "The agents of a team need no entry here.",
-    ),
 }
 # An empty section is written as a commented-out example of its syntax.
 _EXAMPLES: Final[dict[str, dict[str, Any]]] = {
     "goals": {"id": "clean-stock", "text": "Know what we have."},
     "policy": {"effect": "publish", "kind": "insight", "verdict": "approve"},
     "budgets": {"resource": "money", "amount": 5_000_000, "per": "1d"},
-    "votable": {"key": "pace", "cluster": "eu", "roster": 1, "regional": True},
 }
 
 
@@ -108,7 +101,6 @@ def render_charter(charter: Charter) -> str:
         _render_tables("goals", [_to_table(goal) for goal in charter.goals]),
         _render_tables("policy", [_to_table(rule) for rule in charter.policy]),
         _render_tables("budgets", [_budget_to_table(budget) for budget in charter.budgets]),
-        _render_tables("votable", [_to_table(votable) for votable in charter.votable]),
     ]
     return "".join(map(_escape_unprintable, "\n".join(blocks)))
 
@@ -118,7 +110,7 @@ def _render_comment(lines: Iterable[str]) -> str:
     return "".join(f"# {line}\n" for line in lines)
 
 
-def _to_table(entry: Goal | Rule | VotableKey) -> dict[str, Any]:
+def _to_table(entry: Goal | Rule) -> dict[str, Any]:
     """Return the fields of a charter entry that are set."""
     return {name: value for name, value in asdict(entry).items() if value is not None}
 
@@ -147,7 +139,7 @@ def _escape_unprintable(char: str) -> str:
     return f"\\u{ord(char):04x}" if ord(char) < 0x10000 else f"\\U{ord(char):08x}"
 
 
-_TABLES: Final = {"goals": Goal, "policy": Rule, "budgets": Budget, "votable": VotableKey}
+_TABLES: Final = {"goals": Goal, "policy": Rule, "budgets": Budget}
 
 
 def parse_draft(text: str) -> CharterDraft:

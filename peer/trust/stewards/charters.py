@@ -46,7 +46,7 @@ def build_next_charter(
     Args:
         signing: The steward's session.
         scope: The scope that the charter applies to.
-        sections: The goals, values, policy, budgets and votable keys. Unless they also
+        sections: The goals, values, policy and budgets. Unless they also
             include `skills`, those of `base` are kept.
         base: The current charter, or None for the first one of this scope.
 

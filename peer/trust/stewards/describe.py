@@ -247,6 +247,3 @@ def _describe_charter(body: Charter) -> Iterator[str]:
         yield f"limit: {budget.resource} at most {amount:,} in any {window}{note}"
     for skill in body.skills or ():
         yield collapse_whitespace(f"skill {skill.name} of the squad {skill.squad}: {skill.text}")
-    for votable in body.votable:
-        note = "" if votable.regional else "; no effect without regional = true"
-        yield f"{votable.cluster} may vote on {votable.key} (series {votable.roster}{note})"

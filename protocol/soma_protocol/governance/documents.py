@@ -286,22 +286,6 @@ class Budget:
 
 
 @record(kw_only=True)
-class VotableKey:
-    """A setting that a charter lets the clusters of a region decide by vote, one vote each.
-
-    Attributes:
-        cluster: The region's own cluster.
-        roster: Any number. Changing it starts the voting rounds afresh.
-        regional: True. An entry without it dates from version 0.4, and has no effect.
-    """
-
-    key: Word
-    cluster: ClusterName
-    roster: Seq
-    regional: bool | None = None
-
-
-@record(kw_only=True)
 class SquadSkill:
     """Instructions that the agents of a squad follow in tasks whose method is `name`."""
 
@@ -331,17 +315,15 @@ class Charter:
     values: Annotated[tuple[Line, ...], AtMost(limits.goals_max)] = ()
     policy: Annotated[tuple[Rule, ...], AtMost(limits.rules_max)] = ()
     budgets: Annotated[tuple[Budget, ...], AtMost(limits.rules_max)] = ()
-    votable: Annotated[tuple[VotableKey, ...], AtMost(limits.rules_max)] = ()
     skills: Annotated[tuple[SquadSkill, ...], AtMost(limits.skills_max)] | None = None
     encrypted: EncryptedTexts | None = None
 
     def find_inconsistency(self) -> str | None:
-        """Return an error message if a goal or votable key is listed twice, or else None."""
+        """Return an error message if a goal is listed twice, or else None."""
         goals = [goal.id for goal in self.goals]
-        keys = [(votable.cluster, votable.key) for votable in self.votable]
         if len(goals) != len(set(goals)):
             return "the charter lists a goal twice"
-        return "the charter lists a votable key twice" if len(keys) != len(set(keys)) else None
+        return None
 
 
 ROSTER: Final = "soma/roster/1"

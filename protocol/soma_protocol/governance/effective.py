@@ -11,8 +11,7 @@ If no authorized document is left, the previous one stays in effect: withdrawing
 cancel a document that has not been replaced. The version numbers that the key used become free.
 
 The effective charters form one `Policy`. Within a charter, the first matching rule decides. Across
-charters, the strictest verdict wins and all budgets apply. If two charters declare the same votable
-key, the one with the broader scope applies.
+charters, the strictest verdict wins and all budgets apply.
 """
 
 from __future__ import annotations
@@ -35,7 +34,6 @@ from soma_protocol.governance.documents import (
     Revocation,
     Root,
     Rule,
-    VotableKey,
     find_active_halts,
 )
 from soma_protocol.governance.trust import (
@@ -349,18 +347,6 @@ class Policy:
             for budget in charter.budgets
             if budget.resource == resource
         )
-
-    def list_votable_keys(self, cluster: str) -> tuple[VotableKey, ...]:
-        """Return the settings that the charters let the region of a cluster decide by vote.
-
-        If several charters declare the same setting, the one with the widest scope applies.
-        """
-        by_key: dict[str, VotableKey] = {}
-        for charter in self.charters:
-            for votable in charter.votable:
-                if votable.cluster == cluster and votable.regional:
-                    by_key.setdefault(votable.key, votable)
-        return tuple(by_key.values())
 
 
 RUN_EFFECT: Final = "run"

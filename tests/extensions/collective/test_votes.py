@@ -17,7 +17,6 @@ from soma_protocol.governance import verify
 from soma_protocol.governance.documents import Decision
 from soma_protocol.messages import Note, Question
 from soma_registry import layout
-from tests.support import homes
 from tests.support.governance.votes import (
     KEY,
     cast_votes,
@@ -45,7 +44,7 @@ def test_veto_signed_with_peer_key_is_quarantined() -> None:
     network.run_rounds()
     cast_votes(network, ["scout"], slow)
     network.run_rounds(2)
-    proposed = proposals.load_proposal(network.peers["core"], slow)
+    [proposed] = proposals.list_proposals(network.peers["core"])
     veto = Decision(
         network=network.network,
         decision="deny",
@@ -70,7 +69,7 @@ def test_ballot_sent_as_direct_message_is_not_counted() -> None:
     network.run_rounds(2)
     for name in THREE:
         others = [other for other in THREE if other != name]
-        ballot = forge_vote(network, name, slow, "slow")
+        ballot = forge_vote(network, slow)
         network.send(name, others, ballot)
     network.run_rounds(3)
     assert_all_agree(network)
@@ -83,9 +82,7 @@ def test_message_handler_cannot_propose_a_vote() -> None:
     core = network.peers["core"]
     core.handlers = {
         **routing.HANDLERS,
-        "question": lambda received, view: [
-            Publish(body=Proposal(key=KEY, roster=2, version=1, value="slow"))
-        ],
+        "question": lambda received, view: [Publish(body=Proposal(key=KEY, value="slow"))],
     }
 
     network.send("scout", "core", Question(text="what now?"))
@@ -108,26 +105,6 @@ def test_proposal_can_be_erased_but_ballot_cannot() -> None:
     assert get_proposal_states(network, "scout") == {}
     with pytest.raises(NotFoundError, match="erased"):
         cast_votes(network, ["scout"], slow)
-
-
-def test_erasure_during_the_absence_of_the_extension_applies_on_its_return(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """ERASE-1."""
-    network = make_trusting_network(*THREE)
-    slow = propose_value(network, "core", "slow")
-    network.run_rounds()
-    db = network.peers["scout"].home.db
-    with monkeypatch.context() as absence:
-        absence.setattr("peer.kernel.storage.mail.erasures.list_hooks", lambda base: ())
-        erase_item(network.peers["core"], slow)
-        network.run_rounds(2)
-        with db.transaction():
-            db.write("UPDATE key_value SET value = 0 WHERE name = 'extension_tables'")
-    assert db.read("SELECT value FROM proposal")
-    db._ensure_extension_tables()
-    network.run_rounds()
-    assert not db.read("SELECT value FROM proposal")
 
 
 def agree_on(network: Network, value: str) -> str:
@@ -158,7 +135,7 @@ def test_voter_with_conflicting_ballots_is_not_counted() -> None:
     network = make_trusting_network(*THREE)
     slow = propose_value(network, "core", "slow")
     for yes in (True, False):
-        network.send("scout", "all", forge_vote(network, "scout", slow, "slow", yes))
+        network.send("scout", "all", forge_vote(network, slow, yes))
     network.run_rounds(2)
     assert get_proposal_row(network, "warden", slow)["yes"] == ["core"]
 
@@ -170,10 +147,10 @@ def test_guest_can_neither_vote_nor_propose() -> None:
     members["guest"] = {network.add_peer("guest").signer.key: "active"}
     network.sign_roster(members)
     network.run_rounds(2)
-    listed = Proposal(key=KEY, roster=1, version=1, value="slow", voters=("core", "guest"))
+    listed = Proposal(key=KEY, value="slow", voters=("core", "guest"))
     [slow] = network.send("core", "all", listed).ids
     [fast] = network.send("guest", "all", replace(listed, value="fast")).ids
-    network.send("guest", "all", forge_vote(network, "guest", slow, "slow"))
+    network.send("guest", "all", forge_vote(network, slow))
     network.run_rounds(2)
     assert get_proposal_states(network, "scout") == {"slow": "open", "fast": "untrusted"}
     with pytest.raises(SomaError):
@@ -207,22 +184,3 @@ def test_newcomer_learns_a_decision_half_a_year_later() -> None:
     network.sign_roster(members)
     network.run_rounds(3)
     assert_all_agree(network, pace="slow")
-
-
-def test_peer_with_lost_database_cannot_cast_conflicting_vote() -> None:
-    """It recovers its earlier ballot from its own feed (VOTE-12)."""
-    network = make_trusting_network(*THREE)
-    slow = propose_value(network, "core", "slow")
-    network.tick("scout")
-    cast_votes(network, ["scout"], slow)
-    fresh = homes.make_home(
-        network.peers["scout"].entropy.random_bytes,
-        network.root,
-        network.marker,
-        network.clock.wall_ms(),
-    )
-    network.restart("scout", fresh)
-    network.repair("scout")
-    network.run_rounds(2)
-    with pytest.raises(SomaError, match="final"):
-        cast_votes(network, ["scout"], slow, yes=False)

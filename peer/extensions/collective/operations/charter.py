@@ -102,10 +102,6 @@ def list_votes(
     many voted no. lapsed: it was undecided after 24 hours. vetoed: by `peer steward deny ID`.
     outdated: another decision on its key stands. untrusted: its author is not in your team.
 
-    Only for regions: void: a steward closed the vote, or it was decided twice. early: this peer has
-    not yet seen an earlier vote on the key finish. unverified: a region reports it as agreed, but
-    the ballots received here do not prove that.
-
     Args:
         everything: Include outdated and older proposals.
     """

@@ -121,7 +121,7 @@ def _find_open_proposal(peer: LocalPeer, prefix: str) -> ProposalStatus:
     proposal = next((each for each in proposals if each.id == item_id), None)
     if proposal is None:
         raise NotFoundError(
-            f"{item_id[:8]} is not a proposal that was put to a vote",
+            f"{item_id[:8]} is not a proposal, is not processed yet, or was erased",
             "run `peer tick`, then see `peer charter vote list`",
         )
     # A vote may be decided while a voter's turn runs, and its ballot must not then fail the turn.

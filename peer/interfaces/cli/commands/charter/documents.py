@@ -60,7 +60,7 @@ def show_charter(invocation: Invocation, toml: bool, scope: str | None) -> None:
 def _charter_to_json(charter: Charter, other_scopes: list[str]) -> Json:
 
     fields = wire.dump(charter)
-    names = ("scope", "version", "goals", "values", "policy", "budgets", "votable")
+    names = ("scope", "version", "goals", "values", "policy", "budgets")
     return {name: fields[name] for name in names} | {"other_scopes": other_scopes}
 
 
