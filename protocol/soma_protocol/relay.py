@@ -22,7 +22,6 @@ from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import LINK_ROLE_PREFIX, scope_contains
 from soma_protocol.messages import (
     KNOWLEDGE_KINDS,
-    Alert,
     Dispute,
     EncryptedMail,
     Endorsement,
@@ -39,7 +38,6 @@ if TYPE_CHECKING:
     from soma_protocol.peer_documents import Card, Receipt
 
 OPINION_KINDS: Final = (Dispute.kind, Endorsement.kind, Retraction.kind)
-_GOSSIP_KINDS: Final = (*KNOWLEDGE_KINDS, Alert.kind)
 LOCAL_TOPIC: Final = "local"  # Items with this topic are never forwarded to another cluster.
 
 
@@ -113,11 +111,11 @@ def _read_network_and_hashes(page: dict[str, Any]) -> tuple[str, frozenset[str]]
 
 
 def list_gossip_items(page: Page) -> list[Item]:
-    """Return the valid knowledge items and alerts of a forwarded page."""
+    """Return the valid knowledge items of a forwarded page."""
     return [
         item
         for item in page.items
-        if isinstance(item, Item) and item.body is not None and item.head.kind in _GOSSIP_KINDS
+        if isinstance(item, Item) and item.body is not None and item.head.kind in KNOWLEDGE_KINDS
     ]
 
 

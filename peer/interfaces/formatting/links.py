@@ -8,8 +8,6 @@ from peer.interfaces.formatting import output
 from peer.kernel.base.text import Row, format_minute
 from peer.knowledge.gossip.status import LinkStatus
 
-_PREVIEW_CHARS = 60
-
 
 def format_unused_bridges(addresses: Sequence[str]) -> Iterator[str]:
     """Yield a removal hint for each peer whose link no longer exists."""
@@ -69,8 +67,5 @@ def _format_direction(end: LinkStatus, *, has_reverse: bool) -> Iterator[str]:
         yield f"{heading} forwards: {latest}, {allowance}{others}"
     if end.requires_endorsement:
         yield "  its insights reach agents only after a person has endorsed them"
-    for item in end.waiting:
-        text = output.sanitize_line(item["text"] or item["kind"] or "")[:_PREVIEW_CHARS]
-        yield f"  {item['id'][: output.ID_CHARS]} waits ({item['reason']}): {text}"
-    if end.omitted:
-        yield output.dim(f"  and {end.omitted:,} more")
+    for row in end.waiting:
+        yield f"  {row['count']:,} waiting: {row['reason']}"

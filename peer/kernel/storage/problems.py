@@ -32,7 +32,6 @@ _LIFETIME_DAYS: dict[str, int] = {
     "merge_mismatch": 7,
     "message": HISTORY_DAYS,
     "new_member": 1,
-    "unverified_alert": HISTORY_DAYS,
     "upgraded": 7,
 }
 

@@ -157,7 +157,6 @@ PUBLISHED_ROSTER = KeyFamily(TextKey, "published_roster")  # By cluster and link
 LINK_START_ROW_ID = KeyFamily(IntKey, "link_start_row_id")  # The last item before the link.
 LINK_CURSOR = KeyFamily(IntKey, "link_cursor")
 LINK_CURSOR_EPOCH = KeyFamily(TextKey, "link_cursor_epoch")
-LINK_ALERT_CURSOR = KeyFamily(TextKey, "link_alert_cursor")
 LINK_ERASURE_DAY = KeyFamily(IntKey, "link_erasure_day")
 LINK_PRIORITY_COUNTS = KeyFamily(BytesKey, "link_priority_counts")
 LINK_MAIL_CURSOR = KeyFamily(TextKey, "link_mail_cursor")  # An epoch and a row id.

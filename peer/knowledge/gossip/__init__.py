@@ -6,7 +6,6 @@ original author's signature.
 
 - `forward` gossips published knowledge, within a budget. `selection` orders it, with the evidence
   from `appraisal`.
-- `alerts` forwards critical alerts.
 - `routing` forwards direct messages hop by hop.
 - `erasure` forwards erasures.
 - `ingest` accepts the items that a bridge has forwarded.

@@ -34,8 +34,7 @@ def forward_erasures(link: Link) -> int:
             item_id for relay in relays for item_id in home.relays.list_relay_items(relay)
         } - erased_ids
         nodes = link.remote.home.knowledge.get_many(surviving_ids).values()
-        alerts = filter(None, map(link.remote.home.relays.get_alert, sorted(surviving_ids)))
-        bundles = link.build_relays([*(node.item for node in nodes if has_body(node)), *alerts])
+        bundles = link.build_relays(node.item for node in nodes if has_body(node))
         hashes = [
             digest for relay_id in relays if (digest := home.erasures.get_item_hash(relay_id))
         ]

@@ -20,7 +20,6 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
-from peer.knowledge.gossip.alerts import forward_alerts
 from peer.knowledge.gossip.erasure import forward_erasures
 from peer.knowledge.gossip.link import (
     Link,
@@ -77,7 +76,7 @@ def _forward_from_cluster(peer: LocalPeer, cluster: str, all_linked: tuple[str, 
         route_messages(link)
         count = forward_erasures(link)
         if link.may_publish(Relay.kind):
-            count += forward_alerts(link) + _forward_queued_items(link)
+            count += _forward_queued_items(link)
         return count
 
 

@@ -8,14 +8,13 @@ from peer.knowledge.gossip.link import (
     deliver_answer_to_asker,
     discard_forged_withdrawals,
     get_forwarding_budget,
-    store_forwarded_alert,
 )
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import ForwardedAuthors, fetch_author_roster
 from soma_protocol.effect import Effect, Publish, Send
 from soma_protocol.errors import RuleError
 from soma_protocol.knowledge import extract_edges
-from soma_protocol.messages import Alert, Answer, Item, Relay
+from soma_protocol.messages import Answer, Item, Relay
 from soma_protocol.page import ALL
 from soma_protocol.relay import cluster_of, list_gossip_items, verify_feed_relay
 
@@ -62,9 +61,7 @@ def ingest_relay(peer: LocalPeer, relay: Item) -> list[Item]:
     new_items = [item for item in items if item.id not in stored and item.id not in seen_ids]
     for item in new_items:
         deliver_answer_to_asker(peer, item)
-        if isinstance(item.body, Alert):
-            store_forwarded_alert(peer, item, sender)
-    return [item for item in new_items if not isinstance(item.body, Alert)]
+    return new_items
 
 
 def _reject_forged_withdrawals(peer: LocalPeer, items: list[Item], key: str) -> None:

@@ -18,19 +18,14 @@ from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import Authorization, get_authorization
 from peer.trust.governance.refresh import refresh_documents
 from peer.trust.governance.remote_members import ForwardedAuthors, fetch_author_roster
-from peer.trust.policy import Action, allows
 from soma_protocol import canonical, limits
 from soma_protocol.errors import ShareError
-from soma_protocol.messages import Alert, Answer, Body, Item, ItemHead, build_item
+from soma_protocol.messages import Answer, Body, Item, ItemHead, build_item
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 from soma_protocol.relay import build_relay, cluster_of, daily_forwarding_limit, linked_clusters
-from soma_protocol.remote_text import RemoteText
 
 MAX_REFRESH_MS = 30_000
-# Further alerts appear only in the inbox.
-MAX_PROBLEMS_PER_BRIDGE = 100
-MAX_UNVERIFIED_PROBLEMS_PER_BRIDGE = 20
 
 
 class RelayBundle(NamedTuple):
@@ -196,8 +191,6 @@ class Link:
             discard_forged_withdrawals(self.peer, items, key)
             home.relays.record_forwarded(ids, key, relay.id, bridge, self.source, day)
             for item in items:
-                if isinstance(item.body, Alert):
-                    store_forwarded_alert(self.peer, item, bridge)
                 deliver_answer_to_asker(self.peer, item)
                 ingest.ingest_knowledge(self.peer, item, ALL)
 
@@ -254,51 +247,6 @@ def discard_forged_withdrawals(peer: LocalPeer, items: list[Item], key: str) -> 
                 and (knowledge.get(item.id) is None or authors.is_unverified(item.id, author))
             ):
                 knowledge.discard(edge.id)
-
-
-def store_forwarded_alert(peer: LocalPeer, alert: Item, bridge: str) -> None:
-    """Store an alert from another cluster, and open, update or resolve its problem.
-
-    The problem is only a warning, because it is for that cluster's people to solve. Must
-    be called inside a transaction, after the alert was recorded as forwarded.
-
-    Args:
-        peer: The local peer.
-        alert: The alert.
-        bridge: The full address of the member that forwarded it.
-    """
-    assert isinstance(alert.body, Alert)
-    home = peer.home
-    now_ms = peer.clock.wall_ms()
-    author = alert.head.author
-    if home.lasting.has_item(alert.id):
-        return
-    home.received.add_direct(alert, ALL, now_ms)
-    authors = ForwardedAuthors(home, get_authorization(peer).roster, now_ms)
-    first_id = alert.head.re or alert.id
-    # An unverified alert is filed under its bridge, so that it cannot replace a genuine one.
-    kind: str = "unverified_alert"
-    subject, reporter = f"{author}:{first_id}", bridge
-    max_problems = MAX_UNVERIFIED_PROBLEMS_PER_BRIDGE
-    home.problems.resolve(kind, now_ms, subject, reporter)
-    if not authors.is_unverified(alert.id, author):
-        kind, subject, reporter = "message", first_id, author
-        max_problems = MAX_PROBLEMS_PER_BRIDGE
-        home.problems.resolve(kind, now_ms, subject, reporter)
-    open_count = sum(problem.bridge == bridge for problem in home.relays.list_alert_problems())
-    is_wanted = alert.body.severity != "info" and allows(peer, Action.FORWARD, author)
-    if is_wanted and open_count < max_problems:
-        line = " ".join(alert.body.text.split())[:300]
-        text = f"{authors.label_author(alert.id, author)} via {peer.short_name(bridge)}: {line}"
-        home.problems.open_or_update(
-            kind,
-            "warn",
-            RemoteText(text, reporter),
-            f"contact its author with `peer message reply {alert.id[:8]} TEXT`",
-            now_ms,
-            subject,
-            item=alert.id,
-        )
 
 
 @contextmanager

@@ -13,7 +13,6 @@ from peer.kernel.base.agent_config import find_host_folder
 from peer.kernel.base.local_peer import LocalPeer, open_peer
 from peer.kernel.base.text import JsonModel, Row, format_timestamp
 from peer.kernel.storage import state_keys
-from peer.kernel.storage.knowledge.relays import PendingForward
 from peer.kernel.storage.paths import list_identities
 from peer.knowledge.gossip.link import get_forwarding_budget
 from peer.trust.governance.authorization import get_authorization
@@ -22,8 +21,6 @@ from peer.trust.membership.pending_join import find_open_ticket
 from soma_protocol.errors import ShareError
 from soma_protocol.records import record, replace
 from soma_protocol.relay import linked_clusters
-
-MAX_LISTED_PENDING = 20
 
 
 @record
@@ -37,8 +34,7 @@ class LinkStatus(JsonModel):
         waiting_for: The member of `cluster` that has yet to admit the bridge, if any.
         last_forwarded_at: When the bridge last forwarded an item.
         remaining_allowance: How many more items this week's budget allows.
-        waiting: Queued items, each with `id`, `kind`, `text`, `until` and `reason`.
-        omitted: The number of queued items omitted from `waiting`.
+        waiting: The `count` of queued items for each `reason`.
         other_bridges: Other bridges from the same source.
         error: The error that makes the shared folder unavailable, if any.
         active: Whether both directions are authorized, so that items are forwarded (LINK-8).
@@ -56,7 +52,6 @@ class LinkStatus(JsonModel):
     last_forwarded_at: str | None = None
     remaining_allowance: int = 0
     waiting: tuple[Row, ...] = ()
-    omitted: int = 0
     other_bridges: tuple[str, ...] = ()
     error: str | None = None
     active: bool = False
@@ -109,8 +104,7 @@ def list_link_statuses(home: str) -> list[LinkStatus]:
                 for source in linked_clusters(member.roles) if member.active else ():
                     external[source, peer.identity.cluster] = _build_external_status(peer, source)
             for source in list_source_clusters(peer):
-                remotes = [other for other in peers if other.identity.cluster == source]
-                statuses.append(_build_status(peer, source, remotes, errors.get(peer.address)))
+                statuses.append(_build_status(peer, source, errors.get(peer.address)))
     admitted = {(end.source, end.cluster) for end in statuses if end.waiting_for is None}
     for end in statuses:
         external.pop((end.source, end.cluster), None)
@@ -167,9 +161,7 @@ def _build_external_status(peer: LocalPeer, source: str) -> LinkStatus:
     )
 
 
-def _build_status(
-    peer: LocalPeer, source: str, remote_identities: list[LocalPeer], folder_error: str | None
-) -> LinkStatus:
+def _build_status(peer: LocalPeer, source: str, folder_error: str | None) -> LinkStatus:
     authorization = get_authorization(peer)
     home = peer.home
     bridges = _list_bridges(peer, source)
@@ -178,15 +170,6 @@ def _build_status(
     last_forward_ms = home.relays.get_last_forward_ms(peer.address)
     outage = home.problems.get_outage()
     used = home.relays.count_forwarded(peer.address, source, home.state.age_days - 7)
-    queued = [pending for cluster, pending in home.relays.list_pending() if cluster == source]
-    listed_ids = [pending.id for pending in queued[:MAX_LISTED_PENDING]]
-    nodes = [
-        node
-        for remote in remote_identities
-        for node in remote.home.knowledge.get_many(listed_ids).values()
-    ]
-    texts = {node.id: node.text for node in nodes}
-    kinds = {node.id: node.kind for node in nodes}
     return replace(
         _build_external_status(peer, source),
         local=True,
@@ -197,21 +180,10 @@ def _build_status(
         if is_authorized
         else 0,
         waiting=tuple(
-            {"id": pending.id, "kind": kinds.get(pending.id), "text": texts.get(pending.id, "")}
-            | _describe_delay(peer, pending)
-            for pending in queued[:MAX_LISTED_PENDING]
+            {"reason": reason or "the next tick will check them", "count": count}
+            for reason, count in home.relays.count_pending(source).items()
         ),
-        omitted=max(len(queued) - MAX_LISTED_PENDING, 0),
         other_bridges=tuple(name for name in bridges if name != peer.name),
         error=folder_error,
         outage_since=format_timestamp(outage.since_ms) if folder_error and outage else None,
     )
-
-
-def _describe_delay(peer: LocalPeer, pending: PendingForward) -> Row:
-    """Return when a queued item is due (`until`) and why it was deferred (`reason`)."""
-    due_wall_ms = peer.clock.wall_ms() - peer.age_ms + pending.due_ms
-    return {
-        "until": format_timestamp(due_wall_ms),
-        "reason": pending.reason or "the item will be checked in the next tick",
-    }

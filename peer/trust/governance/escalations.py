@@ -48,7 +48,6 @@ _COMMON_PROBLEMS: frozenset[str] = frozenset(
         "junk_files",
         "relocation",
         "root_expiry",
-        "unverified_alert",
         "withheld_document",
         "withheld_overflow",
     )

@@ -19,7 +19,6 @@ from peer.kernel.base.effective_documents import (
     load_signed_roster,
 )
 from peer.kernel.storage import state_keys
-from peer.kernel.storage.knowledge.relays import AlertProblem
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError, ShareError
@@ -89,33 +88,6 @@ def get_remote_roster(peer: LocalPeer, cluster: str) -> Roster | None:
     return _verify_chain(peer, cluster, peer.home.state.get(state_keys.REMOTE_ROSTER[cluster]))
 
 
-def list_cluster_roots(peer: LocalPeer, cluster: str) -> list[str]:
-    """Return the digests of the known roots of the local or a remote cluster, oldest first."""
-    from soma_protocol.governance.remote_roster import list_chain_roots
-
-    if cluster == peer.identity.cluster:
-        return list(load_effective_documents(peer.home, peer.identity.network).roots)
-    data = peer.home.state.get(state_keys.REMOTE_ROSTER[cluster])
-    return [] if data is None else list_chain_roots(data)
-
-
-def count_cluster_resets(peer: LocalPeer, cluster: str) -> int:
-    """Return the number of the latest verified reset of the local or a remote cluster, or 0."""
-    from soma_protocol.governance.remote_roster import verify_roster_chain
-
-    authorization = get_authorization(peer)
-    if cluster == peer.identity.cluster:
-        return authorization.trust.root.generation or 0
-    data = peer.home.state.get(state_keys.REMOTE_ROSTER[cluster])
-    if data is None or authorization.roster is None:
-        return 0
-    try:
-        _, trust = verify_roster_chain(data, cluster, authorization.roster, peer.clock.wall_ms())
-    except RuleError:
-        return 0
-    return trust.root.generation or 0
-
-
 class ForwardedAuthors:
     """Checks the authors of forwarded items against the rosters of their own clusters (LINK-20).
 
@@ -180,34 +152,6 @@ def refresh_remote_rosters(peer: LocalPeer) -> None:
             with peer.home.transaction(durable=False):
                 state.put(state_keys.REMOTE_ROSTER_SOURCE[cluster], f"{bridge} {state.age_days}")
             fetch_remote_roster(peer, cluster, bridge)
-
-
-def resolve_orphaned_alerts(peer: LocalPeer) -> None:
-    """Close the warnings about alerts whose link or author is gone, as no all-clear can follow."""
-    roster = get_authorization(peer).roster
-    problems = peer.home.relays.list_alert_problems()
-    if roster is None or not problems:
-        return
-    roles = {role for member in roster.members if member.active for role in member.roles}
-    authors = ForwardedAuthors(peer.home, roster, peer.clock.wall_ms())
-
-    def is_author_removed(problem: AlertProblem) -> bool:
-        # An alert that arrived unverified is filed under its bridge, and may precede its roster.
-        return (
-            problem.kind == "message"
-            and authors.is_unverified(problem.item_id, problem.author)
-            and get_remote_roster(peer, problem.author.partition("@")[2]) is not None
-        )
-
-    resolvable = {
-        (problem.kind, problem.subject, problem.author)
-        for problem in problems
-        if LINK_ROLE_PREFIX + problem.source in roles and not is_author_removed(problem)
-    }
-    for kind, author, subject, *_ in problems:
-        if (kind, subject, author) not in resolvable:
-            with peer.home.transaction(durable=False):
-                peer.home.problems.resolve(kind, peer.clock.wall_ms(), subject, author)
 
 
 def fetch_author_roster(peer: LocalPeer, cluster: str, bridge: str) -> None:

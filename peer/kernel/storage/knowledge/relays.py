@@ -10,9 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
-from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage.database import Database, Store, make_placeholders
-from soma_protocol.messages import Item
 from soma_protocol.page import ALL
 
 WITHDRAWN_RELAY = "withdrawn"  # Replaces a withdrawn relay's id once `collect_orphans` has seen it.
@@ -21,18 +19,6 @@ _COPY_WITH_RELAY = (
     " FROM forwarded_item"
 )
 ACTIVE_RELAY_SQL = f"relay NOT IN ('', '{WITHDRAWN_RELAY}')"
-_READABLE_SQL = "understood = 1 AND state NOT IN ('erased', 'cancelled', 'expired')"
-
-
-class AlertProblem(NamedTuple):
-    """The open problem of an alert that `bridge` forwarded from the linked cluster `source`."""
-
-    kind: str
-    author: str
-    subject: str
-    bridge: str
-    source: str
-    item_id: str
 
 
 class PendingForward(NamedTuple):
@@ -263,74 +249,6 @@ class RelayStore(Store):
             sources.setdefault(item_id, set()).add(source)
         return sources
 
-    # Alerts. They are not knowledge, so forwarded ones are stored in the table `item`.
-
-    def get_newest_item_row_id(self) -> int:
-        """Return the row id of the newest item of any kind, or 0 if there is none."""
-        return int(self._db.read("SELECT coalesce(max(row_id), 0) FROM item")[0][0])
-
-    def list_latest_alerts(
-        self, after: int, since_ms: int, max_alerts: int
-    ) -> list[tuple[int, bytes]]:
-        """Return (row id, encoded item) for the latest published alert about each problem.
-
-        Alerts under different keys are kept apart, so that a forged one cannot hide a genuine one.
-
-        Args:
-            after: The exclusive lower bound on the row id.
-            since_ms: The earliest wall-clock time of arrival.
-            max_alerts: The limit. The local authors and bridges take turns, newest alerts first.
-        """
-        return self._db.read(
-            "SELECT row_id, data FROM item WHERE row_id IN (SELECT max(row_id) FROM item"
-            " LEFT JOIN forwarded_item USING (id) WHERE row_id > ? AND kind = 'alert'"
-            " AND audience = 'all' AND stored_at >= ? GROUP BY author, thread,"
-            f" forwarded_item.key) AND {_READABLE_SQL} ORDER BY row_number() OVER (PARTITION BY"
-            " coalesce((SELECT min(bridge) FROM forwarded_item"
-            " WHERE forwarded_item.id = item.id), author) ORDER BY row_id DESC), row_id LIMIT ?",
-            after,
-            since_ms,
-            max_alerts,
-        )
-
-    def get_alert(self, item_id: str) -> Item | None:
-        """Return a published alert, or None if the item is unknown, erased or of another kind."""
-        row = self._db.read_one(
-            "SELECT data FROM item WHERE id = ? AND kind = 'alert' AND audience = 'all'"
-            f" AND {_READABLE_SQL}",
-            item_id,
-        )
-        return None if row is None else load_stored_item(row[0], understood=True)
-
-    def has_alert_thread(self, author: str, thread: str) -> bool:
-        """Return whether any alert that an author published in a thread is stored."""
-        row = self._db.read_one(
-            "SELECT 1 FROM item WHERE (id = ?1 OR (thread = ?1 AND thread <> id)) AND author = ?2"
-            " AND kind = 'alert' AND audience = 'all'",
-            thread,
-            author,
-        )
-        return row is not None
-
-    def list_forwarded_alerts(self, bridge: str, since_day: int) -> list[tuple[str, str, int]]:
-        """Return (id, author, day) for each alert that a bridge has forwarded since a day."""
-        return self._db.read(
-            "SELECT id, author, min(forwarded_item.day) FROM forwarded_item"
-            " CROSS JOIN item USING (id) WHERE bridge = ? AND forwarded_item.day >= ?"
-            " AND kind = 'alert' GROUP BY id",
-            bridge,
-            since_day,
-        )
-
-    def list_alert_problems(self) -> list[AlertProblem]:
-        """Return the open problems of forwarded alerts."""
-        rows = self._db.read(
-            "SELECT DISTINCT problem.kind, problem.author, problem.subject, bridge, source,"
-            " item.id FROM problem CROSS JOIN forwarded_item ON forwarded_item.id = problem.item"
-            " CROSS JOIN item USING (id) WHERE resolved_at IS NULL AND item.kind = 'alert'"
-        )
-        return [AlertProblem(*row) for row in rows]
-
     # Pending forwards.
 
     def requeue_rejected(self) -> None:
@@ -401,13 +319,10 @@ class RelayStore(Store):
         """Remove all pending forwards from a cluster."""
         self._db.write("DELETE FROM forward_queue WHERE source = ?", source)
 
-    def list_pending(self) -> list[tuple[str, PendingForward]]:
-        """Return all (source cluster, pending forward) pairs."""
-        rows = self._db.read(
-            "SELECT source, id, since_ms, due_ms, reason FROM forward_queue"
-            " ORDER BY source, since_ms, id"
-        )
-        return [(row[0], PendingForward(*row[1:])) for row in rows]
+    def count_pending(self, source: str) -> dict[str, int]:
+        """Count the pending forwards from a cluster, by the reason for which they wait."""
+        sql = "SELECT reason, count(*) FROM forward_queue WHERE source = ? GROUP BY reason"
+        return dict(self._db.read(sql, source))
 
 
 def withdraw_relay(db: Database, relay_id: str) -> None:
