@@ -1,23 +1,18 @@
-"""Handlers that store knowledge, answer or refer questions, and report overlapping work."""
+"""Handlers that store knowledge and answer questions."""
 
 from __future__ import annotations
 
 from peer.knowledge.globs import prefix_scope
-from peer.knowledge.insights.overlap import MAX_OVERLAPS, measure_overlap
 from soma_protocol.effect import Effect, RecordEvidence, Send, StoreKnowledge
 from soma_protocol.handler import FoundInsight, HandlerView, Received, is_direct_question
 from soma_protocol.knowledge import extract_topics
 from soma_protocol.messages import (
-    Announcement,
     Answer,
     Dispute,
     Endorsement,
     Insight,
-    Note,
     Question,
 )
-from soma_protocol.page import ALL
-from soma_protocol.records import replace
 
 # A whole insight may not fit into a message to another cluster. The answer also cites its id.
 MAX_INSIGHT_CHARS = 2_000
@@ -41,9 +36,8 @@ def record_opinion(received: Received, view: HandlerView) -> list[Effect]:
 def answer_question(received: Received, view: HandlerView) -> list[Effect]:
     """Handle a question by quoting the one insight that answers it, if there is one.
 
-    An agent answers a direct question itself, in a turn. Without an agent or an insight, such a
-    question is referred to an expert. `peer.kernel.tick.questions` follows up on published
-    questions.
+    An agent answers a direct question itself, in a turn. `peer.kernel.tick.questions` follows up
+    on published questions.
     """
     item = received.item
     assert isinstance(item.body, Question)
@@ -52,15 +46,12 @@ def answer_question(received: Received, view: HandlerView) -> list[Effect]:
     is_direct = received.audience == view.address
     if is_direct and view.has_agent:
         return []
-    effects: list[Effect] = []
     # To avoid duplicate answers to a broadcast, a peer that was not asked first quotes only its own
     # insight.
     own_only = not is_direct and view.address not in item.body.preferred_peers
     if insight := view.find_answer(item.body, own_only=own_only):
-        effects.append(Send(to=item.head.author, body=quote_insight(insight)))
-    if is_direct and not effects and not item.head.auto:
-        return _refer_to_expert(received, view)
-    return effects
+        return [Send(to=item.head.author, body=quote_insight(insight))]
+    return []
 
 
 def _may_answer(received: Received, view: HandlerView) -> bool:
@@ -88,42 +79,3 @@ def quote_insight(insight: FoundInsight) -> Answer:
     if body.repository:
         details.append(f"repository {body.repository}")
     return Answer(text=f"{text} ({', '.join(details)})", insights=(insight.item.id,))
-
-
-def _refer_to_expert(received: Received, view: HandlerView) -> list[Effect]:
-    """Refer a question to the best expert and notify the asker.
-
-    A question is referred at most once: never if it is automatic or asked on another peer's behalf.
-    """
-    item = received.item
-    assert isinstance(item.body, Question)
-    author = item.head.author
-    if item.body.asker is not None:
-        return []  # The question has already been referred.
-    best = [address for address in view.find_experts(item.body.topics) if address != author]
-    if not best:
-        return []
-    # The asker gets a note, because an answer would mark the question as answered.
-    text = f"I do not know the answer, so I forwarded your question to {best[0]}"
-    referral = replace(item.body, preferred_peers=(), asker=author)
-    return [Send(to=best[0], body=referral, acknowledgement=Note(text=text))]
-
-
-def report_overlap(received: Received, view: HandlerView) -> list[Effect]:
-    """Handle an announcement by telling its author about similar work by the local peer."""
-    item = received.item
-    assert isinstance(item.body, Announcement)
-    if item.head.auto or received.audience != ALL:
-        return []
-    overlapping = [
-        (own.id, own.body.text)
-        for own in view.list_announcements()
-        if isinstance(own.body, Announcement) and measure_overlap(own.body.text, item.body.text)
-    ][:MAX_OVERLAPS]
-    if not overlapping:
-        return []
-    lines = [
-        f"I am working on that, too: {' '.join(text.split())[:300]}" for _, text in overlapping
-    ]
-    cited_ids = tuple(item_id for item_id, _ in overlapping)
-    return [Send(to=item.head.author, body=Answer(text="\n".join(lines), insights=cited_ids))]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Protocol
 
 from soma_protocol.effect import Effect
@@ -56,12 +56,6 @@ class HandlerView(Protocol):
 
     def may_auto_reply_to(self, address: str) -> bool:
         """Return whether the hourly rate limit allows another automatic message to a peer."""
-
-    def find_experts(self, topics: Sequence[str]) -> list[str]:
-        """Return the addresses of the live members with a good record on topics, best first."""
-
-    def list_announcements(self) -> list[Item]:
-        """Return the local peer's current announcements of its work, newest first."""
 
 
 @record

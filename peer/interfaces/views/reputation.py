@@ -1,22 +1,18 @@
-"""Read-only listings of reputations and topic experts.
+"""Read-only listings of reputations.
 
-The formulas are in `soma_protocol.reputation` and `peer.knowledge.questions.track_record`. The
-evidence is gathered in `peer.knowledge.reputation.scores`.
+The formula is in `soma_protocol.reputation`, and the evidence in `peer.knowledge.reputation`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import replace
 
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel
 from peer.kernel.base.validation import check_utf8
-from peer.knowledge.questions.track_record import compute_records
 from peer.knowledge.reputation.evidence import Evidence
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.muting import is_muted, list_muted
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import Member
 from soma_protocol.names import to_short_name
@@ -76,22 +72,6 @@ class ReputationSummary(JsonModel):
     discredited: bool = False
     forwards_from: tuple[str, ...] = ()
     evidence: tuple[EvidenceSummary, ...] = ()
-
-
-@record
-class Expert(JsonModel):
-    """A peer's record on some topics, by which questions and work are assigned.
-
-    Attributes:
-        score: The estimated chance of a good result, from 0 to 1.
-        good: The weight of the evidence in its favour, after decay.
-        bad: The weight of the evidence against it.
-    """
-
-    name: str
-    score: float
-    good: float
-    bad: float
 
 
 def list_reputations(peer: LocalPeer) -> list[ReputationSummary]:
@@ -168,16 +148,3 @@ def _summarize_evidence(peer: LocalPeer, entry: Evidence) -> EvidenceSummary:
         counts=entry.counts,
         weight=round(entry.remaining_weight, 3),
     )
-
-
-def list_experts(peer: LocalPeer, topics: Sequence[str]) -> list[Expert]:
-    """Return the unmuted peers that have a record on the topics, best first."""
-    unmuted = set(topics).difference(list_muted(peer.home))
-    records = compute_records(peer, unmuted) if unmuted else {}
-    return [
-        Expert(
-            peer.short_name(entry.address), entry.score, round(entry.good, 3), round(entry.bad, 3)
-        )
-        for entry in sorted(records.values(), key=lambda entry: -entry.score)
-        if not is_muted(peer.home, entry.address)
-    ]

@@ -7,7 +7,7 @@ orders are checked between transactions, so a halt also stops a long tick.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from itertools import islice
 
 from peer.kernel.base.agent_config import is_agent_home
@@ -20,12 +20,10 @@ from peer.kernel.storage.mail.received import UnprocessedItem
 from peer.kernel.tick import effects
 from peer.kernel.tick.fair_queue import iter_fair_order
 from peer.kernel.tick.routing import get_handlers
-from peer.knowledge.insights.beliefs import Beliefs
-from peer.knowledge.insights.visibility import build_reader_beliefs, list_reply_readers
+from peer.knowledge.insights.visibility import list_reply_readers
 from peer.knowledge.questions.lookup import find_answering_insight
 from peer.trust.approvals import signed
 from peer.trust.governance import charter_rules
-from peer.trust.governance.authorization import get_authorization, list_live_members
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import Goal
@@ -67,10 +65,6 @@ class HomeView:
         """Whether the local peer is a mailbox: a human steward's own peer, rather than an agent."""
         return get_authorization(self._peer).is_mailbox
 
-    @property
-    def _beliefs(self) -> Beliefs:
-        return build_reader_beliefs(self._peer, self._readers)
-
     def find_answer(self, question: Question, *, own_only: bool = False) -> FoundInsight | None:
         """Return the one insight that answers a question and that the sender may see, or None.
 
@@ -83,16 +77,6 @@ class HomeView:
         lookup_times_ms.append(self._peer.clock.monotonic_ms())
         insight = find_answering_insight(self._peer, question, self._readers)
         return None if insight and own_only and insight.authors[0] != self.address else insight
-
-    def find_experts(self, topics: Sequence[str]) -> list[str]:
-        """Return the other live members with a good record on the topics, best first."""
-        from peer.knowledge.questions.track_record import find_experts
-
-        return find_experts(self._peer, self._beliefs, topics, list_live_members(self._peer))
-
-    def list_announcements(self) -> list[Item]:
-        """Return the local peer's active announcements of what it is working on, newest first."""
-        return [node.item for node in self._beliefs.list_active_announcements()]
 
     @property
     def has_agent(self) -> bool:

@@ -26,12 +26,9 @@ from peer.knowledge.handlers import quote_insight
 from peer.knowledge.insights.visibility import is_external, list_reply_readers
 from peer.knowledge.questions import history, routing
 from peer.knowledge.questions.asking import (
-    REFERENCE_PREFIX,
-    refer_to_remote_insight,
-    repeat_researched_answer,
     store_own_answer,
 )
-from peer.knowledge.questions.history import QuestionHistory, QuestionLog
+from peer.knowledge.questions.history import QuestionHistory
 from peer.knowledge.questions.lookup import find_answering_insight
 from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import get_authorization
@@ -59,7 +56,7 @@ def follow_up_questions(peer: LocalPeer) -> list[str]:
     has_news = knowledge.count_insights(searched_row_id, newest_row_id) > 0
     follow_up = _FollowUp(peer, has_news=has_news)
     problems: list[str] = []
-    for question in reversed(follow_up.log.questions):
+    for question in follow_up.questions:
         if not peer.should_continue():
             return problems
         outcome = call_safely(follow_up.advance, question)
@@ -82,15 +79,18 @@ class _FollowUp:
         self._remaining_lookups = MAX_FOREIGN_LOOKUPS
         self._report_counts: dict[str, int] = {}
         self._is_blocked = False
-        self.log = QuestionLog(peer)
+        self.questions = history.list_recent_questions(peer)
+        # Many questions have no reply or retraction, and their threads need not be loaded.
+        ids = [question.id for question in self.questions]
+        self._touched_ids = peer.home.messages.find_with_replies(ids)
+        self._touched_ids.update(peer.home.knowledge.get_incoming_links(ids, ("retracts",)))
 
     def compute_wait_ms(self) -> int:
         """Return how long no further step can become possible through the passing of time alone."""
         waits_ms = [
             left_ms
-            for question in self.log.questions
-            if question.asker == self._peer.address or not self.log.is_untouched(question)
-            if question.is_recent
+            for question in self.questions
+            if question.asker == self._peer.address
             for assignment in question.assignments
             if (left_ms := history.compute_time_left(self._peer, assignment)) > 0
         ]
@@ -100,18 +100,18 @@ class _FollowUp:
         """Take the next step for one question."""
         peer = self._peer
         if question.asker == peer.address:
-            if question.is_recent and question.body.asker is None:
+            if question.body.asker is None:
                 self._advance_own_question(question)
                 self._dismiss_useless_quotations(question)
             return
-        if question.is_recent and question.node.is_public and not self.log.is_untouched(question):
+        if question.node.is_public and question.id in self._touched_ids:
             self._dismiss_settled_question(question)
         if (self._has_agent or self._has_news) and self._may_answer(question):
             if self._has_agent:
                 self._report_answer(question)
-            if question.is_recent and self._has_news:
+            if self._has_news:
                 self._offer_new_insight(question)
-            if question.is_recent and self._has_agent:
+            if self._has_agent:
                 self._advance_research(question)
 
     def _advance_own_question(self, question: QuestionHistory) -> None:
@@ -125,35 +125,16 @@ class _FollowUp:
             if question.pending_assignment:
                 self._send(question, ALL, Research(step="closed"))
             return
-        equivalent = self.log.list_equivalent(question.body, question.asker)
-        answer = repeat_researched_answer(peer, equivalent) if question.node.is_public else None
-        if answer is not None and question.list_cited_ids().isdisjoint(answer.insights):
-            self._store_own_answer(question, answer)
-            return
         if self._has_news and len(question.list_cited_ids()) < MAX_QUOTATIONS:
             insight = self._find_new_insight(question, ())
             if insight is not None and insight.item.id not in question.list_cited_ids():
                 self._store_own_answer(question, quote_insight(insight))
-        if self._may_have_remote_answer(question) and (
-            answer := refer_to_remote_insight(peer, question)
-        ):
-            self._store_own_answer(question, answer)
         if question.node.is_public and not self._is_awaiting_research(question):
-            researcher = routing.select_researcher(peer, question.body, question, self.log)
+            researcher = routing.select_researcher(peer, question.body, question)
             if researcher is not None:
                 self._send(question, ALL, Research(step="assign", peer=researcher))
             elif is_agent_home(peer.home):
                 give_up_question(peer, question.id)
-
-    def _may_have_remote_answer(self, question: QuestionHistory) -> bool:
-        """Return whether to search the insights of other clusters for an own question."""
-        roster = get_authorization(self._peer).roster
-        return (
-            bool(roster and roster.linked)
-            and question.node.is_public
-            and (self._has_news or not question.answers)
-            and len(question.list_cited_ids()) < MAX_QUOTATIONS
-        )
 
     def _is_awaiting_research(self, question: QuestionHistory) -> bool:
         """Return whether an answer may still come from the latest researcher."""
@@ -192,10 +173,7 @@ class _FollowUp:
             ):
                 with home.transaction(durable=False):
                     home.messages.mark_read([message.row_id], self._peer.clock.wall_ms())
-            if message.author != self._peer.address or not quotation.body.text.startswith(
-                REFERENCE_PREFIX
-            ):
-                seen.add(quotation.body.insights)
+            seen.add(quotation.body.insights)
 
     def _dismiss_settled_question(self, question: QuestionHistory) -> None:
         """Mark another peer's published question as read once it needs no answer any more."""
@@ -277,7 +255,7 @@ class _FollowUp:
             since_ms = self._peer.clock.wall_ms() - HOUR_MS
             self._report_counts[asker] = sum(
                 question.count_own_steps(since_ms)
-                for question in self.log.questions
+                for question in self.questions
                 if question.asker == asker
             )
         return self._report_counts[asker]

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.health.handlers import handle_alert
-from peer.knowledge.handlers import answer_question, record_opinion, report_overlap, store_knowledge
+from peer.knowledge.handlers import answer_question, record_opinion, store_knowledge
 from peer.trust.governance.handlers import (
     record_escalation_topic,
 )
@@ -25,7 +25,7 @@ HANDLERS: dict[str, Handler] = {
     "question": combine_handlers(store_knowledge, answer_question),
     "answer": store_knowledge,
     "insight": store_knowledge,
-    "announcement": combine_handlers(store_knowledge, report_overlap),
+    "announcement": store_knowledge,
     "endorsement": record_opinion,
     "dispute": record_opinion,
     "retraction": store_knowledge,

@@ -2,8 +2,9 @@
 
 - `asking` publishes a question, after looking for its answer in the asker's own home.
 - `lookup` finds the one insight that answers a question.
-- `history` derives a question's state from the stored items, and compares questions.
-- `routing` chooses the peer whose agent should research a question, by its `track_record`.
+- `history` derives a question's state from the stored items.
+- `routing` chooses the peer whose agent should research a question.
+- `track_record` ranks peers by their results in similar work.
 
 `peer.agents.turns` runs the agent, and `peer.kernel.tick.questions` follows up in every
 tick.

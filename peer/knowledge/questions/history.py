@@ -7,47 +7,36 @@ published question is closed in that way only by a peer that is trusted or was a
 
 The research on a published question is public (ASKED-7). The asker assigns it to one peer at a
 time, first through `Question.preferred_peers` and then through `Research` items, and that peer
-reports the outcome. Every peer can therefore tell who is researching what. An asker that
-repeats a question gets the earlier answer from its own home.
+reports the outcome. Every peer can therefore tell who is researching what.
 """
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
-from functools import cached_property, lru_cache, partial
+from collections.abc import Iterable
+from functools import cached_property
 
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.kernel.storage.mail.messages import StoredMessage
-from peer.knowledge.insights.relevance import extract_content_words
 from peer.knowledge.insights.visibility import filter_by_squads
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import ForwardedAuthors
 from peer.trust.governance.squads import list_own_squads
-from peer.trust.policy import Action, allows, build_classifier
+from peer.trust.policy import Action, allows
 from soma_protocol import HOUR_MS, limits
-from soma_protocol.messages import Answer, Insight, Item, Question, Research
+from soma_protocol.messages import Answer, Item, Question, Research
 from soma_protocol.page import ALL
 from soma_protocol.records import record
-from soma_protocol.relay import LOCAL_TOPIC
 
-REUSE_DAYS = 30  # An agent's answer serves equivalent questions for this long.
 SILENCE_MS = 4 * HOUR_MS  # The least time that a researcher has to report.
 # It needs one tick to receive the question and one to report, and a third covers delays.
 _SILENT_TICKS = 3
 _MAX_TICK_INTERVAL_MS = 8 * HOUR_MS  # A peer cannot hold a question by announcing a longer one.
 MAX_QUESTIONS = 500  # The newest of each author are considered.
 MAX_ASSIGNMENTS = 8  # Per question. Further ones are ignored.
-_MAX_COMPARED_CHARS = 500  # Every tick compares them all. Longer questions must be identical.
-_INTERROGATIVE = re.compile(r"\b(who|when|where|why|how|what|which)\b")
-# These stop words give a question its direction, as in "from JSON to YAML".
-_RELATION = re.compile(r"\b(from|to|into|than) (?=(?:(?:the|an?|our|my) )?(\w+))")
-_ORDER = re.compile(r"\b(?:before|after)\b")
-_NEGATION = re.compile(r"\b(?:not|never|cannot|without)\b|n['\u2019]t\b")
 
 
 @record
@@ -101,16 +90,6 @@ class QuestionHistory:
         self._threads.pop(self.id, None)
         for name in ("_thread", "_steps", "answers", "assignments"):
             vars(self).pop(name, None)
-
-    @property
-    def words(self) -> frozenset[str]:
-        """The words that it has in common with every equivalent question."""
-        return _analyze_question(self.body.text)[0]
-
-    @property
-    def is_recent(self) -> bool:
-        """Whether the question is still followed up."""
-        return self.node.received_day >= self._peer.home.state.age_days - limits.question_open_days
 
     @cached_property
     def _thread(self) -> list[tuple[StoredMessage, Item]]:
@@ -265,11 +244,7 @@ class QuestionHistory:
     def is_quotation(self, answer: Item) -> bool:
         """Return whether an answer was looked up among insights, not written for this question."""
         assert isinstance(answer.body, Answer)
-        if not answer.head.auto or not answer.body.insights:
-            return False
-        source = self._peer.home.knowledge.get(answer.body.insights[0])
-        is_own_copy = answer.head.author == self._peer.address == self.asker
-        return source is None or source.kind == Insight.kind or not is_own_copy
+        return bool(answer.head.auto and answer.body.insights)
 
     def list_cited_ids(self) -> set[str]:
         """Return the ids of the items that the answers so far cite."""
@@ -281,69 +256,16 @@ class QuestionHistory:
         }
 
 
-class QuestionLog:
-    """The questions of the last `REUSE_DAYS` in a home. Build a new log after a change."""
-
-    def __init__(self, peer: LocalPeer) -> None:
-        self._peer = peer
-        self._threads: dict[str, _Thread] = {}
-        self._is_trusted = partial(build_classifier(peer).allows, Action.SHOW_TEXT)
-        first_day = peer.home.state.age_days - REUSE_DAYS
-        nodes = peer.home.knowledge.list_by_author(None, (Question.kind,), MAX_QUESTIONS)
-        self.questions = [
-            QuestionHistory(peer, node, self._threads)
-            for node in reversed(filter_by_squads(peer.home, list_own_squads(peer), nodes))
-            if node.received_day >= first_day
-        ]
-
-    def list_equivalent(self, question: Question, asker: str) -> list[QuestionHistory]:
-        """Return the equivalent questions of its asker and of trusted peers, oldest first."""
-        candidates = self._questions_by_words.get(_analyze_question(question.text)[0], ())
-        return [
-            other
-            for other in candidates
-            if (other.asker == asker or self._is_trusted(other.asker))
-            and is_equivalent(question, other.body)
-        ]
-
-    def is_untouched(self, question: QuestionHistory) -> bool:
-        """Return whether no question with these words has a researcher, a reply or a retraction.
-
-        This is true of many questions, and needs no thread to be loaded.
-        """
-        return question.words not in self._touched_words
-
-    @cached_property
-    def _touched_words(self) -> set[frozenset[str]]:
-        home = self._peer.home
-        ids = [question.id for question in self.questions]
-        touched_ids = home.messages.find_with_replies(ids)
-        touched_ids.update(home.knowledge.get_incoming_links(ids, ("retracts",)))
-        return {
-            question.words
-            for question in self.questions
-            if question.id in touched_ids
-            or question.body.preferred_peers
-            or question.node.item.head.thread
-        }
-
-    def list_related(self, question: Question) -> list[QuestionHistory]:
-        """Return trusted peers' questions that share a topic, or two content words, with one."""
-        words, _ = _analyze_question(question.text)
-        return [
-            other
-            for other in self.questions
-            if self._is_trusted(other.asker)
-            if (set(question.topics) - {LOCAL_TOPIC}).intersection(other.body.topics)
-            or len(words & _analyze_question(other.body.text)[0]) > 1
-        ]
-
-    @cached_property
-    def _questions_by_words(self) -> dict[frozenset[str], list[QuestionHistory]]:
-        groups: dict[frozenset[str], list[QuestionHistory]] = {}
-        for question in self.questions:
-            groups.setdefault(_analyze_question(question.body.text)[0], []).append(question)
-        return groups
+def list_recent_questions(peer: LocalPeer) -> list[QuestionHistory]:
+    """Return the questions that are still followed up, newest first."""
+    threads: dict[str, _Thread] = {}
+    first_day = peer.home.state.age_days - limits.question_open_days
+    nodes = peer.home.knowledge.list_by_author(None, (Question.kind,), MAX_QUESTIONS)
+    return [
+        QuestionHistory(peer, node, threads)
+        for node in filter_by_squads(peer.home, list_own_squads(peer), nodes)
+        if node.received_day >= first_day
+    ]
 
 
 def find_closed_ids(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> set[str]:
@@ -368,55 +290,6 @@ def is_assigned_here(peer: LocalPeer, question_id: str) -> bool:
     return researchers[-1:] == [peer.address] and not is_closed
 
 
-def is_equivalent(first: Question, second: Question) -> bool:
-    """Return whether two questions for one repository and squad have the same content words.
-
-    They still differ if only one is negated, if one asks "who", for example, and the other "when",
-    or if they have opposite directions.
-    """
-    first_words, first_interrogative = _analyze_question(first.text)
-    second_words, second_interrogative = _analyze_question(second.text)
-    interrogatives = {first_interrogative, second_interrogative} - {"", "what", "which"}
-    is_truncated = max(len(first.text), len(second.text)) > _MAX_COMPARED_CHARS
-    return (
-        (first.repository, first.squad) == (second.repository, second.squad)
-        and first_words == second_words
-        and len(interrogatives) <= 1
-        and (first.text == second.text or not (is_truncated or _is_reversed(first, second)))
-    )
-
-
-def _is_reversed(first: Question, second: Question) -> bool:
-    """Return whether a word such as "to" or "than" has a different object in two questions."""
-    objects = _find_objects(second.text)
-    return any(
-        objects.get(word, stems) != stems for word, stems in _find_objects(first.text).items()
-    )
-
-
-@lru_cache(maxsize=2 * MAX_QUESTIONS)
-def _find_objects(text: str) -> Mapping[str, frozenset[str]]:
-    """Return the stem of the last object of each word such as "to" or "than"."""
-    objects = dict(_RELATION.findall(text.lower()))
-    return {relation: extract_content_words(word) for relation, word in objects.items()}
-
-
-@lru_cache(maxsize=2 * MAX_QUESTIONS)
-def _analyze_question(text: str) -> tuple[frozenset[str], str]:
-    """Return the words that identify a question, and its first question word or ""."""
-    lowered = text[:_MAX_COMPARED_CHARS].lower()
-    words = extract_content_words(text[:_MAX_COMPARED_CHARS]) or frozenset(
-        [" ".join(lowered.split())]
-    )
-    # Numbers distinguish questions even where they are too short to be searched for.
-    words |= set(re.findall(r"\d+", lowered))
-    words |= set(_ORDER.findall(lowered))
-    if _NEGATION.search(lowered):
-        words |= {"not"}
-    interrogative = _INTERROGATIVE.search(lowered)
-    return words, interrogative[1] if interrogative else ""
-
-
 def is_silent(peer: LocalPeer, assignment: Assignment) -> bool:
     """Return whether a researcher has had its time to report, or appears to be down."""
     return compute_time_left(peer, assignment) <= 0 or _is_down(peer, assignment.researcher)
@@ -436,16 +309,6 @@ def compute_time_left(peer: LocalPeer, assignment: Assignment) -> int:
 def _is_down(peer: LocalPeer, address: str) -> bool:
     neighbour = peer.home.neighbours.all().get(peer.short_name(address))
     return neighbour is not None and neighbour.state in ("dead", "halted")
-
-
-def list_researchers(questions: Iterable[QuestionHistory], outcome: str) -> set[str]:
-    """Return the full addresses of the peers that reported an outcome for any of the questions."""
-    return {
-        assignment.researcher
-        for question in questions
-        for assignment in question.assignments
-        if assignment.outcome == outcome
-    }
 
 
 def has_reliable_signer(peer: LocalPeer, item_id: str, author: str) -> bool:

@@ -165,14 +165,6 @@ class ReputationScorer:
         """Return the results of the current holders of their names, oldest first."""
         return self._get_ledger().work_results
 
-    def convert_opinion(self, opinion: OpinionRecord) -> Evidence:
-        """Return an opinion as evidence with the weight 1."""
-        return self._get_ledger().convert_opinion(opinion, "")
-
-    def find_former_holder_items(self, opinions: list[OpinionRecord]) -> set[str]:
-        """Return the ids of rated items that were signed by an earlier holder of a reused name."""
-        return self._get_ledger().find_former_holder_items(opinions)
-
     def _get_ledger(self) -> _Ledger:
         """Return the evidence, which is read again if the home has changed."""
         home = self.home

@@ -11,7 +11,6 @@ from peer.simulation.parsing import strip_cluster
 
 MAX_DEPTH = 4
 HOURLY_REPLY_LIMIT = 20
-PLAN_ACTIVE_DAYS = 25  # An announcement expires after 30 days; this leaves a margin.
 
 
 class EffectsChecker(Checker):
@@ -46,8 +45,6 @@ class EffectsChecker(Checker):
         item = instance.read_item(item_id)
         if kind in ("insight", "announcement"):
             self._check_insight(instance, item_id, item)
-            if kind == "announcement" and not instance.has_custom_handlers:
-                self._check_overlap_problem(instance, item_id, author, audience, item)
         elif kind in ("endorsement", "dispute") and item.get("re"):
             condition = "target = ? AND source = (SELECT row_id FROM node WHERE id = ?)"
             self._require_row(instance, item_id, "edge", condition, item["re"], item_id)
@@ -113,35 +110,6 @@ class EffectsChecker(Checker):
             self.fail(
                 instance.name,
                 f"has matching knowledge but failed to answer question {item_id[:8]} from "
-                f"{strip_cluster(author)}",
-            )
-
-    def _check_overlap_problem(
-        self, instance: Instance, item_id: str, author: str, audience: str, item: dict[str, Any]
-    ) -> None:
-        """Check replies to an announcement; all simulated ones are similar enough to overlap."""
-        plans = instance.home.db.read(
-            "SELECT node.received_day FROM node JOIN item ON item.id = node.id"
-            " WHERE item.is_local = 1 AND item.kind = 'announcement' AND item.audience = 'all'"
-            " AND item.state NOT IN ('held', 'dropped') ORDER BY node.received_day"
-        )
-        may_reply = not item.get("auto") and audience == "all" and item.get("depth", 0) < MAX_DEPTH
-        replies = self._count_automatic_items(instance, "re", item_id)
-        if replies > (bool(plans) and may_reply):
-            self.fail(
-                instance.name,
-                f"wrongly replied to announcement {item_id[:8]} without an overlapping plan",
-            )
-        has_active_plan = any(
-            seen >= instance.home.state.age_days - PLAN_ACTIVE_DAYS for (seen,) in plans
-        )
-        rate_limited = (
-            self._count_automatic_items(instance, "audience", author) >= HOURLY_REPLY_LIMIT
-        )
-        if may_reply and has_active_plan and not replies and not rate_limited:
-            self.fail(
-                instance.name,
-                f"has an overlapping plan but failed to reply to announcement {item_id[:8]} from "
                 f"{strip_cluster(author)}",
             )
 

@@ -2,21 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Result, operation
-from peer.interfaces.parameters import Topics
 from peer.interfaces.views.reputation import (
-    Expert,
     ReputationSummary,
     describe_reputation,
-    list_experts,
     list_reputations,
 )
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.validation import validate_topics
-from soma_protocol.errors import UsageError
 
 
 @operation(
@@ -26,12 +21,11 @@ from soma_protocol.errors import UsageError
     examples=[
         "peer member reputation",
         "peer member reputation librarian",
-        "peer member reputation --topic metal",
     ],
 )
 def reputation(
-    peer: LocalPeer, name: str | None = None, *, topics: Topics = ()
-) -> Result[list[ReputationSummary] | ReputationSummary | list[Expert]]:
+    peer: LocalPeer, name: str | None = None
+) -> Result[list[ReputationSummary] | ReputationSummary]:
     """Show other peers' reputation, or the evidence about NAME.
 
     A reputation runs from 0 to 1.
@@ -42,38 +36,14 @@ def reputation(
     running time, and negative evidence one of 120. An unknown peer has 0.50. The insights of a
     discredited peer are not added to your agents' prompts.
 
-    The score for a topic counts recent endorsements, accepted answers and the results of work with
-    that label. Questions and tasks are assigned by it. A peer without a record is not listed, and
-    counts as 0.70.
-
-    Args:
-        topics: Rank the peers by their record on this topic.
-
     Raises:
         NotFoundError: The name is unknown.
     """
-    if topics and name:
-        raise UsageError("--topic ranks all peers; remove the name")
-    if topics:
-        experts = list_experts(peer, validate_topics(topics))
-        return Result(experts, _format_experts(experts, topics))
     if name is None:
         reputations = list_reputations(peer)
         return Result(reputations, _format_table(reputations))
     summary = describe_reputation(peer, name)
     return Result(summary, _format_details(summary, peer.name))
-
-
-def _format_experts(ranking: list[Expert], topics: Iterable[str]) -> Iterator[str]:
-    """Yield a table of experts with their scores and records."""
-    if not ranking:
-        yield (
-            f"No peer has a record on {' '.join(topics)}; ask all peers with `peer knowledge ask "
-            "TEXT`"
-        )
-        return
-    cells = [(row.name, f"{row.score:.2f}", f"{row.good:.1f}", f"{row.bad:.1f}") for row in ranking]
-    yield from output.format_table(("NAME", "SCORE", "POSITIVE", "NEGATIVE"), cells)
 
 
 def _format_table(reputations: list[ReputationSummary]) -> Iterator[str]:

@@ -46,10 +46,6 @@ _NOT_RETRACTED = (
     " WHERE retracts.target = {0}.id AND retracts.link = 'retracts'"
     " AND retraction.author = {0}.author))"
 )
-_HAS_OPINION = (
-    " AND EXISTS (SELECT 1 FROM edge WHERE edge.target = node.id"
-    " AND edge.link IN ('supports', 'refutes'))"
-)
 
 
 @record(frozen=False)
@@ -435,11 +431,6 @@ class KnowledgeStore(Store):
         )
         return {row[0]: row[1] for row in rows}
 
-    def filter_topics(self, words: Collection[str]) -> list[str]:
-        """Return the words that are the topic of at least one item, sorted."""
-        sql = "SELECT 1 FROM node_topic WHERE topic = ? LIMIT 1"
-        return [word for word in sorted(words) if self._db.read(sql, word)]
-
     def get_forwarded_keys(self, ids: Collection[str]) -> dict[str, list[str]]:
         """Return the keys that signed the copies of each item that bridges forwarded, by id."""
         rows = self._db.read_batched(
@@ -479,27 +470,6 @@ class KnowledgeStore(Store):
             " ON incoming_stream.row_id = item.stream_row_id WHERE item.id IN (:batch)"
         )
         return dict(self._db.read_batched(sql, ids))
-
-    def list_opinions_on_topic(self, topic: str, max_nodes: int) -> list[OpinionRecord]:
-        """Return the opinions about the insights on a topic, and about answers to its questions.
-
-        Endorsements of retracted or superseded items are left out. Up to `max_nodes` rated
-        insights and as many questions are considered, from all authors in round-robin order.
-        """
-        return self._select_opinions(
-            f"(target.row_id IN ({_build_topic_query('insight', _HAS_OPINION)})"
-            " OR (target.kind = 'answer' AND"
-            " target.row_id IN (SELECT edge.source FROM node AS question JOIN edge"
-            " ON edge.target = question.id AND edge.link = 'answers'"
-            f" WHERE question.row_id IN ({_build_topic_query('question')}))))"
-            " AND (edge.link = 'refutes' OR NOT EXISTS (SELECT 1 FROM edge AS replaces"
-            " JOIN node AS successor ON successor.row_id = replaces.source"
-            " WHERE replaces.target = target.id"
-            " AND replaces.link IN ('retracts', 'supersedes') AND successor.author = target.author"
-            f" AND {_NOT_RETRACTED.format('successor')}))",
-            topic,
-            max_nodes,
-        )
 
     def _select_opinions(self, where: str, *values: object) -> list[OpinionRecord]:
         # The result can be arbitrarily large, so it is not cached.
@@ -558,10 +528,6 @@ class KnowledgeStore(Store):
     def get_newest_row_id(self) -> int:
         """Return the row id of the newest node, or 0 if the graph is empty."""
         return self._db.read_int("SELECT max(row_id) FROM node")
-
-    def get_highest_assigned_row_id(self) -> int:
-        """Return the highest row id ever assigned, even if that node has been deleted."""
-        return self._db.read_int("SELECT seq FROM sqlite_sequence WHERE name = 'node'")
 
     def erase(self, author: str, item_id: str, strip: Callable[[bytes], bytes]) -> bool:
         """Remove a published item from the graph. An opinion loses only its text.
@@ -662,16 +628,6 @@ def _group_pairs(pairs: Iterable[tuple[K, V]]) -> dict[K, list[V]]:
     for key, value in pairs:
         groups[key].append(value)
     return groups
-
-
-def _build_topic_query(kind: str, condition: str = "") -> str:
-    """Return SQL for the row ids of ?2 nodes of a kind on topic ?1, round-robin by author."""
-    return (
-        "SELECT row_id FROM (SELECT row_id, row_number() OVER (PARTITION BY author"
-        " ORDER BY row_id DESC) AS position FROM node WHERE row_id IN (SELECT node_row_id"
-        f" FROM node_topic WHERE topic = ?1) AND kind = '{kind}'{condition})"
-        " ORDER BY position, row_id DESC LIMIT ?2"
-    )
 
 
 def _build_round_robin_clause(condition: str, max_nodes: str = "?") -> str:
