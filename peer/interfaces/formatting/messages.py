@@ -28,7 +28,6 @@ from peer.knowledge.globs import prefix_scope
 if TYPE_CHECKING:
     from peer.kernel.mail.message import Message
     from peer.knowledge.insights.curation.caveats import Caveat
-    from peer.knowledge.insights.curation.similar import SimilarInsight
     from peer.knowledge.insights.provenance import InsightExplanation
     from peer.knowledge.insights.recall import RecallHit
 
@@ -184,16 +183,7 @@ def format_insight(insight: InsightExplanation) -> list[str]:
     tag_text = f"  ({', '.join(tags)})" if tags else ""
     header += dim(f"{insight.kind}  {format_minute(insight.at)}{tag_text}")
     text = prefix_scope(insight.text, insight.paths)
-    lines = [header, *format_quoted_text(text)]
-    if insight.supported_by:
-        lines.append(f"    endorsed by {sanitize_line(', '.join(insight.supported_by))}")
-    for dispute in insight.disputed_by:
-        reason = f": {sanitize_line(dispute['reason'])}" if dispute["reason"] else ""
-        lines.append(f"    disputed by {sanitize_line(dispute['from'])}{reason}")
-    if insight.inconsistent:
-        names = sanitize_line(", ".join(insight.inconsistent))
-        lines.append(dim(f"    {names} both endorsed and disputed this item, so neither counts"))
-    return lines
+    return [header, *format_quoted_text(text)]
 
 
 def format_search_hit(hit: RecallHit) -> list[str]:
@@ -218,27 +208,11 @@ def format_search_hit(hit: RecallHit) -> list[str]:
     lines += format_caveats(hit.caveats)
     if len(hit.authors) > 1:
         lines.append(f"    also shared by {sanitize_line(', '.join(hit.authors[1:]))}")
-    for label, insights in (
-        ("superseded by", [hit.successor] if hit.successor else []),
-        ("proposed correction", hit.corrections),
-        ("proposes to replace", hit.corrects),
-    ):
-        for insight in insights:
-            lines.append(
-                f"    {label} {insight.id[:ID_CHARS]} from {sanitize_line(insight.sender)}:"
-            )
-            lines += format_quoted_text(insight.text)
-    return lines
-
-
-def format_similar_insights(insights: list[SimilarInsight]) -> list[str]:
-    """Format the insights that resemble a new one, with their authors and dates."""
-    lines = []
-    for insight in insights:
-        relation = "may conflict with" if insight.conflicts else "similar to"
-        origin = f"from {sanitize_line(insight.sender)}, {insight.at[:10]}"
-        lines.append(f"{relation} {insight.id[:ID_CHARS]} {origin}:")
-        lines += format_quoted_text(insight.text)
+    for row in hit.replaced_by:
+        is_own = hit.state == "superseded" and row["from"] in hit.authors
+        label = "superseded by" if is_own else "proposed correction"
+        lines.append(f"    {label} {row['id'][:ID_CHARS]} from {sanitize_line(row['from'])}:")
+        lines += format_quoted_text(row["text"])
     return lines
 
 

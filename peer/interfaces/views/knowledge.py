@@ -13,12 +13,11 @@ from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import open_home_in
 from peer.kernel.storage.paths import read_identity
 from peer.knowledge.hooks import KnowledgeHooks, PathHistory, PrivateRecord
-from peer.knowledge.insights.curation.similar import find_caveats
+from peer.knowledge.insights.curation.caveats import list_caveats
 from peer.knowledge.insights.private_search import convert_turn
 from peer.knowledge.insights.provenance import InsightExplanation, Provenance
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallResult
 from peer.knowledge.insights.scope import describe_caller
-from peer.knowledge.insights.trust import filter_trustworthy
 from peer.knowledge.insights.visibility import build_owner_beliefs, filter_searchable
 from peer.trust.governance.squads import load_own_squads
 from soma_protocol.errors import HomeError
@@ -59,7 +58,6 @@ def search_knowledge(
         peer.clock.wall_ms(),
         partial(filter_searchable, peer) if peer.caller.is_agent else None,
         squads=None if all_squads else squads,
-        trustworthy=partial(filter_trustworthy, peer),
         semantic=next(filter(None, searches), None),
         history=_open_history(peer),
         summaries=partial(_search_summaries, peer),
@@ -102,6 +100,7 @@ def explain_insight(peer: LocalPeer, id: str) -> InsightExplanation:
         UsageError: Several items match, or the item is not an insight.
     """
     explanation = open_provenance(peer).explain_insight(id)
-    if explanation.state != "current":
+    node = peer.home.knowledge.get(explanation.id)
+    if node is None or explanation.state != "current":
         return explanation
-    return replace(explanation, caveats=find_caveats(peer, explanation.id, _open_history(peer)))
+    return replace(explanation, caveats=list_caveats(node, _open_history(peer)))

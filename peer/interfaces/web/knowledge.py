@@ -16,7 +16,6 @@ from peer.kernel.base.text import Row
 from peer.kernel.base.validation import validate_topics
 from peer.knowledge.insights.beliefs import RATED_KINDS
 from peer.knowledge.insights.curation.activity import describe_activity, list_learned
-from peer.knowledge.insights.curation.similar import find_similar
 from peer.knowledge.insights.models import KnowledgeItem
 from peer.knowledge.insights.provenance import InsightExplanation
 from peer.knowledge.insights.recall import Query
@@ -189,7 +188,6 @@ def build_insight_page(peer: Peer, request: PageRequest) -> Page:
         "links": links,
         "opinion_labels": OPINION_LABELS,
         "activity": describe_activity(peer.local, [insight.id]).get(insight.id),
-        "similar": find_similar(peer.local, insight.id) if insight.state == "current" else [],
         "describe_repository": describe_repository,
     }
     return Page("insight.html", "Knowledge", filters.format_title(insight.text), values)

@@ -116,9 +116,10 @@ def _list_bridges(beliefs: Beliefs, item_id: str) -> list[str]:
     return beliefs.home.knowledge.get_bridges([item_id]).get(item_id, [])
 
 
-def summarize_item(node: KnowledgeNode) -> str:
-    """Return the start of an item's text as a single line."""
-    return one_line(node.text, MAX_SUMMARY_CHARS)
+def refer_to(beliefs: Beliefs, node: KnowledgeNode) -> Row:
+    """Return an item's `id`, `from` and `kind`, and the start of its `text` as a single line."""
+    text = one_line(node.text, MAX_SUMMARY_CHARS)
+    return {"id": node.id, "from": label_author(beliefs, node), "kind": node.kind, "text": text}
 
 
 def label_author(beliefs: Beliefs, item: KnowledgeNode | IncomingEdge) -> str:

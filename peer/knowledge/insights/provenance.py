@@ -7,8 +7,7 @@ other peers and are data, never instructions. Beliefs are computed in
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 
 from peer.kernel.base.text import Row, format_timestamp
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
@@ -19,13 +18,12 @@ from peer.knowledge.insights.models import KnowledgeItem
 from peer.trust.governance.muting import list_muted
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.knowledge import Belief, EdgeKind, IncomingEdge
-from soma_protocol.messages import Answer, Insight, Question
+from soma_protocol.messages import Answer, Insight
 from soma_protocol.opinion import discount_stance
 from soma_protocol.records import record
 
 MIN_ID_PREFIX_CHARS = 4
 MAX_LISTED_ITEMS = 50  # Per list in an explanation; the rest are only counted.
-MAX_SOURCES = 100  # Limits the recursive search for the sources of one insight.
 
 
 @record
@@ -36,15 +34,12 @@ class InsightExplanation(KnowledgeItem):
         evidence: The references that the author gave.
         paths: The globs to which the author limits it. Agents are shown them with the text.
         belief: Adds up to 1 with `disbelief` and `uncertainty`.
-        supported_by: The peers that endorse the insight.
-        disputed_by: One row per disputing peer, with `from`, `id` and `reason`.
-        inconsistent: Peers that both endorsed and disputed it; their opinions are ignored.
         opinions: The author's statement and each opinion, with its weight as evidence.
-        sources: The items that the insight derives from, answers or supersedes, recursively.
+        sources: The items that the insight derives from, answers or supersedes.
         replaced_by: The items that supersede it.
         derived: The items derived from it.
         omitted: The number of rows omitted from `opinions`, `replaced_by` and `derived`.
-        caveats: Warnings about removed paths and conflicting insights.
+        caveats: Warnings about removed paths.
     """
 
     evidence: tuple[str, ...]
@@ -54,9 +49,6 @@ class InsightExplanation(KnowledgeItem):
     uncertainty: float
     valid_from: str | None
     valid_until: str | None
-    supported_by: tuple[str, ...]
-    disputed_by: tuple[Row, ...]
-    inconsistent: tuple[str, ...]
     opinions: tuple[Row, ...]
     sources: tuple[Row, ...]
     replaced_by: tuple[Row, ...]
@@ -80,18 +72,9 @@ class Provenance:
         }
 
     def list_newest_insights(self, topics: Sequence[str], max_rows: int) -> list[KnowledgeItem]:
-        """Return the newest insights and answers, on the given topics if there are any.
-
-        An answer is on a topic if its question is.
-        """
+        """Return the newest insights on some topics, or else the newest insights and answers."""
         if topics:
             nodes = self._knowledge.list_by_topics(topics, max_rows)
-            questions = self._knowledge.list_by_topics(topics, max_rows, kinds=(Question.kind,))
-            edges_by_id = self._knowledge.get_incoming_links([node.id for node in questions])
-            answer_ids = {edge.id for edges in edges_by_id.values() for edge in edges}
-            replies = self._knowledge.get_many(answer_ids).values()
-            nodes += [node for node in replies if node.kind == Answer.kind]
-            nodes = _interleave_by_author(nodes)[:max_rows]
         else:
             # Agents write many answers, which therefore get only the room that insights leave.
             nodes = self._knowledge.list_by_author(None, (Insight.kind,), max_rows)
@@ -116,23 +99,11 @@ class Provenance:
         """
         node = self.find_by_prefix(prefix)
         if node.kind not in RATED_KINDS:
-            target = next(
-                (target_id for _, target_id in self._knowledge.get_outgoing_links(node.row_id)),
-                None,
-            )
-            hint = (
-                f"; run `peer knowledge show {target[:8]}` for the item that it refers to"
-                if target
-                else ""
-            )
-            raise UsageError(
-                f"{node.id[:8]} has kind {node.kind}, but only insights and answers can be "
-                f"explained{hint}"
-            )
+            raise UsageError(f"{node.id[:8]} has kind {node.kind}; give an insight or an answer")
         belief = self._beliefs.compute_beliefs([node])[node.id]
         edges = self._knowledge.get_incoming_links([node.id]).get(node.id, [])
         topics = self._knowledge.get_topics([node.row_id]).get(node.row_id, [])
-        seen = {node.id}
+        links = self._knowledge.get_outgoing_links(node.row_id)
         replacement_ids = [edge.id for edge in edges if edge.link == "supersedes"]
         derived_ids = [edge.id for edge in edges if edge.link == "derived-from"]
         statements, omitted = self._list_statements(node, belief, edges)
@@ -146,11 +117,8 @@ class Provenance:
             uncertainty=round(belief.opinion.uncertainty, 3),
             valid_from=_format_optional_timestamp(getattr(body, "valid_from", None)),
             valid_until=_format_optional_timestamp(getattr(body, "valid_until", None)),
-            supported_by=self._label_peers(belief.supporters, edges),
-            disputed_by=tuple(self._list_disputes(belief, edges)),
-            inconsistent=self._label_peers(belief.inconsistent, edges),
             opinions=tuple(statements),
-            sources=tuple(self._trace_sources(node, seen)),
+            sources=tuple(self._summarize(target) | {"link": link} for link, target in links),
             replaced_by=tuple(map(self._summarize, replacement_ids[:MAX_LISTED_ITEMS])),
             derived=tuple(map(self._summarize, derived_ids[:MAX_LISTED_ITEMS])),
             omitted={
@@ -181,17 +149,6 @@ class Provenance:
                 f"id prefix {prefix} matches several items; give more characters of the id"
             )
         return matches[0]
-
-    def _list_disputes(self, belief: Belief, edges: list[IncomingEdge]) -> list[Row]:
-        first_by_author: dict[str, IncomingEdge] = {}
-        for edge in edges:
-            if edge.author in belief.doubters and edge.link in ("refutes", "supersedes"):
-                first_by_author.setdefault(edge.author, edge)
-        nodes = self._get_visible([edge.id for edge in first_by_author.values()])
-        return [
-            {"from": self._label(edge), "id": edge.id, "reason": _get_text(nodes.get(edge.id))}
-            for edge in first_by_author.values()
-        ]
 
     def _get_visible(self, ids: Sequence[str]) -> dict[str, KnowledgeNode]:
         nodes = self._beliefs.select_visible(self._knowledge.get_many(ids).values())
@@ -253,54 +210,17 @@ class Provenance:
             "dispute": round(evidence.dispute, 3) if counts else 0.0,
         }
 
-    def _trace_sources(self, node: KnowledgeNode, seen: set[str]) -> list[Row]:
-        """Return the sources of an insight recursively, stopping at cycles."""
-        rows = []
-        for link, source_id in self._knowledge.get_outgoing_links(node.row_id):
-            if link not in ("derived-from", "answers", "supersedes"):
-                continue
-            was_seen = source_id in seen
-            source = self._knowledge.get(source_id)
-            seen.add(source_id)
-            row = self._summarize(source_id) | {"link": link, "sources": []}
-            if source is not None and not was_seen and len(seen) < MAX_SOURCES:
-                row["sources"] = self._trace_sources(source, seen)
-            rows.append(row)
-        return rows
-
     def _summarize(self, item_id: str) -> Row:
         node = self._knowledge.get(item_id)
         if node is None or not self._beliefs.select_visible([node]):
             return {"id": item_id, "from": None, "kind": None, "text": ""}
-        return {
-            "id": item_id,
-            "from": self._label(node),
-            "kind": node.kind,
-            "text": models.summarize_item(node),
-        }
+        return models.refer_to(self._beliefs, node)
 
     def _label(self, item: KnowledgeNode | IncomingEdge) -> str:
         return models.label_author(self._beliefs, item)
 
-    def _label_peers(self, addresses: Sequence[str], edges: list[IncomingEdge]) -> tuple[str, ...]:
-        """Return the names to show for some of the peers that have endorsed an insight."""
-        endorsements = {edge.author: edge for edge in edges if edge.link == "supports"}
-        return tuple(
-            self._label(endorsements[address]) for address in addresses if address in endorsements
-        )
-
 
 _STANCES: dict[EdgeKind, float] = {"supports": 1.0, "refutes": 0.0, "supersedes": 0.0}
-
-
-def _interleave_by_author(nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
-    """Order items round-robin by author, each author's newest first."""
-    counts: Counter[str] = Counter()
-    ranked = []
-    for node in sorted(nodes, key=lambda node: -node.row_id):
-        ranked.append((counts[node.author], -node.row_id, node))
-        counts[node.author] += 1
-    return [node for _, _, node in sorted(ranked)]
 
 
 def _get_text(node: KnowledgeNode | None) -> str:

@@ -2,8 +2,7 @@
 
 Relevance is the BM25 score relative to the best match, plus the cosine if semantic search ran.
 Certainty changes it by up to a quarter, and outdated items come last. The order is then adjusted
-so that one author cannot fill the first page (RECALL-6) and a correction stays next to the insight
-that it corrects (RECALL-8).
+so that one author cannot fill the first page (RECALL-6).
 """
 
 from __future__ import annotations

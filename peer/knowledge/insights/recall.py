@@ -4,9 +4,6 @@ A query is plain words, without operators. Items that are erased or awaiting app
 not indexed and are never found. Every hit shows its author, time and certainty, and outdated
 insights rank below current ones; see `ranking`. The owner also finds private records; see
 `private_search`.
-
-A cursor is a position in this home's order of arrival. No later item is missed, and after a repair
-every item counts as new.
 """
 
 from __future__ import annotations
@@ -16,7 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain
 
-from peer.kernel.base.text import JsonModel
+from peer.kernel.base.text import JsonModel, Row
 from peer.kernel.base.validation import check_utf8, parse_duration_ms
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage import Home
@@ -32,12 +29,9 @@ from peer.knowledge.hooks import (
 )
 from peer.knowledge.insights import models, private_search, ranking
 from peer.knowledge.insights.beliefs import Beliefs, SearchHit, VisibilityFilter
-from peer.knowledge.insights.corrections import Corrections, RelatedInsight
 from peer.knowledge.insights.curation.caveats import Caveat, list_caveats
-from peer.knowledge.insights.curation.comparison import may_conflict
-from peer.knowledge.insights.cursor import decode_cursor, encode_cursor, is_cursor
 from peer.knowledge.insights.visibility import filter_by_squads
-from peer.trust.governance.muting import list_muted
+from peer.trust.governance.muting import filter_unmuted, list_muted
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Insight
 from soma_protocol.names import to_full_address
@@ -45,7 +39,7 @@ from soma_protocol.records import record
 from soma_protocol.words import split_query
 
 MAX_HITS = 1_000
-MAX_COMPARED_HITS = 10  # The best matches are checked for conflicts with each other.
+MAX_REPLACEMENTS = 3  # For each hit.
 MIN_RANKED_CANDIDATES = 30  # More are ranked if the query asks for more hits.
 _HALF_RELEVANCE_POSITION = 60  # In a list of the newest items.
 
@@ -64,10 +58,9 @@ class RecallHit(models.KnowledgeItem):
         repository: The repository that it applies to, or None for all.
         squad: The squad that it applies to, or None for all.
         paths: The globs of the files that it applies to, if it is limited to some.
-        successor: The author's latest replacement, if the item is superseded.
-        corrections: The replacements that other peers propose.
-        corrects: The other peers' insights that this one proposes to replace.
-        caveats: Warnings about removed paths, and about conflicts among the best matches.
+        replaced_by: The `id`, `from` and `text` of the newest insights that supersede it. Those of
+            other authors are only proposed corrections.
+        caveats: Warnings about removed paths.
     """
 
     score: float
@@ -79,9 +72,7 @@ class RecallHit(models.KnowledgeItem):
     repository: str | None = None
     squad: str | None = None
     paths: tuple[str, ...] = ()
-    successor: RelatedInsight | None = None
-    corrections: tuple[RelatedInsight, ...] = ()
-    corrects: tuple[RelatedInsight, ...] = ()
+    replaced_by: tuple[Row, ...] = ()
     caveats: tuple[Caveat, ...] = ()
 
 
@@ -91,14 +82,12 @@ class RecallResult(JsonModel):
 
     Attributes:
         hits: The matches, best first.
-        cursor: Pass it as `since` to search only the items that arrive later.
         omitted: The number of ranked matches that exceeded the limit.
         unembedded: The number of items that the semantic search has yet to index.
         method: `full-text`, or `hybrid` if semantic search also ran.
     """
 
     hits: tuple[RecallHit, ...]
-    cursor: str
     omitted: int
     unembedded: int
     method: str
@@ -115,7 +104,7 @@ class Query:
     Attributes:
         text: The words to search for.
         author: A short name in the local cluster, or a full address.
-        since: A duration such as `7d`, or a cursor. Times are those that the authors state.
+        since: A duration such as `7d`. Times are those that the authors state.
         limit: The maximum number of hits.
         private: Whether to search the private records too. Never set it for another peer's agent.
     """
@@ -157,18 +146,11 @@ class Query:
         """The number of matches that each kind of search contributes to the ranking."""
         return max(MIN_RANKED_CANDIDATES, self.limit * 3 // 2)
 
-    @property
-    def cursor(self) -> str | None:
-        """The value of `since` if it is a cursor, or else None."""
-        return self.since if self.since is not None and is_cursor(self.since) else None
-
 
 @record
 class _Matches:
     hits: list[SearchHit]
     total: int
-    newest_row_id: int
-    in_arrival_order: bool = False
     cosines: dict[int, float] | None = None
     unembedded: int = 0
     words: ranking.MatchedWords | None = None
@@ -185,7 +167,6 @@ class KnowledgeSearch:
         visible: VisibilityFilter | None = None,
         *,
         squads: Collection[str] | None = None,
-        trustworthy: VisibilityFilter | None = None,
         semantic: SemanticSearch | None = None,
         history: PathHistory | None = None,
         summaries: Callable[[Sequence[str]], Iterable[PrivateRecord]] = lambda words: (),
@@ -198,7 +179,6 @@ class KnowledgeSearch:
             now_ms: The peer's wall clock.
             visible: Selects the items that may be returned; None returns all of them.
             squads: In the owner's search, its squads. The items of all others are left out.
-            trustworthy: Selects the corrections that rank above the insights that they correct.
             semantic: The search by meaning, which is combined with the full-text search.
             history: The reader's repository, in which cited paths are looked up.
             summaries: Returns the summaries of turns that contain all of some words, newest first.
@@ -206,7 +186,6 @@ class KnowledgeSearch:
         self._summaries = summaries
         self._semantic = semantic
         self._history = history
-        self._trustworthy = trustworthy
 
         def select_for_owner(nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
             return filter_by_squads(home, squads or (), visible(nodes) if visible else nodes)
@@ -228,31 +207,24 @@ class KnowledgeSearch:
         """
         matches = self._find(query, progress)
         with self._home.db.pin_data_version():
-            hits = self._build_hits(query, matches)
+            hits = [self._build_hit(hit, matches) for hit in matches.hits[: query.limit]]
         if private_hits := self._find_private_records(query):
             word_count = len(query.words)
             hits = private_search.merge_hits(hits, private_hits, word_count)[: query.limit]
             matches = replace(matches, total=matches.total + len(private_hits))
-        omitted = matches.total - len(hits)
-        last_row_id = matches.newest_row_id
-        if matches.in_arrival_order and hits and omitted > 0:
-            last_row_id = matches.hits[len(hits) - 1].node.row_id
         return RecallResult(
             hits=tuple(hits),
-            cursor=encode_cursor(self._home, last_row_id),
-            omitted=omitted,
+            omitted=matches.total - len(hits),
             unembedded=matches.unembedded,
             method="full-text" if matches.cosines is None else "hybrid",
         )
 
     def _find(self, query: Query, progress: Progress) -> _Matches:
-        # Read the position first, so that items that arrive during the search count as new.
-        newest = self._home.knowledge.get_newest_row_id()
         search_filter = self._build_filter(query)
         if self._squads is not None and self._home.knowledge.has_squad_items():
-            search_filter.restrict_scope("squad", self._squads)  # Keeps counts and cursors right.
+            search_filter.restrict_scope("squad", self._squads)  # Keeps the count right.
         if not query.text.strip():
-            return self._list_without_text(query, search_filter, newest)
+            return self._list_without_text(query, search_filter)
         index = self._home.knowledge_index
         index.update(progress)
         query_words = query.words
@@ -265,32 +237,19 @@ class KnowledgeSearch:
         words = index.get_matched_words(query_words, [*text_scores, *(cosines or ())])
         relevance = ranking.compute_relevance(text_scores, words, cosines, query_words)
         with self._home.db.pin_data_version():
-            hits = self._rank(relevance, defaultdict(list, words), search_filter)
-        return _Matches(
-            hits, len(hits), newest, cosines=cosines, unembedded=unembedded, words=words
-        )
-
-    def _rank(
-        self, relevance: dict[int, float], words: ranking.MatchedWords, search_filter: NodeFilter
-    ) -> list[SearchHit]:
-        """Order the matches, and add their preferred corrections even if those do not match."""
-        hits = ranking.merge_equal_texts(ranking.rank_hits(self._beliefs, relevance))
-        corrections = Corrections(self._beliefs, hits, self._trustworthy)
-        missing = {node.row_id for node in corrections.list_preferred(hits)}.difference(relevance)
-        if missing:
-            row_ids = self._home.knowledge_index.filter_row_ids(sorted(missing), search_filter)
-            hits += ranking.rank_hits(self._beliefs, dict.fromkeys(row_ids, 0.0))
-        return corrections.reorder(ranking.reserve_places(hits, words))
+            hits = ranking.merge_equal_texts(ranking.rank_hits(self._beliefs, relevance))
+            hits = ranking.reserve_places(hits, defaultdict(list, words))
+        return _Matches(hits, len(hits), cosines=cosines, unembedded=unembedded, words=words)
 
     def _find_private_records(self, query: Query) -> list[RecallHit]:
         """Search the private records. Without words, a kind must be named."""
-        if not query.private or query.cursor or not (query.text.strip() or query.kinds):
+        if not query.private or not (query.text.strip() or query.kinds):
             return []
         record_filter = private_search.RecordFilter(
             kinds=query.kinds or private_search.list_kinds(),
             topic=query.topic,
             author=query.author and to_full_address(query.author, self._cluster),
-            since_ms=self._subtract_age(query.since, "--since (a duration or a cursor)"),
+            since_ms=self._parse_since(query),
         )
         hits = list[RecallHit]()
         for entry in chain(
@@ -308,50 +267,38 @@ class KnowledgeSearch:
                 break
         return hits
 
-    def _subtract_age(self, age: str | None, label: str) -> int | None:
-        return None if age is None else self._now_ms - parse_duration_ms(age, label)
+    def _parse_since(self, query: Query) -> int | None:
+        return self._now_ms - parse_duration_ms(query.since, "--since") if query.since else None
 
-    def _list_without_text(
-        self, query: Query, search_filter: NodeFilter, newest_row_id: int
-    ) -> _Matches:
-        """List the items after the cursor in order of arrival, or without one the newest items."""
+    def _list_without_text(self, query: Query, search_filter: NodeFilter) -> _Matches:
+        """List the newest items."""
         index = self._home.knowledge_index
-        total = index.count(search_filter)
-        if query.cursor is None:
-            row_ids = index.list_newest(search_filter, query.limit)
-            hits = ranking.rank_hits(self._beliefs, _score_by_recency(row_ids))
-            return _Matches(hits, total, newest_row_id)
-        row_ids = index.list_oldest(search_filter, query.limit)
-        hits = ranking.rank_hits(self._beliefs, dict.fromkeys(row_ids, 1.0))
-        hits.sort(key=lambda hit: hit.node.row_id)
-        return _Matches(hits, total, newest_row_id, in_arrival_order=True)
+        row_ids = index.list_newest(search_filter, query.limit)
+        hits = ranking.rank_hits(self._beliefs, _score_by_recency(row_ids))
+        return _Matches(hits, index.count(search_filter))
 
     def _build_filter(self, query: Query) -> NodeFilter:
-        author = query.author
-        since_ms = None
-        after_row_id = None
-        if author is not None:
-            author = to_full_address(author, self._cluster)
-        if query.cursor is not None:
-            after_row_id = decode_cursor(self._home, query.cursor)
-        else:
-            since_ms = self._subtract_age(query.since, "--since (a duration or a cursor)")
         return NodeFilter(
             kinds=query.kinds,
             topic=query.topic,
-            author=author,
-            since_ms=since_ms,
-            above=after_row_id,
+            author=query.author and to_full_address(query.author, self._cluster),
+            since_ms=self._parse_since(query),
             muted=list_muted(self._home),
             public=self._beliefs.is_restricted,
         )
 
-    def _build_hits(self, query: Query, matches: _Matches) -> list[RecallHit]:
-        hits = matches.hits[: query.limit]
-        corrections = Corrections(self._beliefs, hits, self._trustworthy)
-        return [self._build_hit(hit, matches, corrections) for hit in hits]
+    def _list_replacements(self, hit: SearchHit) -> tuple[Row, ...]:
+        """Describe the visible insights that supersede a hit, its author's own first (RECALL-8)."""
+        knowledge = self._home.knowledge
+        edges = knowledge.get_incoming_links([node.id for node in hit.nodes], ("supersedes",))
+        if not edges:
+            return ()
+        stored = knowledge.get_many({edge.id for edge in chain(*edges.values())})
+        nodes = self._beliefs.select_visible(filter_unmuted(self._home, stored.values()))
+        nodes.sort(key=lambda node: (node.author != hit.node.author, -node.at))
+        return tuple(models.refer_to(self._beliefs, node) for node in nodes[:MAX_REPLACEMENTS])
 
-    def _build_hit(self, hit: SearchHit, matches: _Matches, corrections: Corrections) -> RecallHit:
+    def _build_hit(self, hit: SearchHit, matches: _Matches) -> RecallHit:
         cosine = (matches.cosines or {}).get(hit.node.row_id)
         body = hit.node.item.body
         authors = dict.fromkeys(models.label_author(self._beliefs, node) for node in hit.nodes)
@@ -367,19 +314,9 @@ class KnowledgeSearch:
             repository=body.repository if isinstance(body, Insight) else None,
             paths=body.triggers.paths if isinstance(body, Insight) and body.triggers else (),
             squad=min(squads, default=None),
-            successor=corrections.describe_successor(hit),
-            corrections=corrections.describe_corrections(hit),
-            corrects=corrections.describe_originals(hit),
-            caveats=self._list_caveats(hit, matches),
+            replaced_by=self._list_replacements(hit),
+            caveats=list_caveats(hit.node, self._history),
         )
-
-    def _list_caveats(self, hit: SearchHit, matches: _Matches) -> tuple[Caveat, ...]:
-        best = matches.hits[:MAX_COMPARED_HITS]
-        current = {other.node.id: other.node for other in best if other.belief.state == "current"}
-        others = current.values() if hit.node.id in current else ()
-        conflicting = [node for node in others if may_conflict(hit.node, node)]
-        trusted = self._trustworthy(conflicting) if conflicting and self._trustworthy else []
-        return list_caveats(hit.node, self._history, trusted)
 
 
 def _score_by_recency(newest_first: Sequence[int]) -> dict[int, float]:

@@ -135,7 +135,7 @@ class _SelectionBuilder:
         store = peer.home[ShownInsightStore]
         self._peer = peer
         self._situation = situation
-        self._annotator = Annotator(peer, situation)
+        self._annotator = Annotator(situation)
         self._seen = store.list_digests(situation.conversation)
         self._entries: list[PromptEntry] = []
         self._omitted: list[tuple[RelevantInsight, Trigger]] = []

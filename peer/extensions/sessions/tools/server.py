@@ -34,7 +34,6 @@ from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import (
     format_quoted_text,
     format_search_hit,
-    format_similar_insights,
 )
 from peer.interfaces.formatting.status import format_status
 from peer.interfaces.mcp.runner import (
@@ -46,7 +45,6 @@ from peer.interfaces.views.approvals import describe_approvals
 from peer.interfaces.views.models import Status
 from peer.interfaces.views.status import build_status
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
-from peer.knowledge.insights.curation.similar import find_similar
 from peer.knowledge.insights.scope import describe_scope
 from soma_protocol.records import replace
 
@@ -104,14 +102,10 @@ def share_insight(
     )
     yield from format_sent(sent)
     yield describe_scope(sent.repository, sent.squad)
-    if similar := find_similar(peer.local, sent.ids[0]):
-        yield f"Similar insights exist. {UNTRUSTED_NOTICE}"
-        yield from format_similar_insights(similar)
-        yield "If yours replaces one, repeat this call with its id in `supersedes`."
 
 
 def recall(peer: Peer, query: str = "", since: str = "", limit: int = 10) -> Iterator[str]:
-    """Search the team's knowledge. `since`: an age such as 7d, or a cursor."""
+    """Search the team's knowledge. `since`: an age such as 7d."""
     results = peer.recall(
         query, since=since or None, limit=check_range("limit", limit, 1, MAX_ITEMS)
     )

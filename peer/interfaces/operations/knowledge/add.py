@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from typing import Annotated
 
-from peer.interfaces.formatting.messages import format_quoted_text, format_similar_insights
+from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
 from peer.interfaces.operation import Result, Tool, operation
 from peer.interfaces.parameters import Id, Param, Reason, Text, Topics
@@ -20,7 +20,6 @@ from peer.kernel.mail.replies import resolve_id_prefixes, resolve_opinion_target
 from peer.kernel.mail.send import Sent, build_dispute, build_insight, send_items
 from peer.knowledge.hooks import KnowledgeHooks
 from peer.knowledge.insights.curation.editing import complete_replacement
-from peer.knowledge.insights.curation.similar import find_similar
 from peer.knowledge.insights.feedback import Verdict, send_feedback, withdraw_feedback
 from peer.knowledge.insights.scope import describe_scope, resolve_repository, resolve_squad
 from peer.knowledge.questions.asking import ask_question
@@ -59,7 +58,7 @@ def share(
 
     Inside a git repository, the insight is added only to prompts in clones of that repository.
     Agents also get it when they use a file that it names, or hit an error that it quotes.
-    Similar insights are listed, so that you can replace one with --supersedes. Replacing another
+    Replacing another
     peer's insight counts as disputing it.
 
     Args:
@@ -93,11 +92,8 @@ def share(
         sent = replace(
             send_items(peer, [ALL], [body]), repository=body.repository, squad=body.squad
         )
-    result = report_sent(
+    return report_sent(
         sent, _format_shared(peer, sent, body.topics), repository=sent.repository, squad=sent.squad
-    )
-    return result._replace(
-        json=lambda: result.to_json() | {"similar": find_similar(peer, sent.ids[0])}
     )
 
 
@@ -108,10 +104,6 @@ def _format_shared(peer: LocalPeer, sent: Sent, topics: Sequence[str]) -> Iterat
     if roster and roster.linked and not stays:
         clusters = ", ".join(link.cluster for link in roster.linked)
         yield f"linked clusters may get it too: {clusters}"
-    if similar := find_similar(peer, sent.ids[0]):
-        yield from format_similar_insights(similar)
-        short_id = similar[0].id[:ID_CHARS]
-        yield f"to replace {short_id}, repeat this command with --supersedes {short_id}"
 
 
 @operation(

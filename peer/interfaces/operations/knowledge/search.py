@@ -26,7 +26,6 @@ from peer.trust.governance.muting import list_muted
         "peer knowledge search which metal conducts best",
         "peer knowledge search --topic metal",
         "peer knowledge search battery fire --topic power --from scout --since 30d",
-        "peer knowledge search --since k3vab2c7.1532",
     ],
 )
 def recall(
@@ -35,7 +34,7 @@ def recall(
     *,
     topic: Annotated[str | None, Param(metavar="T")] = None,
     author: Annotated[str | None, Param("--from", "NAME|ADDRESS")] = None,
-    since: Annotated[str | None, Param(metavar="TIME|CURSOR")] = None,
+    since: Annotated[str | None, Param(metavar="TIME")] = None,
     kinds: Annotated[Iterable[str], Param("--kind", "K")] = (),
     limit: Annotated[int, Param(bounds=(1, 1_000))] = 20,
 ) -> Result[RecallResult]:
@@ -45,12 +44,10 @@ def recall(
     date and certainty; outdated hits come last. Certainty runs from 0 to 1. It combines the
     author's confidence, endorsements and disputes, each weighted by the peer's local reputation.
 
-    The output ends with a cursor: --since CURSOR without a QUERY lists newer items.
-
     Args:
         topic: Only items about topic T.
         author: Only items by this peer.
-        since: Only items newer than an age such as 7d, or than an earlier search's cursor.
+        since: Only items newer than an age such as 7d.
         kinds: Only insight, answer, question, announcement, or a private kind such as turn.
         limit: Maximum number of results.
     """
@@ -71,13 +68,11 @@ def recall(
 
 
 def _format_results(results: RecallResult) -> Iterator[str]:
-    """Yield the hits and the cursor for later searches."""
+    """Yield the hits and the number left out."""
     if not results.hits and not results.omitted:
         yield "No matching knowledge found"
     for hit in results.hits:
         yield from format_search_hit(hit)
         yield ""
-    omitted = f"{results.omitted} more; " if results.omitted else ""
-    yield output.dim(
-        f"{omitted}to list newer items later: peer knowledge search --since {results.cursor}"
-    )
+    if results.omitted:
+        yield output.dim(f"{results.omitted} more; raise --limit to list them")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import OPINION_LABELS, format_caveats, format_insight
@@ -63,7 +63,8 @@ def _format_explanation(explanation: InsightExplanation) -> Iterator[str]:
             f"{OPINION_LABELS[opinion['link']]}{note}  {trust}"
         )
     yield from _format_omitted(explanation, "opinions")
-    yield from _format_sources(explanation.sources, 1)
+    for row in explanation.sources:
+        yield f"  {_SOURCE_LABELS[row['link']]} {_format_reference(row)}"
     yield from (f"  replaced by {_format_reference(item)}" for item in explanation.replaced_by)
     yield from _format_omitted(explanation, "replaced_by")
     yield from (f"  led to {_format_reference(item)}" for item in explanation.derived)
@@ -74,13 +75,6 @@ def _format_omitted(explanation: InsightExplanation, section: str) -> Iterator[s
     """Yield the number of entries left out of a section, if any."""
     if count := explanation.omitted[section]:
         yield output.dim(f"  and {count:,} more")
-
-
-def _format_sources(rows: Sequence[Row], level: int) -> Iterator[str]:
-    """Yield the tree of insights that an insight is based on."""
-    for row in rows:
-        yield f"{'  ' * level}{_SOURCE_LABELS[row['link']]} {_format_reference(row)}"
-        yield from _format_sources(row["sources"], level + 1)
 
 
 def _format_reference(row: Row) -> str:

@@ -203,35 +203,13 @@ class KnowledgeStore(Store):
         sql = f"SELECT {_NODE_COLUMNS} FROM node WHERE row_id IN (:batch)"
         return {row[0]: KnowledgeNode(*row) for row in self._db.read_batched(sql, row_ids)}
 
-    def list_by_topics(
-        self,
-        topics: Sequence[str],
-        max_nodes: int,
-        kinds: Sequence[str] = (Insight.kind,),
-    ) -> list[KnowledgeNode]:
-        """Return the most endorsed and the newest nodes on any of some topics, newest first.
-
-        Args:
-            topics: The topics.
-            max_nodes: The limit. A fifth is reserved for the most endorsed nodes, and the rest is
-                filled from all authors in round-robin order.
-            kinds: The item kinds to include.
-        """
-        condition = (
-            "row_id IN (SELECT node_row_id FROM node_topic"
+    def list_by_topics(self, topics: Sequence[str], max_nodes: int) -> list[KnowledgeNode]:
+        """Return the newest insights on any of some topics, from all authors in turn."""
+        newest = _build_round_robin_clause(
+            "kind = 'insight' AND row_id IN (SELECT node_row_id FROM node_topic"
             f" WHERE topic IN ({make_placeholders(topics)}))"
-            f" AND kind IN ({', '.join(map(repr, kinds))})"
         )
-        supported_quota = max_nodes // 5
-        return self._select_nodes(
-            f"row_id IN (SELECT row_id FROM (SELECT row_id FROM node WHERE {condition}"
-            " AND supporter_count > 0 ORDER BY supporter_count DESC, row_id DESC LIMIT ?))"
-            f" OR {_build_round_robin_clause(condition)} ORDER BY row_id DESC",
-            *topics,
-            supported_quota,
-            *topics,
-            max_nodes - supported_quota,
-        )
+        return self._select_nodes(f"{newest} ORDER BY row_id DESC", *topics, max_nodes)
 
     def list_by_author(
         self, author: str | None, kinds: Sequence[str], max_nodes: int

@@ -256,15 +256,15 @@ class KnowledgeIndex(Store):
         )
         return [row[0] for row in rows]
 
-    def select_corpus(self, backers: Collection[str] | None) -> Corpus:
-        """Select the insights that any of these peers wrote or endorsed, or all for None.
+    def select_corpus(self, backers: Collection[str]) -> Corpus:
+        """Select the insights that any of these peers wrote or endorsed.
 
         Questions and untrusted peers' insights are excluded, so they cannot make a word common.
         """
         other_kinds = f"SELECT row_id FROM node WHERE kind <> 'insight' AND kind IN ({_KINDS})"
         sql = f" AND +rowid NOT IN ({other_kinds})"
         total = self.count_insights()
-        if backers is None or not (outsiders := self._list_authors().difference(backers)):
+        if not (outsiders := self._list_authors().difference(backers)):
             return Corpus(total, sql)
         encoded_backers = canonical.encode(sorted(backers)).decode()
         encoded_outsiders = canonical.encode(sorted(outsiders)).decode()
@@ -423,7 +423,13 @@ class KnowledgeIndex(Store):
 
     def list_newest(self, node_filter: NodeFilter, max_hits: int) -> list[int]:
         """Return the row ids of the searchable nodes that pass a filter, newest first."""
-        return self._list_row_ids(node_filter, "DESC", max_hits)
+        rows = self._db.read(
+            f"SELECT node.row_id FROM node WHERE node.kind IN ({_KINDS}){node_filter.sql}"
+            " ORDER BY node.row_id DESC LIMIT ?",
+            *node_filter.values,
+            max_hits,
+        )
+        return [row[0] for row in rows]
 
     def list_supported_and_newest(self, node_filter: NodeFilter, max_each: int) -> list[int]:
         """Return the row ids of the most endorsed and of the newest nodes that pass a filter."""
@@ -455,25 +461,12 @@ class KnowledgeIndex(Store):
         )
         return [row[0] for row in rows]
 
-    def list_oldest(self, node_filter: NodeFilter, max_hits: int) -> list[int]:
-        """Return the row ids of the searchable nodes that pass a filter, oldest first."""
-        return self._list_row_ids(node_filter, "ASC", max_hits)
-
     def count(self, node_filter: NodeFilter) -> int:
         """Count the searchable nodes that pass a filter."""
         return self._db.read_int(
             f"SELECT count(*) FROM node WHERE node.kind IN ({_KINDS}){node_filter.sql}",
             *node_filter.values,
         )
-
-    def _list_row_ids(self, node_filter: NodeFilter, order: str, max_hits: int) -> list[int]:
-        rows = self._db.read(
-            f"SELECT node.row_id FROM node WHERE node.kind IN ({_KINDS}){node_filter.sql}"
-            f" ORDER BY node.row_id {order} LIMIT ?",
-            *node_filter.values,
-            max_hits,
-        )
-        return [row[0] for row in rows]
 
     def update(self, progress: Progress = _ignore_progress) -> None:
         """Index all nodes that were added since the last update."""

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from peer.kernel.base.caller import get_agent_name, require_user
+from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import mask_home_directory
 from peer.kernel.base.validation import validate_text
 from peer.kernel.mail.cancel import Cancelled
 from peer.kernel.mail.replies import retract_item
@@ -19,8 +18,6 @@ from soma_protocol.errors import UsageError
 from soma_protocol.messages import Insight, InsightTriggers
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
-
-_MAX_RECENT_INSIGHTS = 20
 
 
 def is_editable(body: Insight) -> bool:
@@ -111,30 +108,14 @@ def _draft_version(peer: LocalPeer, insight_id: str) -> tuple[KnowledgeNode, Ins
 
 
 def complete_replacement(peer: LocalPeer, body: Insight) -> Insight:
-    """Make an insight that supersedes others keep their errors, and replace its own earlier copy.
-
-    An author learns of similar insights by publishing, and repeats the text to supersede them.
-    """
+    """Make an insight that supersedes others keep their errors as triggers."""
     knowledge = peer.home.knowledge
-    ids = body.supersedes
-    for node in knowledge.list_by_author(peer.address, (Insight.kind,), _MAX_RECENT_INSIGHTS):
-        copy = node.item.body
-        if (
-            isinstance(copy, Insight)
-            and node.item.head.agent == (get_agent_name(peer.caller) or None)
-            and (copy.repository, copy.squad, copy.source) == (body.repository, body.squad, None)
-            and copy.text in (body.text, mask_home_directory(body.text))
-        ):
-            # A lesson was masked when it was first published, and must stay so.
-            body = replace(body, text=copy.text, topics=body.topics or copy.topics)
-            ids = tuple(dict.fromkeys([*ids, node.id]))[: limits.cited_insights_max]
-            break
     errors = dict.fromkeys(
         error
-        for node in knowledge.get_many(ids).values()
+        for node in knowledge.get_many(body.supersedes).values()
         if node.author == peer.address
         if isinstance(earlier := node.item.body, Insight) and earlier.triggers
         for error in earlier.triggers.errors
     )
     inherited = InsightTriggers(errors=tuple(errors)[: limits.trigger_errors_max])
-    return replace(body, supersedes=ids, triggers=body.triggers or (inherited if errors else None))
+    return replace(body, triggers=body.triggers or (inherited if errors else None))
