@@ -24,12 +24,11 @@ from peer.kernel.health.self_checks import enable_builtin_checks
 from peer.kernel.storage.paths import get_home_root, read_identity
 from peer.service.daemon.bootstrap import run_daemon
 from peer.service.daemon.ipc import SupervisorPipe, open_pipes
-from peer.service.daemon.outages import record_killed_daemon
 from peer.service.daemon.supervisor import EXIT_RESTART
 from peer.service.daemon.upgrade import is_installation_replaced
 from peer.service.daemon.waiter import EventWaiter
 from peer.service.environment import apply_user_environment, load_connection
-from peer.service.ticks.runner import reporting_errors
+from peer.service.ticks.runner import record_failed_tick, reporting_errors
 from soma_protocol.errors import SomaError
 
 
@@ -57,7 +56,7 @@ def main(spec_json: str) -> int:
         peer.raw_share = share = WatchdogShare(peer.raw_share, clock)
         peer.should_continue = lambda: not pipe.should_stop()
         if spec.get("kill_reason"):
-            record_killed_daemon(peer, spec["kill_reason"])
+            record_failed_tick(peer, "Silent", spec["kill_reason"])
         pipe.start_watchdog(share)
 
         def is_outdated() -> bool:

@@ -7,10 +7,9 @@ from functools import partial
 
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.shared_folder import WatchdogShare, watch_stream
-from peer.kernel.storage.location import get_network_drive_type, get_storage_type
+from peer.kernel.storage.location import get_network_drive_type
 from peer.kernel.storage.paths import is_git_url, is_nats_url
 from peer.service.daemon.loop import FALLBACK_SCAN_INTERVAL_MS, DaemonLoop, EmitEvent
-from peer.service.daemon.outages import record_hang
 from peer.service.daemon.waiter import Waiter
 from peer.service.daemon.watcher import (
     ChangeNotifier,
@@ -18,7 +17,9 @@ from peer.service.daemon.watcher import (
     NullNotifier,
     describe_polling_fallback,
 )
-from peer.service.doctor.drives import MIN_NETWORK_POLL_S, classify_drive
+from peer.service.ticks.runner import record_hang
+
+MIN_NETWORK_POLL_S = 2  # On CIFS and NFS, an earlier read may return stale data.
 
 
 def run_daemon(
@@ -55,8 +56,12 @@ def _run_loop(
     should_stop: Callable[[], bool],
     emit: EmitEvent,
 ) -> bool:
-    watch_mode = _select_watch_mode(peer, share)
-    poll_ms = _get_poll_interval_ms(peer, share)
+    root = peer.identity.share
+    is_remote = share.run_operation("inspect", "", lambda: get_network_drive_type(root)) is not None
+    poll_ms = max(peer.settings.run.poll_s, MIN_NETWORK_POLL_S if is_remote else 1) * 1000
+    watch_mode: str = "polling" if is_git_url(root) else peer.settings.run.watch
+    if watch_mode == "auto":  # A network drive does not report the changes of other machines.
+        watch_mode = "polling" if is_remote and not is_nats_url(root) else "native"
 
     def on_change() -> None:
         loop.change_notified = True
@@ -65,7 +70,6 @@ def _run_loop(
     notifier: ChangeNotifier = NullNotifier()
     if watch_mode == "native":
         try:
-            root = peer.identity.share
             if is_nats_url(root):
                 notifier = watch_stream(root, on_change)
             else:
@@ -92,29 +96,3 @@ def _run_loop(
         return loop.run()
     finally:
         notifier.close()
-
-
-def _select_watch_mode(peer: LocalPeer, share: WatchdogShare) -> str:
-    """Return the configured watch mode, or the one that suits the drive if it is "auto"."""
-    watch = peer.settings.run.watch
-    root = peer.identity.share
-    if is_git_url(root):
-        return "polling"
-    modes = [watch]
-    if watch == "auto":
-        share.run_operation(
-            "inspect",
-            "",
-            lambda: modes.append(classify_drive(get_storage_type(root), root).watch_mode),
-        )
-    return modes[-1]
-
-
-def _get_poll_interval_ms(peer: LocalPeer, share: WatchdogShare) -> int:
-    """Return the polling interval, raised to the minimum that network drives need."""
-    network_type = share.run_operation(
-        "inspect", "", lambda: get_network_drive_type(peer.identity.share)
-    )
-    return (
-        max(peer.settings.run.poll_s, MIN_NETWORK_POLL_S if network_type is not None else 1) * 1000
-    )

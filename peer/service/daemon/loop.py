@@ -5,8 +5,8 @@ cooldown at least as long as that tick follows, with exponential backoff if the 
 work, so a flood of files cannot keep the peer ticking. While an extension's `Pace` is busy, the
 cooldown after a useful tick is capped, because other peers are waiting for its results.
 
-Shared-folder errors are emitted as events and retried with backoff. During an outage, each
-scheduled slot is recorded as one failed tick, and the retries in between are not recorded.
+Shared-folder errors are emitted as events and retried with backoff. An outage is recorded as one
+failed tick, and the retries are not recorded.
 `HomeError` and unexpected errors end the loop, and the caller restarts it.
 """
 
@@ -16,7 +16,6 @@ from collections.abc import Callable
 
 from peer.kernel.base.config.settings import RunSettings
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_timestamp
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.delivery import pushes
 from peer.kernel.extension_points import list_hooks
@@ -29,7 +28,7 @@ from peer.service.daemon.bridges import HostedBridges
 from peer.service.daemon.waiter import Waiter
 from peer.service.daemon.watcher import ChangeNotifier, FolderScanner
 from peer.service.hooks import Pace, ServiceHooks
-from peer.service.ticks.runner import record_failed_tick, record_outage, run_monitored_tick
+from peer.service.ticks.runner import record_failed_tick, run_monitored_tick
 from soma_protocol.errors import ShareError
 from soma_registry.batch import SNAPSHOT_LIFETIME_MS, get_batching
 
@@ -95,8 +94,6 @@ class DaemonLoop:
         self._idle_backoff_ms = 0
         self._document_count = 0  # Steward documents stored in the home.
         self._outage_backoff_ms = 0  # Zero while the shared folder is available.
-        # Set if a slot passed between the last report of an outage and this daemon's start.
-        self._has_unreported_slot = False
         self._deferred_reason: str | None = None  # Set if another tick was holding the lock.
         self._send_backoff_ms = 0
         self._send_retry_at_ms = 0  # Zero if no retry is scheduled.
@@ -122,14 +119,6 @@ class DaemonLoop:
 
     def _run_ticks(self) -> bool:
         reason: str | None = "start"
-        outage = self._peer.home.problems.get_outage()
-        if outage is not None:  # A previous process reported the outage and the slots until then.
-            self._outage_backoff_ms = MIN_OUTAGE_BACKOFF_MS
-            reported_ms = outage.logged_at or outage.since_ms
-            self._has_unreported_slot = self._peer.schedule.is_due(
-                reported_ms, self._peer.clock.wall_ms()
-            )
-            reason = self._get_tick_reason()
         while not self._should_stop():
             if self._peer.is_outdated():
                 return True
@@ -187,10 +176,7 @@ class DaemonLoop:
     def _get_wait_ms(self) -> int:
         """Return the time until the next action that no notification will trigger."""
         if self._outage_backoff_ms or self._now_ms() < self._cooldown_until_ms:
-            cooldown_ms = max(self._cooldown_until_ms - self._now_ms(), 1)
-            if self._slot_overrides_backoff():
-                return max(min(cooldown_ms, self._get_slot_wait_ms()), 1)
-            return cooldown_ms
+            return max(self._cooldown_until_ms - self._now_ms(), 1)
         waits = [
             self._get_slot_wait_ms(),
             self._next_scan_ms - self._now_ms(),
@@ -204,8 +190,7 @@ class DaemonLoop:
 
     def _get_tick_reason(self) -> str | None:
         """Return the reason to tick now, or None if no tick is needed."""
-        is_slot_due = self._slot_overrides_backoff() and self._get_slot_wait_ms() == 0
-        if self._now_ms() < self._cooldown_until_ms and not is_slot_due:
+        if self._now_ms() < self._cooldown_until_ms:
             return None
         if self._deferred_reason is not None:
             return self._deferred_reason
@@ -255,10 +240,6 @@ class DaemonLoop:
         if pushes.has_become_due(self._peer, self._last_tick_wall_ms):
             return "schedule"
         return None
-
-    def _slot_overrides_backoff(self) -> bool:
-        """Return whether a due slot ends the cooldown early, which it does during an outage."""
-        return bool(self._outage_backoff_ms) and self._deferred_reason is None
 
     def _scan(self) -> bool:
         """Return whether the shared folder has new files. A slow folder is scanned less often."""
@@ -388,16 +369,8 @@ class DaemonLoop:
                 slot.
         """
         self._emit("outage", error=str(error))
-        slot = None
-        if self._get_slot_wait_ms() == 0:
-            slot = format_timestamp(self.next_due_ms)
-            self._restart_schedule()
-        has_unreported_slot = self._has_unreported_slot
-        self._has_unreported_slot = False
-        if (slot is not None or has_unreported_slot) and not is_reported:
-            record_failed_tick(self._peer, type(error).__name__, str(error), slot=slot)
-        elif not is_reported and not self._outage_backoff_ms:
-            record_outage(self._peer, str(error))
+        if not (is_reported or self._outage_backoff_ms):
+            record_failed_tick(self._peer, type(error).__name__, str(error))
         self._outage_backoff_ms = min(
             max(2 * self._outage_backoff_ms, MIN_OUTAGE_BACKOFF_MS), MAX_OUTAGE_BACKOFF_MS
         )

@@ -2,17 +2,15 @@
 
 Each check yields findings and changes nothing, apart from probe files that it removes again. A
 failed check never prevents the others from running. A finding carries an automatic fix if one is
-safe; see `findings.apply_fixes`.
+safe; see `peer.service.findings`.
 """
 
 from __future__ import annotations
 
-import importlib
 import os
 import shutil
-import sys
 from collections.abc import Iterable, Sequence
-from contextlib import closing, suppress
+from contextlib import closing
 
 from peer.kernel.base import keys, lock
 from peer.kernel.base.clock import Clock
@@ -22,14 +20,12 @@ from peer.kernel.base.shared_folder import open_share, start_watchdog
 from peer.kernel.delivery.key_state import CLONE_FIX
 from peer.kernel.delivery.versions import OTHER_VERSION
 from peer.kernel.platform.files import HAS_PERMISSION_BITS
-from peer.kernel.platform.shell import quote_argument
 from peer.kernel.storage import Home, open_home_in, state_keys
 from peer.kernel.storage.join_files import is_joining
 from peer.kernel.storage.location import (
     check_home_location,
     diagnose_network_drive,
     get_network_drive_type,
-    get_storage_type,
 )
 from peer.kernel.storage.paths import (
     Identity,
@@ -39,7 +35,7 @@ from peer.kernel.storage.paths import (
     is_url,
     list_identities,
 )
-from peer.service.doctor import drives, fixes, nats
+from peer.service.doctor import fixes, nats
 from peer.service.doctor.schedule import check_schedule
 from peer.service.doctor.share_permissions import check_share_permissions
 from peer.service.environment import build_rehearsal_environment
@@ -60,15 +56,12 @@ from soma_protocol.errors import (
     ShareUnavailableError,
     UsageError,
 )
-from soma_protocol.names import get_worker_pool
 from soma_registry import peer_folder, steward_documents
 from soma_registry.git.remote import GitError
 from soma_registry.git.url import parse_git_location
 from soma_registry.interface import Share
 
-PACKAGES = ("peer", "soma_protocol", "soma_registry")
 MAX_CLOCK_ROLLBACK_MS = 60_000
-MAX_CLOCK_SKEW_MS = 120_000
 MIN_FREE_BYTES = 64 * 1024 * 1024
 
 
@@ -87,7 +80,6 @@ def run_diagnostics(
         errors: The errors of identities that were too damaged to load. Each becomes a finding.
     """
     findings = [
-        *_check_packages(),
         *_check_home_folder(home),
         *_check_steward_keys(home, clock),
     ]
@@ -105,28 +97,6 @@ def run_diagnostics(
     for identity in {identity.share: identity for _, identity in members}.values():
         findings += check_share_permissions(identity)
     return findings
-
-
-def _check_packages() -> Findings:
-    """Check that no other distribution shadows one of this project's packages."""
-    origins = {}
-    for name in PACKAGES:
-        file = str(importlib.import_module(name).__file__)
-        origins[name] = os.path.dirname(os.path.dirname(os.path.abspath(file)))
-    # In a source checkout, `soma_protocol` is in `protocol/` and `soma_registry` in `registry/`.
-    root = origins["peer"]
-    if all(
-        origin in (root, os.path.join(root, name.removeprefix("soma_")))
-        for name, origin in origins.items()
-    ):
-        yield finding_ok("packages", f"installed in {origins['peer']}")
-        return
-    yield finding_critical(
-        "packages",
-        ", ".join(f"{name} from {origin}" for name, origin in origins.items()),
-        "another distribution shadows this package; run "
-        f"`{quote_argument(sys.executable)} -m pip uninstall peer`, then reinstall soma-network",
-    )
 
 
 def _check_home_folder(home: str) -> Findings:
@@ -255,26 +225,13 @@ def _check_paused(identity: Identity, home: Home) -> Findings:
 def _check_clock(identity: Identity, home: Home, clock: Clock) -> Findings:
     check = f"{identity.name}: clock"
     rollback_ms = home.state.get(state_keys.LAST_WALL_MS) - clock.wall_ms()
-    skew_ms = _get_median_skew_ms(home)
     if rollback_ms > MAX_CLOCK_ROLLBACK_MS:
         remedy = "correct the clock, for example with `timedatectl set-ntp true`; no data was lost"
         yield finding_critical(
             check, f"the clock is {rollback_ms // 1000} s behind the time of the last tick", remedy
         )
-    elif skew_ms > MAX_CLOCK_SKEW_MS:
-        remedy = "correct the clock; the skew only affects displayed times"
-        yield finding_warn(
-            check, f"the clock is {skew_ms // 1000} s behind the other peers' clocks", remedy
-        )
     else:
-        yield finding_ok(check, "no sign of a wrong clock")
-
-
-def _get_median_skew_ms(home: Home) -> int:
-    """Return the median lead of the neighbours' clocks, or 0 with fewer than three neighbours."""
-    rows = [row for row in home.neighbours.all().values() if not get_worker_pool(row.name)]
-    skews_ms = sorted(row.at - row.seen_wall_ms for row in rows)
-    return int(skews_ms[len(skews_ms) // 2]) if len(skews_ms) >= 3 else 0
+        yield finding_ok(check, "not behind the last tick")
 
 
 def _check_share(identity: Identity, clock: Clock, folder: str | None = None) -> Findings:
@@ -289,7 +246,7 @@ def _check_share(identity: Identity, clock: Clock, folder: str | None = None) ->
         document_count = sum(1 for _ in steward_documents.iter_document_paths(share))
         yield finding_ok(check, f"{document_count} signed documents are readable")
         if folder is not None and not is_joining(folder):
-            yield from _check_own_files(share, identity, folder, clock)
+            yield from _check_own_files(share, identity, folder)
         if is_git_url(identity.share):
             yield from _check_git_remote(identity, folder and get_home_root(folder))
         elif is_url(identity.share):
@@ -307,23 +264,12 @@ def _check_share(identity: Identity, clock: Clock, folder: str | None = None) ->
             yield finding_from_error(check, error)
 
 
-def _check_own_files(share: Share, identity: Identity, folder: str, clock: Clock) -> Findings:
-    yield from fixes.check_own_folders(share, identity)
-    yield from fixes.check_card(share, identity, folder, clock)
-    on_drive = not is_url(identity.share)
-    if on_drive:
-        yield from fixes.check_share_root(identity)
-    with suppress(HomeError), closing(open_home_in(folder)) as home:
-        yield from fixes.check_heartbeat(share, identity, home)
-    if on_drive:
-        yield from fixes.check_leftover_files(identity, folder)
+def _check_own_files(share: Share, identity: Identity, folder: str) -> Findings:
     try:
         with lock.try_acquire(folder) as acquired:
             # A running tick writes its own probe, which this one would disturb.
             if acquired:
                 yield from _probe_write(share, identity)
-                if on_drive:
-                    yield _describe_drive(identity)
     except HomeError as error:
         yield finding_from_error(f"{identity.name}: lock", error)
 
@@ -348,18 +294,6 @@ def _probe_write(share: Share, identity: Identity) -> Findings:
             "check the drive",
             5,
         )
-
-
-def _describe_drive(identity: Identity) -> Finding:
-    """Report the drive's type, its main limitation and how `peer run` notices changes on it."""
-    filesystem = get_storage_type(identity.share)
-    kind = drives.classify_drive(filesystem, identity.share)
-    watch_text = "changes are detected immediately"
-    if kind.watch_mode == "polling":
-        watch_text = f"changes are polled every {drives.MIN_NETWORK_POLL_S} s"
-    caveat = f"; {kind.caveat}" if kind.caveat else ""
-    text = f"looks like {kind.label} ({filesystem or 'unknown'}): {watch_text}{caveat}"
-    return finding_ok(f"{identity.name}: drive", text)
 
 
 def _check_free_space(check: str, path: str) -> Findings:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from types import TracebackType
 from typing import Any, Self
 
@@ -28,7 +29,7 @@ from peer.kernel.base.shared_folder import WatchdogShare
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.health.log import PeerLog
 from peer.kernel.health.self_checks import enable_builtin_checks
-from peer.kernel.storage import Home, open_home, state_keys
+from peer.kernel.storage import open_home, state_keys
 from peer.kernel.storage.join_files import is_joining
 from peer.kernel.storage.paths import DATABASE_FILE
 from peer.kernel.storage.problems import Problem
@@ -91,57 +92,27 @@ def _start_background_work(tick: Tick) -> None:
             update_service_demand(tick.peer)
 
 
-def record_outage(peer: LocalPeer, text: str) -> None:
-    """Record that the shared folder failed between ticks, for the log and `peer status`."""
-    recorder = _make_recorder(peer)
-    recorder.log.write("warning", "outage", text=_escape_surrogates(text))
-    recorder.try_write(lambda: _begin_outage(peer, text, is_logged=False))
+def record_failed_tick(peer: LocalPeer, error_type: str, text: str) -> None:
+    """Record a tick that could not start or finish because the shared folder was unavailable."""
+    recorder = _TickRecorder(peer, TickReport(peer.name))
+    text = _escape_surrogates(text)
+    if peer.identity.is_removable:
+        recorder.try_write(lambda: _begin_outage(peer, text, is_logged=False))
+    else:
+        _log_failure(recorder.log, error_type, text, ShareError.exit_code)
+        recorder.store_outcome("failed", text, ShareError(text))
 
 
-def record_failed_tick(peer: LocalPeer, error_type: str, text: str, **log_fields: object) -> None:
-    """Record a tick that could not start because the shared folder was unavailable.
-
-    Args:
-        peer: The local peer.
-        error_type: The error's name, for the log.
-        text: The error message.
-        **log_fields: Additional fields for the log entry.
-    """
-    _make_recorder(peer).record_failure(error_type, text, **log_fields)
-
-
-def record_hang(peer: LocalPeer, text: str, should_report: Callable[[LocalPeer], bool]) -> None:
-    """Report a hung shared folder from the watchdog thread, just before the process exits.
-
-    Args:
-        peer: The local peer.
-        text: The error message.
-        should_report: Returns whether the hang is a new failure. It receives a context with this
-            thread's own database connection.
-    """
-    was_checked = False
-    try:
-        with closing(_open_second_connection(peer)) as home:
-            recorder = _make_recorder(replace(peer, home=home))
-            is_new = should_report(recorder.peer)
-            was_checked = True
-            if is_new:
-                recorder.record_failure(STALLED, text)
-    except HomeError:
-        if not was_checked:  # Without the database, the log entry is still possible.
-            _log_failure(_make_recorder(peer).log, STALLED, text, ShareError.exit_code)
-
-
-def _open_second_connection(peer: LocalPeer) -> Home:
-    """Open the home for the current thread; raise `HomeError` if it is in memory."""
+def record_hang(peer: LocalPeer, text: str) -> None:
+    """Report a hung shared folder from the watchdog thread, just before the process exits."""
     if peer.folder is None:
-        raise HomeError("cannot open a second connection to an in-memory home")
-    return open_home(os.path.join(peer.folder, DATABASE_FILE))
-
-
-def _make_recorder(peer: LocalPeer) -> _TickRecorder:
-    """Create a recorder for an event outside a tick."""
-    return _TickRecorder(peer, TickReport(peer.name))
+        return
+    try:  # A connection belongs to the thread that opened it.
+        with closing(open_home(os.path.join(peer.folder, DATABASE_FILE))) as home:
+            record_failed_tick(replace(peer, home=home), STALLED, text)
+    except HomeError:
+        log = PeerLog(peer.folder, peer.name, peer.clock)
+        _log_failure(log, STALLED, text, ShareError.exit_code)
 
 
 def _begin_outage(peer: LocalPeer, text: str, *, is_logged: bool) -> None:
@@ -179,11 +150,9 @@ def reporting_errors(folder: str, name: str, clock: Clock) -> Iterator[None]:
         raise
 
 
-def _log_failure(
-    log: PeerLog, error_type: str, text: str, exit_code: int, **log_fields: object
-) -> None:
+def _log_failure(log: PeerLog, error_type: str, text: str, exit_code: int) -> None:
     """Log the name, the message and the exit code of the error that ended a tick."""
-    log.write("error", "failure", error=error_type, text=text, exit=exit_code, **log_fields)
+    log.write("error", "failure", error=error_type, text=text, exit=exit_code)
 
 
 class _TickRecorder:
@@ -203,7 +172,7 @@ class _TickRecorder:
             return self
         if isinstance(self.peer.raw_share, WatchdogShare):
             self._previous_hang_callback = self.peer.raw_share.on_fatal_stall
-            self.peer.raw_share.on_fatal_stall = self._on_hang
+            self.peer.raw_share.on_fatal_stall = partial(record_hang, self.peer)
         return self
 
     def __exit__(
@@ -222,7 +191,7 @@ class _TickRecorder:
             if error
             else report.required_action or ""
         )
-        if self._is_expected(error):
+        if self.peer.identity.is_removable and isinstance(error, ShareUnavailableError):
             self.try_write(lambda: _begin_outage(self.peer, text, is_logged=False))
             return
         result = "halted" if report.state == "paused" else "ok"
@@ -230,7 +199,7 @@ class _TickRecorder:
             result = "failed" if error else "paused"
         duration_ms = self.peer.clock.monotonic_ms() - self._started_ms
         outage = self._get_outage()
-        self._store_outcome(result, text, error)
+        self.store_outcome(result, text, error)
         log_fields: dict[str, object] = {}
         if outage is not None and error is None:
             log_fields["outage_s"] = max(self.peer.clock.wall_ms() - outage.since_ms, 0) // 1000
@@ -241,28 +210,13 @@ class _TickRecorder:
         elif text:
             _log_failure(self.log, "HumanNeededError", text, 6)
 
-    def record_failure(self, error_type: str, text: str, **log_fields: object) -> None:
-        """Record a tick that the shared folder prevented from finishing.
-
-        The log comes first, because the hung thread may hold the database lock.
-        """
-        text = _escape_surrogates(text)
-        if self.peer.identity.is_removable:
-            self.try_write(lambda: _begin_outage(self.peer, text, is_logged=False))
-            return
-        _log_failure(self.log, error_type, text, ShareError.exit_code, **log_fields)
-        self._store_outcome("failed", text, ShareError(text))
-
-    def _is_expected(self, error: BaseException | None) -> bool:
-        return self.peer.identity.is_removable and isinstance(error, ShareUnavailableError)
-
     def _get_outage(self) -> Problem | None:
         try:
             return self.peer.home.problems.get_outage()
         except HomeError:
             return None
 
-    def _store_outcome(self, result: str, text: str, error: BaseException | None) -> None:
+    def store_outcome(self, result: str, text: str, error: BaseException | None) -> None:
         """Store the outcome for `peer status`, without an fsync."""
         home = self.peer.home
         now_ms = self.peer.clock.wall_ms()
@@ -312,10 +266,6 @@ class _TickRecorder:
             log.write("warning", "problem", tick=tick_number, text=problem)
         if (omitted := len(report.problems) - MAX_LOGGED_PROBLEMS) > 0:
             log.write("warning", "problem", tick=tick_number, text=f"and {omitted} more problems")
-
-    def _on_hang(self, text: str) -> None:
-        """Report that the shared folder hung during this tick, just before the process exits."""
-        record_hang(self.peer, text, lambda peer: True)
 
 
 def _escape_surrogates(text: str) -> str:
