@@ -17,7 +17,7 @@ from peer.kernel.mail.replies import resolve_opinion_target
 from peer.kernel.mail.send import send_items
 from peer.kernel.tick import questions
 from peer.knowledge.questions.asking import ask_question
-from peer.knowledge.questions.history import QuestionLog, is_equivalent
+from peer.knowledge.questions.history import list_recent_questions
 from peer.trust.governance.charter_rules import MAX_AUTO_SENDS_PER_HOUR
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
@@ -312,22 +312,6 @@ def test_only_the_asker_can_assign_or_close_a_question() -> None:
     assert team.researchers == ["bob"]
 
 
-@pytest.mark.parametrize(
-    ("first", "second"),
-    [
-        ("Who deploys the shop?", "When do we deploy the shop?"),
-        ("Which tests run at night?", "Which tests do not run at night?"),
-        ("Where is shard 1?", "Where is shard 2?"),
-        ("Who are you?", "Who is it?"),
-    ],
-)
-def test_questions_that_ask_for_different_things_are_not_equivalent(
-    first: str, second: str
-) -> None:
-    """ASKED-10."""
-    assert not is_equivalent(Question(text=first), Question(text=second))
-
-
 def test_bystander_sees_a_researched_question_as_answered() -> None:
     team = Team(bob=RUST)
     question_id = team.ask("ann")
@@ -381,8 +365,8 @@ def test_flood_of_assignments_leaves_reports_for_other_askers() -> None:
     question_id = team.ask("ann", QUESTION, "bob")
     for name in ("ann", "bob", "ann"):
         team.network.tick(name)
-    log = QuestionLog(team.network.peers["ann"])
-    (question_history,) = (question for question in log.questions if question.id == question_id)
+    log = list_recent_questions(team.network.peers["ann"])
+    (question_history,) = (question for question in log if question.id == question_id)
     assert question_history.assignments[0].outcome == "busy"
 
 
@@ -391,7 +375,7 @@ def test_tick_with_nothing_new_reads_no_question(monkeypatch: pytest.MonkeyPatch
     team.ask("ann")
     team.run(6)
     follow_ups: list[LocalPeer] = []
-    monkeypatch.setattr(questions, "QuestionLog", follow_ups.append)
+    monkeypatch.setattr(questions, "follow_up_questions", follow_ups.append)
     team.run(2)
     assert follow_ups == []
 

@@ -15,7 +15,6 @@ from typing import Any
 import pytest
 
 from peer.extensions.chat.wire import TaskNotifier
-from peer.extensions.collective.wire import voting
 from peer.extensions.collective.wire.summary import Summary, Totals
 from peer.extensions.collective.wire.voting import Proposal, Vote
 from peer.extensions.sessions.wire import AnnouncedSession
@@ -39,14 +38,12 @@ from soma_protocol.messages import Body, Item
 from soma_protocol.page import verify_page
 from soma_protocol.peer_documents import Heartbeat, sign_peer_document, verify_heartbeat
 from soma_protocol.records import replace
-from soma_protocol.signing import sign_envelope
 from tests.support.samples import (
     AT,
     AUTHOR,
     BODIES,
     CORE,
     DOCUMENTS,
-    HASH,
     HEARTBEAT,
     NETWORK,
     SALT,
@@ -61,14 +58,6 @@ from tests.support.write_schemas import FOLDER, write_schemas
 
 Schema = dict[str, Any]
 SCHEMAS = build_schemas()
-VOTE_FIELDS: dict[str, Any] = {
-    "key": "pace",
-    "roster": 1,
-    "roster_hash": HASH,
-    "version": 1,
-    "proposal": HASH,
-    "value": "slow",
-}
 TASK_RECORD = TaskRecord(
     id=SALT,
     submitter="core@lab.eu",
@@ -80,8 +69,6 @@ TASK_RECORD = TaskRecord(
     attempts=(AttemptRecord(attempt=1, worker="scout@lab.eu"),),
     notes=(NoteRecord(sender="core@lab.eu", text="Keep the logs.", at=AT),),
 )
-_BALLOT = voting.Ballot(network=NETWORK, **VOTE_FIELDS, yes=True)
-BALLOT_DATA = sign_envelope(voting.TYPE, wire.dump(_BALLOT), [CORE])
 SUMMARY = Summary(
     network=NETWORK,
     author=AUTHOR,
@@ -93,8 +80,8 @@ SUMMARY = Summary(
     topics=("tin",),
 )
 EXTENSION_BODIES: tuple[Body, ...] = (
-    Proposal(key="pace", roster=1, version=1, value="slow", reason="drives are old"),
-    Vote(**VOTE_FIELDS, yes=True, voter=CORE.key, sig="A" * 86),
+    Proposal(key="pace", value="slow", reason="drives are old"),
+    Vote(proposal="0" * 64, yes=True),
     TaskRequest(task=SALT, method="shell", text="make clean", check="make test"),
     TaskSubmission(task=TASK_RECORD, batch=SALT),
     TaskState(
@@ -118,7 +105,6 @@ SECTIONS = {
 }
 ALL_DOCUMENTS = DOCUMENTS | {
     "summary": sign_peer_document(SUMMARY, CORE),
-    "ballot": BALLOT_DATA,
     "page": make_page(tuple(make_item(body).data for body in BODIES + EXTENSION_BODIES)).data,
     "heartbeat": sign_peer_document(replace(HEARTBEAT, extra_fields=SECTIONS), CORE),
 }

@@ -257,11 +257,7 @@ def test_endorsements_and_disputes_are_not_indexed_for_search() -> None:
     add_item(home, 2, Dispute(reason="zinc conducts better"), SMITH, re=insight.id)
     add_item(home, 3, Endorsement(), REMOTE_AUTHOR, re=insight.id)
     assert search_index(home, "zinc conducts") == [1]
-    assert (
-        home.knowledge_index.list_newest(NodeFilter(), 10)
-        == home.knowledge_index.list_oldest(NodeFilter(), 10)
-        == [1]
-    )
+    assert home.knowledge_index.list_newest(NodeFilter(), 10) == [1]
     assert home.knowledge_index.count(NodeFilter()) == 1
     changes = home.db.get_change_stamp("knowledge_fts")
     home.knowledge_index.update()

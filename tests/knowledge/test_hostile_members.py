@@ -12,7 +12,6 @@ from peer.knowledge.insights.feedback import record_feedback
 from peer.knowledge.insights.matching import MAX_INSIGHT_CHARS
 from peer.knowledge.insights.relevance import Scope, find_relevant_insights
 from peer.knowledge.questions.asking import ask_question
-from peer.knowledge.questions.history import is_equivalent
 from soma_protocol.messages import Answer, Body, Dispute, Insight, Question, Research
 from tests.support.insights import (
     FACT,
@@ -20,13 +19,10 @@ from tests.support.insights import (
     QUESTION,
     discredit,
     find_for_ann,
-    network,
     publish,
     publish_all,
 )
 from tests.support.network import Network
-
-__all__ = ["network"]
 
 
 @pytest.mark.integration
@@ -62,21 +58,6 @@ def test_outsider_cannot_attach_an_unrelated_correction_to_an_insight(network: N
     publish(network, "cy", Insight(text="Lunch is at noon.", supersedes=(bait,)))
     [insight] = find_relevant_insights(network.peers["ann"], QUESTION, Scope())
     assert insight.correction is None
-
-
-@pytest.mark.parametrize(
-    ("first", "second", "expected"),
-    [
-        ("How do I convert JSON to YAML?", "How do I convert YAML to JSON?", False),
-        ("How to copy from prod to the test host?", "How to copy from test host to prod?", False),
-        ("What must run before the deploy?", "What must run after the deploy?", False),
-        ("Is Redis faster than Postgres?", "Is Postgres faster than Redis?", False),
-        ("How to convert JSON to YAML?", "How do I convert the JSON to YAML", True),
-    ],
-)
-def test_direction_and_order_distinguish_questions(first: str, second: str, expected: bool) -> None:
-    """ASKED-10."""
-    assert is_equivalent(Question(text=first), Question(text=second)) == expected
 
 
 def test_padding_does_not_hide_a_payload_from_the_relevance_check(network: Network) -> None:

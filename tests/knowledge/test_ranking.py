@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from functools import partial
 from typing import Any
 
 import pytest
@@ -11,9 +10,8 @@ from peer.interfaces.formatting.messages import format_search_hit
 from peer.kernel.mail.send import send_items
 from peer.knowledge.insights.ranking import compute_relevance
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
-from peer.knowledge.insights.trust import filter_trustworthy
 from peer.trust.governance.muting import set_muted
-from soma_protocol.messages import Dispute, Endorsement, Insight
+from soma_protocol.messages import Endorsement, Insight
 from soma_protocol.page import ALL
 from tests.support.network import Network, make_trusting_network
 
@@ -33,8 +31,11 @@ def share(network: Network, author: str, text: str, **fields: Any) -> str:
 def recall(network: Network, text: str, **options: Any) -> tuple[RecallHit, ...]:
     network.tick("core")
     peer = network.peers["core"]
-    trustworthy = partial(filter_trustworthy, peer)
-    search = KnowledgeSearch(peer.home, peer.address, peer.clock.wall_ms(), trustworthy=trustworthy)
+    search = KnowledgeSearch(
+        peer.home,
+        peer.address,
+        peer.clock.wall_ms(),
+    )
     query = Query(text=text, **options)
     return search.run(query, ignore_progress).hits
 
@@ -112,24 +113,17 @@ def test_superseded_insight_names_its_latest_successor(network: Network) -> None
     second_id = share(network, "ann", "It moved.", supersedes=(old_id,))
     third_id = share(network, "ann", "It moved again.", supersedes=(second_id,))
     (hit,) = recall(network, "staging")
-    assert hit.to_json()["successor"] == {"id": third_id, "from": "ann", "text": "It moved again."}
-    assert hit.corrections == ()
+    assert [row["id"] for row in hit.replaced_by] == [third_id]
     assert third_id[:8] in "".join(format_search_hit(hit))
 
 
-def test_correction_ranks_first_until_it_is_disputed_and_is_always_shown(network: Network) -> None:
+def test_correction_is_shown_with_its_original(network: Network) -> None:
     """RECALL-8."""
     old_id = share(network, "ann", OLD_PORT)
     network.send("core", [ALL], Endorsement(), re=old_id)
     new_id = share(network, "bob", "It is 6543 since the move.", supersedes=(old_id,))
-    correction, original = recall(network, "staging database port")
-    assert (correction.id, original.id) == (new_id, old_id)
-    assert [insight.id for insight in correction.corrects] == [old_id]
-    assert [hit.id for hit in recall(network, "staging", author="ann")] == [old_id]
-    network.send("cyd", [ALL], Dispute(reason="it did not move"), re=new_id)
-    original, correction = recall(network, "6543 since the move, staging")
-    assert (original.id, correction.id) == (old_id, new_id)
-    assert [insight.id for insight in original.corrections] == [new_id]
+    (original,) = recall(network, "staging database port")
+    assert [row["id"] for row in original.replaced_by] == [new_id]
     assert "6543" in "".join(format_search_hit(original))
 
 
@@ -137,4 +131,4 @@ def test_muted_peers_correction_is_not_shown(network: Network) -> None:
     share(network, "eve", "It is 1.", supersedes=(share(network, "ann", OLD_PORT),))
     set_muted(network.peers["core"].home, network.peers["eve"].address)
     (hit,) = recall(network, "staging")
-    assert hit.corrections == ()
+    assert hit.replaced_by == ()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from peer import Peer
-from peer.interfaces.views.reputation import describe_reputation, list_experts, list_reputations
+from peer.interfaces.views.reputation import describe_reputation, list_reputations
 from peer.kernel.base.local_peer import LocalPeer
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.feedback import record_feedback
@@ -167,7 +167,6 @@ def test_three_reports_discredit_a_liar_for_a_newcomer_despite_its_disputes() ->
         assert min(row.reputation for row in others) >= 0.5
         assert not is_trustworthy(peer, lies[3])
         assert all(is_trustworthy(peer, insight) for insight in facts)
-    assert list_experts(newcomer, ["build"])[0].name == "ann"
 
 
 @pytest.mark.integration

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from peer.trust.stewards.charter_toml import GOAL_STATES, CharterDraft, parse_draft, render_charter
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import UsageError
-from soma_protocol.governance.documents import Budget, Charter, Goal, Rule, VotableKey
+from soma_protocol.governance.documents import Budget, Charter, Goal, Rule
 from soma_protocol.governance.effective import STRICTNESS
 from soma_protocol.records import replace
 from tests.support.samples import CHARTER, NETWORK
@@ -35,7 +35,6 @@ budgets = st.builds(
     amount=st.integers(0, limits.int_abs_max),
     window_ms=positive,
 )
-votables = st.builds(VotableKey, key=words, cluster=clusters, roster=positive)
 
 
 def small_tuples(
@@ -54,7 +53,6 @@ charters = st.builds(
     values=small_tuples(lines),
     policy=small_tuples(rules),
     budgets=small_tuples(budgets),
-    votable=small_tuples(votables, lambda one: (one.cluster, one.key)),
 )
 
 
@@ -104,7 +102,6 @@ field_names = st.sampled_from(
         "goals",
         "policy",
         "budgets",
-        "votable",
         "id",
         "text",
         "state",
@@ -236,4 +233,4 @@ def test_empty_charter_draft_has_a_valid_commented_out_example_of_each_section()
     first = lines.index("[[goals]]")
     rows = [line for line in lines[first:] if line.startswith("[[") or " = " in line]
     uncommented = parse_draft("\n".join(row for row in rows if "has state" not in row))
-    assert all(getattr(uncommented, name) for name in ("goals", "policy", "budgets", "votable"))
+    assert all(getattr(uncommented, name) for name in ("goals", "policy", "budgets"))

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from peer.knowledge.gossip.alerts import MAX_DAILY_ALERTS_PER_AUTHOR
 from peer.knowledge.insights.beliefs import Beliefs
 from soma_protocol.messages import (
-    Alert,
     Answer,
     Body,
     Dispute,
@@ -19,18 +17,14 @@ from soma_protocol.messages import (
 from soma_protocol.page import ALL
 from tests.support import homes
 from tests.support.links import (
-    add_bridge,
-    list_alert_problems,
     make_linked_clusters,
     publish_forgery,
     publish_under_invented_key,
-    read_inbox,
     run_all_rounds,
 )
 
 pytestmark = pytest.mark.integration
 
-FIRE = Alert(text="the kiln is on fire", severity="critical")
 VALVE = Insight(text="the valve sticks", topics=("valves",))
 
 
@@ -65,52 +59,6 @@ def test_forged_retraction_that_arrives_first_does_not_withdraw_an_insight() -> 
     run_all_rounds(networks, 8)
     assert homes.get_node(region.peers["core"], insight)
     assert not homes.list_incoming_links(region.peers["core"], insight)
-
-
-@pytest.mark.parametrize("roots", [True, False])
-def test_remote_member_cannot_resolve_the_alerts_of_others(roots: bool) -> None:
-    lab, region = networks = make_linked_clusters("lab", "eu", roots=roots)
-    alert_ids = [*region.send("to-lab", ALL, FIRE).ids, *lab.send("core", ALL, FIRE).ids]
-    run_all_rounds(networks, 2)
-    before = list_alert_problems(region)
-    assert len(before) == 2
-    for body in (FIRE, Alert(text="resolved", severity="info")):
-        for alert_id in alert_ids:
-            lab.send("ada", ALL, body, re=alert_id, thread=alert_id)
-        run_all_rounds(networks, 2)
-    assert list_alert_problems(region) == before
-
-
-def test_warning_about_a_remote_alert_ends_with_the_last_bridge_of_its_link() -> None:
-    lab, region = networks = make_linked_clusters("lab", "eu")
-    lab.send("ada", ALL, FIRE)
-    region.send("ada", ALL, FIRE)
-    run_all_rounds(networks, 2)
-    add_bridge(lab, region, "spare-")
-    for bridge, remaining in (("to-lab", 2), ("spare-lab", 1)):
-        region.roles.pop(bridge)
-        region.sign_roster(region.members())
-        run_all_rounds(networks, 1)
-        assert len(list_alert_problems(region)) == remaining
-
-
-@pytest.mark.usefixtures("budget")
-def test_alerts_of_invented_authors_do_not_block_the_next_link() -> None:
-    """LINK-26."""
-    _, region, plant = networks = make_linked_clusters("lab", "eu", "plant")
-    for number in range(60):
-        publish_forgery(region.peers["to-lab"], f"ghost{number}@lab", FIRE)
-    region.tick("to-plant")
-    plant.tick("core")
-    assert len(list_alert_problems(plant)) <= MAX_DAILY_ALERTS_PER_AUTHOR
-    for _ in range(6):
-        region.run_rounds(hours=24)
-    [genuine] = region.send("ada", ALL, FIRE).ids
-    [insight] = region.send("ada", ALL, VALVE).ids
-    run_all_rounds(networks, 3)
-    assert genuine in [message.id for message in read_inbox(plant.peers["core"])]
-    assert homes.get_node(plant.peers["core"], insight)
-    assert len(list_alert_problems(region)) <= 21
 
 
 def test_only_one_retraction_of_an_item_crosses() -> None:

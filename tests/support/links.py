@@ -225,15 +225,6 @@ def link_clusters(site: PeerCli, remote: PeerCli, *options: str) -> None:
     remote("tick")
 
 
-def list_alert_problems(network: Network) -> list[str]:
-    """Return the keys of an ordinary member's problems about alerts."""
-    return [
-        key
-        for key in network.problem_keys("core")
-        if key.startswith(("message:", "unverified_alert:"))
-    ]
-
-
 def make_star(*leaves: str) -> list[Network]:
     """Return the cluster `hub`, followed by clusters that are linked only to it."""
     networks = make_linked_clusters("hub")

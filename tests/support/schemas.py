@@ -14,7 +14,6 @@ from typing import Any
 
 import orjson
 
-from peer.extensions.collective.wire import voting
 from peer.extensions.collective.wire.summary import Summary
 from peer.kernel.delivery.heartbeat_sections import (
     load_sections,
@@ -43,7 +42,6 @@ DIALECT = "https://json-schema.org/draft/2020-12/schema"
 _PEER_DOCUMENTS = {  # Signed by one peer.
     "admission": Admission,
     "leases": LeaseList,
-    "ballot": voting.Ballot,
     "page": page.PageHeader,
     "card": Card,
     "heartbeat": Heartbeat,
@@ -66,7 +64,6 @@ _PUBLISHED_NAMES = {
     "LinkedCluster": "Linked",
     "RefusedPage": "Refused",
     "TaskRequest": "Task",
-    "VotableKey": "Votable",
 }
 # They also keep the order of these kinds, whichever package defines them. New kinds follow.
 _PUBLISHED_KINDS = (
@@ -81,7 +78,7 @@ _ROOT = {"$ref": "#/$defs/SignedRoot"}
 
 
 def build_schemas() -> dict[str, Schema]:
-    """Return the JSON Schema of every wire document, by name, such as `page` or `ballot`."""
+    """Return the JSON Schema of every wire document, by name, such as `page` or `card`."""
     schemas = {name: _envelope_schema(record_type) for name, record_type in _PEER_DOCUMENTS.items()}
     schemas["head"] = _envelope_schema(DocumentHead, signatures_max=limits.signatures_max)
     schemas["join"] = _envelope_schema(JoinRequest, signatures_max=2)

@@ -755,7 +755,7 @@ def _write_batch(
         errors.append(error)
         # `peer status` only reads, so it would not notice that pushes are refused.
         with peer.home.transaction(durable=False):
-            peer.home.problems.record_outage(peer.clock.wall_ms(), str(error), is_logged=False)
+            peer.home.problems.record_outage(peer.clock.wall_ms(), str(error))
         return False
     return all(results)
 

@@ -47,7 +47,6 @@ class Problem(NamedTuple):
         since_ms: The wall-clock time at which it was opened.
         item: The id of the item that the text quotes, or of a health check's first alert.
         resolved_at: The wall-clock time at which it was resolved.
-        logged_at: For an outage, the wall-clock time at which a failed tick last logged it, or 0.
         last_seen_ms: For a health check, the home's age when it last failed. It becomes None once
             the resolution has been published.
         reported_severity: For a health check, the severity in the latest alert.
@@ -64,7 +63,6 @@ class Problem(NamedTuple):
     since_ms: int
     item: str | None
     resolved_at: int | None
-    logged_at: int
     last_seen_ms: int | None
     reported_severity: Severity
     last_alert_ms: int | None
@@ -190,21 +188,11 @@ class ProblemStore(Store):
         """Return the outage of the shared folder, which lasts until a tick succeeds, or None."""
         return next(iter(self.list_open("outage")), None)
 
-    def record_outage(self, now_ms: int, error: str, *, is_logged: bool) -> None:
-        """Start an outage of the shared folder, or update the ongoing one.
-
-        Args:
-            now_ms: The wall-clock time.
-            error: The latest error message.
-            is_logged: Whether a failed tick is logging the outage now.
-        """
+    def record_outage(self, now_ms: int, error: str) -> None:
+        """Start an outage of the shared folder, or update the ongoing one with the latest error."""
         outage = self.get_outage()
-        since_ms, logged_at = (outage.since_ms, outage.logged_at) if outage else (now_ms, 0)
+        since_ms = outage.since_ms if outage else now_ms
         self.open_or_update("outage", "warn", error, OUTAGE_REMEDY, since_ms)
-        self._db.write(
-            "UPDATE problem SET logged_at = ? WHERE kind = 'outage'",
-            now_ms if is_logged else logged_at,
-        )
 
     def get_failed_checks(self) -> dict[str, Problem]:
         """Return the health checks' problems by subject, until their resolution is published."""

@@ -401,7 +401,6 @@ CREATE TABLE problem (
     since_ms          INTEGER NOT NULL,
     item              TEXT,
     resolved_at       INTEGER,
-    logged_at         INTEGER NOT NULL DEFAULT 0,
     last_seen_ms      INTEGER,
     reported_severity TEXT NOT NULL DEFAULT 'info',
     last_alert_ms     INTEGER,

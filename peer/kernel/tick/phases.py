@@ -310,13 +310,9 @@ def _write_results(tick: Tick) -> None:
             advance_requests(peer)
             send_escalations(peer)
         if peer.home.state.list_suffixes(state_keys.REMOTE_ROSTER_SOURCE):
-            from peer.trust.governance.remote_members import (
-                refresh_remote_rosters,
-                resolve_orphaned_alerts,
-            )
+            from peer.trust.governance.remote_members import refresh_remote_rosters
 
             refresh_remote_rosters(peer)
-            resolve_orphaned_alerts(peer)
     else:
         report.state = "paused"
         if not authorization.halts:

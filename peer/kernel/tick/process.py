@@ -24,6 +24,7 @@ from peer.knowledge.insights.visibility import list_reply_readers
 from peer.knowledge.questions.lookup import find_answering_insight
 from peer.trust.approvals import signed
 from peer.trust.governance import charter_rules
+from peer.trust.governance.authorization import get_authorization
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import Goal

@@ -103,8 +103,8 @@ def list_link_statuses(home: str) -> list[LinkStatus]:
             for member in roster.members if roster else ():
                 for source in linked_clusters(member.roles) if member.active else ():
                     external[source, peer.identity.cluster] = _build_external_status(peer, source)
-            for source in list_source_clusters(peer):
-                statuses.append(_build_status(peer, source, errors.get(peer.address)))
+            error = errors.get(peer.address)
+            statuses += [_build_status(peer, each, error) for each in list_source_clusters(peer)]
     admitted = {(end.source, end.cluster) for end in statuses if end.waiting_for is None}
     for end in statuses:
         external.pop((end.source, end.cluster), None)

@@ -39,6 +39,7 @@ from soma_protocol.records import record
 from soma_protocol.words import split_query
 
 MAX_HITS = 1_000
+MAX_REVISIONS = 20  # The length of a chain of versions that is followed.
 MAX_REPLACEMENTS = 3  # For each hit.
 MIN_RANKED_CANDIDATES = 30  # More are ranked if the query asks for more hits.
 _HALF_RELEVANCE_POSITION = 60  # In a list of the newest items.
@@ -288,15 +289,24 @@ class KnowledgeSearch:
         )
 
     def _list_replacements(self, hit: SearchHit) -> tuple[Row, ...]:
-        """Describe the visible insights that supersede a hit, its author's own first (RECALL-8)."""
+        """Describe a hit's latest version, and then other peers' corrections of it (RECALL-8)."""
+        author = hit.node.author
+        replacements = self._load_replacements(hit.nodes)
+        corrections = [node for node in replacements if node.author != author]
+        latest = []
+        for _ in range(MAX_REVISIONS):
+            if own := [node for node in replacements if node.author == author]:
+                latest, replacements = own, self._load_replacements(own)
+        shown = [*latest, *corrections][:MAX_REPLACEMENTS]
+        return tuple(models.refer_to(self._beliefs, node) for node in shown)
+
+    def _load_replacements(self, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
+        """Return the visible insights that supersede any of some items, newest first."""
         knowledge = self._home.knowledge
-        edges = knowledge.get_incoming_links([node.id for node in hit.nodes], ("supersedes",))
-        if not edges:
-            return ()
+        edges = knowledge.get_incoming_links([node.id for node in nodes], ("supersedes",))
         stored = knowledge.get_many({edge.id for edge in chain(*edges.values())})
-        nodes = self._beliefs.select_visible(filter_unmuted(self._home, stored.values()))
-        nodes.sort(key=lambda node: (node.author != hit.node.author, -node.at))
-        return tuple(models.refer_to(self._beliefs, node) for node in nodes[:MAX_REPLACEMENTS])
+        newest = sorted(stored.values(), key=lambda node: -node.at)
+        return self._beliefs.select_visible(filter_unmuted(self._home, newest)) if newest else []
 
     def _build_hit(self, hit: SearchHit, matches: _Matches) -> RecallHit:
         cosine = (matches.cosines or {}).get(hit.node.row_id)

@@ -7,8 +7,9 @@ from functools import partial
 
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.shared_folder import WatchdogShare, watch_stream
-from peer.kernel.storage.location import get_network_drive_type
-from peer.kernel.storage.paths import is_git_url, is_nats_url
+from peer.kernel.platform.drives import is_network_filesystem
+from peer.kernel.storage.location import get_storage_type
+from peer.kernel.storage.paths import is_git_url, is_nats_url, is_url
 from peer.service.daemon.loop import FALLBACK_SCAN_INTERVAL_MS, DaemonLoop, EmitEvent
 from peer.service.daemon.waiter import Waiter
 from peer.service.daemon.watcher import (
@@ -57,7 +58,8 @@ def _run_loop(
     emit: EmitEvent,
 ) -> bool:
     root = peer.identity.share
-    is_remote = share.run_operation("inspect", "", lambda: get_network_drive_type(root)) is not None
+    drive = share.run_operation("inspect", "", lambda: get_storage_type(root))
+    is_remote = is_url(root) or is_network_filesystem(drive) or drive.partition(".")[0] == "fuse"
     poll_ms = max(peer.settings.run.poll_s, MIN_NETWORK_POLL_S if is_remote else 1) * 1000
     watch_mode: str = "polling" if is_git_url(root) else peer.settings.run.watch
     if watch_mode == "auto":  # A network drive does not report the changes of other machines.

@@ -97,7 +97,7 @@ def record_failed_tick(peer: LocalPeer, error_type: str, text: str) -> None:
     recorder = _TickRecorder(peer, TickReport(peer.name))
     text = _escape_surrogates(text)
     if peer.identity.is_removable:
-        recorder.try_write(lambda: _begin_outage(peer, text, is_logged=False))
+        recorder.try_write(lambda: _begin_outage(peer, text))
     else:
         _log_failure(recorder.log, error_type, text, ShareError.exit_code)
         recorder.store_outcome("failed", text, ShareError(text))
@@ -115,10 +115,8 @@ def record_hang(peer: LocalPeer, text: str) -> None:
         _log_failure(log, STALLED, text, ShareError.exit_code)
 
 
-def _begin_outage(peer: LocalPeer, text: str, *, is_logged: bool) -> None:
-    peer.home.problems.record_outage(
-        peer.clock.wall_ms(), _escape_surrogates(text), is_logged=is_logged
-    )
+def _begin_outage(peer: LocalPeer, text: str) -> None:
+    peer.home.problems.record_outage(peer.clock.wall_ms(), _escape_surrogates(text))
 
 
 def announce_next_tick(peer: LocalPeer) -> None:
@@ -192,7 +190,7 @@ class _TickRecorder:
             else report.required_action or ""
         )
         if self.peer.identity.is_removable and isinstance(error, ShareUnavailableError):
-            self.try_write(lambda: _begin_outage(self.peer, text, is_logged=False))
+            self.try_write(lambda: _begin_outage(self.peer, text))
             return
         result = "halted" if report.state == "paused" else "ok"
         if text or is_joining(self.peer.folder):
@@ -231,7 +229,7 @@ class _TickRecorder:
             if error is None:
                 home.problems.resolve_all("outage", self.peer.clock.wall_ms())
             elif isinstance(error, ShareError):
-                _begin_outage(self.peer, text, is_logged=True)
+                _begin_outage(self.peer, text)
 
         self.try_write(write)
 

@@ -210,11 +210,6 @@ def scope_overlaps(scope: str, cluster: str) -> bool:
     return scope_contains(scope, cluster) or scope_contains(cluster, scope)
 
 
-def list_chain_roots(data: bytes) -> list[str]:
-    """Return the digests of all roots of the cluster at which a verified chain ends."""
-    return _list_roots(wire.validate(RosterChain, data, "LINK-18").clusters[-1])
-
-
 def _list_roots(proof: ClusterProof) -> list[str]:
     """Return the digests of a proof's chain of roots, from version 1."""
     files = [canonical.encode(document) for document in proof.documents[:1]]

@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from peer.extensions.collective.voting import proposals
+from peer.extensions.collective.voting.proposals import MIN_VOTERS, select_voters
 from peer.extensions.collective.voting.publishing import cast_vote, publish_proposal
-from peer.extensions.collective.voting.team import MIN_VOTERS, select_voters
 from peer.trust.governance.authorization import get_authorization
 from tests.support import homes
 
@@ -44,11 +44,9 @@ def _count_own_voting_items(world: World, author: str) -> int:
 def find_violations(world: World, name: str) -> list[str]:
     """Describe the ballots in a home that no voter ever signed."""
     cast = {
-        entry.body["sig"]
+        entry.id
         for peer in world.network.peers.values()
         for entry in homes.list_written(peer, "vote")
     }
-    ballots = homes.list_ballots(world.network.peers[name].home)
-    return [
-        f"counts a ballot that {voter[:8]} never cast" for voter, sig in ballots if sig not in cast
-    ]
+    ballots = world.network.peers[name].home.db.read("SELECT item FROM team_ballot")
+    return [f"counts {item[:8]}, which no voter cast" for (item,) in ballots if item not in cast]

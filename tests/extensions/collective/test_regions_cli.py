@@ -1,4 +1,4 @@
-"""End-to-end tests of summaries, votes and halts in a three-level hierarchy of clusters."""
+"""End-to-end tests of summaries and halts in a three-level hierarchy of clusters."""
 
 from __future__ import annotations
 
@@ -163,36 +163,6 @@ def test_halt_crosses_clusters_outside_its_scope_without_halting_them(world: Hie
     assert [name for name in rows if rows[name]["health"] == "halted"] == ["lab.eu"]
     assert not list((world.base / "plant.eu/orders").iterdir())
     world.steward("halt", "nowhere.eu", code=3)
-
-
-@pytest.mark.slow
-def test_region_agrees_once_two_thirds_of_its_clusters_have(world: Hierarchy) -> None:
-    """REGION-1."""
-    draft = world.base / "charter.toml"
-    votable = '\n[[votable]]\nkey = "pace"\ncluster = "world"\nroster = 1\nregional = true\n'
-    draft.write_text('scope = "world"' + votable)
-    world.steward("charter", "sign", str(draft))
-    world.run("world", "tick")
-    [proposal_id] = world.run("world", "charter", "vote", "propose", "pace", "slow")["ids"]
-    world.sync()
-    cast = ("charter", "vote", "cast", proposal_id[:8], "yes")
-    for region in ("world", "eu"):
-        world.run(region, *cast, code=6)
-    for cluster in ("lab.eu", "plant.eu", "dock.us"):
-        world.run(cluster, *cast)
-        if cluster != "lab.eu":  # A bridge is a member, and has a ballot of its own.
-            world.homes[cluster](*cast, "--as", f"{PARENTS[cluster]}@{cluster}")
-    world.sync()
-    [proposal] = world.run("world", "charter", "vote", "list")
-    eu, us = proposal["region"]["clusters"]
-    assert (proposal["state"], eu["vote"], us["vote"]) == ("open", "undecided", "yes")
-    assert [(part["yes"], part["voters"]) for part in eu["clusters"]] == [(1, 3), (2, 2)]
-
-    world.homes["ada"](*cast)
-    world.sync()
-    assert [row["value"] for row in world.run("world", "status")["agreed_values"]] == ["slow"]
-    assert [row["state"] for row in world.run("dock.us", "charter", "vote", "list")] == ["agreed"]
-    assert "lab.eu: yes" in world.homes["ada"]("charter", "vote", "list").stdout
 
 
 def test_dashboard_draws_a_link_to_an_unrelated_cluster(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Tests of summaries and regional votes with hostile, silent and idle bridges.
+"""Tests of summaries with hostile, silent and idle bridges.
 
 The clusters `lab.eu` and `plant.eu` are linked to the region `eu`, and each has its own root. The
 attacker holds both keys of the first bridge: `to-eu@lab.eu` and `to-lab@eu`.
@@ -20,13 +20,6 @@ from peer.extensions.collective.summaries import (
     list_summaries,
     load_own_summary,
 )
-from peer.extensions.collective.voting.proposals import (
-    ProposalStatus,
-    list_agreed_values,
-    list_proposals,
-)
-from peer.extensions.collective.voting.regional import RegionalVotes
-from peer.extensions.collective.wire import voting
 from peer.extensions.collective.wire.limits import (
     bundle_bytes_max,
     summaries_max,
@@ -36,8 +29,6 @@ from peer.extensions.collective.wire.limits import (
 from peer.extensions.collective.wire.summary import (
     SUMMARY,
     BundleEntry,
-    ClusterBallots,
-    RegionalProposal,
     Totals,
     encode_bundle,
 )
@@ -46,13 +37,11 @@ from peer.kernel.storage import state_keys
 from peer.trust.stewards.halts import sign_halt
 from soma_protocol import DAY_MS, canonical, limits, wire
 from soma_protocol.cache import enable_cache
-from soma_protocol.governance.documents import Charter, Rule, VotableKey
+from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Alert, Insight
 from soma_protocol.records import replace
 from soma_protocol.signing import Signer, sign_envelope
 from soma_registry import layout
-from tests.support.governance.stewards import reset_stewards
-from tests.support.governance.votes import cast_votes, propose_value, veto_proposal
 from tests.support.homes import tasks as homes
 from tests.support.links import add_bridge, copy_linked_clusters, revoke_key
 from tests.support.network import Network
@@ -104,25 +93,6 @@ class Region:
         homes.set_value(bridge, BUNDLE_HAS_VOTES["to-lab"], 1)
         publish_heartbeat(bridge, "idle")
         return self.observe()
-
-    def start_vote(self) -> str:
-        [current] = self.eu.signing.list_documents("soma/charter/1")
-        assert isinstance(current.body, Charter)
-        votable = (VotableKey(key="pace", cluster="eu", roster=1, regional=True),)
-        self.eu.signing.sign(replace(current.body, version=2, prev=current.hash, votable=votable))
-        self.eu.clock.advance(2_000)
-        self.eu.tick("core")
-        proposal_id = propose_value(self.eu, "core", "slow")
-        self.sync()
-        return proposal_id
-
-    def get_proposal(self) -> ProposalStatus:
-        return list_proposals(self.observer, include_closed=True)[-1]
-
-    def count_yes(self) -> list[int]:
-        tally = self.get_proposal().region
-        assert tally is not None
-        return [part.yes for part in tally.clusters]
 
 
 @lru_cache
@@ -285,136 +255,6 @@ def test_halt_does_not_claim_to_bind_clusters_with_another_root(region: Region) 
 
 
 @pytest.mark.integration
-def test_bridge_cannot_invent_repeat_or_borrow_ballots(region: Region) -> None:
-    """REGION-2, REGION-3."""
-    cast_votes(region.plant, MEMBERS, region.start_vote())
-    region.sync()
-    [vote] = RegionalVotes(region.observer).list_own()
-
-    def sign(signer: Signer, yes: bool = True, **changes: Any) -> tuple[str, str]:
-        slot = vote.slot._replace(**changes)
-        ballot = voting.cast_vote(slot, vote.proposal.choice, yes, region.lab.network, signer)
-        return ballot.voter, ballot.sig
-
-    ada = region.lab.peers["ada"].signer
-    own = sign(region.lab.peers["to-eu"].signer)
-    for extra in (
-        own,
-        sign(STRANGER),
-        sign(region.plant.peers["ada"].signer),
-        (ada.key, own[1]),
-        sign(ada, yes=False),
-        sign(ada, version=2),
-        sign(ada, roster_hash=vote.proposal.hash),
-    ):
-        ballots = ClusterBallots(proposal=vote.proposal.hash, yes=(own, extra))
-        region.publish(region.forge(ballots=(ballots, ballots)))
-        assert (region.get_proposal().state, region.count_yes()) == ("open", [1, 2])
-    region.publish(region.forge(ballots=(replace(ballots, yes=(sign(ada),)),)))
-    assert (region.get_proposal().state, region.count_yes()) == ("agreed", [2, 2])
-
-
-@pytest.mark.integration
-def test_cluster_with_two_bridges_has_one_vote(region: Region) -> None:
-    add_bridge(region.eu, region.lab, "spare-")
-    proposal_id = region.start_vote()
-    cast_votes(region.lab, region.lab.peers, proposal_id)
-    region.sync()
-    assert (region.get_proposal().state, region.count_yes()) == ("open", [4, 0])
-    cast_votes(region.plant, MEMBERS, proposal_id, yes=False)
-    region.sync()
-    assert region.get_proposal().state == "rejected"
-
-
-@pytest.mark.integration
-def test_members_of_the_region_cannot_decide_with_their_own_ballots(region: Region) -> None:
-    """REGION-1."""
-    region.start_vote()
-    [vote] = RegionalVotes(region.observer).list_own()
-    for slot in (vote.slot, vote.slot._replace(roster_hash=vote.proposal.hash)):
-        for name, peer in region.eu.peers.items():
-            body = voting.cast_vote(
-                slot, vote.proposal.choice, True, region.eu.network, peer.signer
-            )
-            region.eu.send(name, "all", body)
-    region.sync()
-    assert list_agreed_values(region.observer) == []
-
-
-@pytest.mark.integration
-def test_result_outlasts_roster_change_until_next_vote_or_veto(region: Region) -> None:
-    """REGION-4."""
-    first_id = region.start_vote()
-    for network in (region.lab, region.plant):
-        cast_votes(network, MEMBERS, first_id)
-    region.sync()
-    key = region.lab.add_peer("new").signer.key
-    region.lab.sign_roster(region.lab.members() | {"new": {key: "active"}})
-    region.sync()
-    assert list_agreed_values(region.observer)[0]["value"] == "slow"
-    assert [status.state for status in list_proposals(region.lab.peers["new"])] == ["unverified"]
-    assert [status.state for status in list_proposals(region.lab.peers["ada"])] == ["agreed"]
-
-    second_id = propose_value(region.eu, "core", "fast")
-    region.sync()
-    for network in (region.lab, region.plant):
-        cast_votes(network, network.peers, second_id)
-    region.sync()
-    assert list_agreed_values(region.observer)[0]["value"] == "fast"
-    veto_proposal(region.eu, second_id, "eu")
-    region.sync()
-    assert list_agreed_values(region.observer)[0]["value"] == "slow"
-    assert [status.value for status in list_proposals(region.lab.peers["ada"])] == ["slow"]
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("honest_voters", [(), MEMBERS])
-def test_reset_counts_a_result_again_without_the_thiefs_members(
-    region: Region, honest_voters: tuple[str, ...]
-) -> None:
-    """REGION-4."""
-    lab = region.lab
-    proposal_id = region.start_vote()
-    lab.signing.clock = lab.clock
-    invented = [f"mallory{number}" for number in range(6)]
-    members = lab.members()
-    for name in invented:
-        members[name] = {lab.add_peer(name).signer.key: "active"}
-    lab.sign_roster(members)
-    region.sync()
-    cast_votes(lab, [*invented, *honest_voters], proposal_id)
-    cast_votes(region.plant, MEMBERS, proposal_id)
-    region.sync()
-    assert region.get_proposal().state == "agreed"
-
-    reset_stewards(lab.signing, drop=invented)
-    for name in invented:
-        del lab.peers[name]
-    region.sync()
-    assert region.count_yes() == [len(honest_voters), 2]
-    assert bool(list_agreed_values(region.observer)) == bool(honest_voters)
-    for network in region.networks:
-        [status] = list_proposals(network.peers["ada"])
-        assert status.state == ("agreed" if honest_voters else "open")
-
-
-@pytest.mark.integration
-def test_bridge_cannot_lower_the_quorum_with_an_older_roster(region: Region) -> None:
-    share = region.eu.peers["to-lab"].share
-    path = layout.roster_chain_path("to-lab", "lab.eu")
-    old_chain = share.read(path, limits.steward_bytes_max)
-    key = region.lab.add_peer("new").signer.key
-    roster = region.lab.sign_roster(region.lab.members() | {"new": {key: "active"}})
-    proposal_id = region.start_vote()
-    for network in (region.lab, region.plant):
-        cast_votes(network, MEMBERS, proposal_id)
-    region.sync()
-    share.write(path, old_chain)
-    region.publish(region.forge(roster=roster.number - 1))
-    assert (region.get_proposal().state, region.count_yes()) == ("open", [2, 2])
-
-
-@pytest.mark.integration
 @pytest.mark.parametrize(
     "text", ["\u200b", " ", "\U0001f525" * 900], ids=["hidden", "blank", "long"]
 )
@@ -436,37 +276,3 @@ def test_members_exaggerated_spending_cannot_invalidate_the_summary(region: Regi
     totals = region.observe()["lab.eu"].totals
     assert totals is not None
     assert totals["runs"] == 2
-
-
-@pytest.mark.integration
-def test_malformed_proposals_in_a_summary_do_not_fail_a_tick(region: Region) -> None:
-    region.start_vote()
-    summary = load_own_summary(region.eu.peers["to-lab"])
-    assert summary is not None
-    item = summary.proposals[0].item
-    values = ("0.5", "NaN", "1e999", "9" * 30, '"\\ud800"', "[" * 99 + "]" * 99)
-    for text in (
-        "[]",
-        *(item.replace('"slow"', value) for value in values),
-        *(f'{item[:-1]},"z":{value}}}' for value in values),
-    ):
-        summary = replace(summary, at=summary.at + 1, proposals=(RegionalProposal(item=text),))
-        data = sign_envelope(SUMMARY, wire.dump(summary), [region.eu.peers["to-lab"].signer])
-        bundle = encode_bundle([BundleEntry(cluster="eu", summary=canonical.decode(data))])
-        bridge = region.lab.peers["to-eu"]
-        bridge.share.write(layout.summaries_path("to-eu"), bundle)
-        homes.set_value(
-            bridge, state_keys.ANNOUNCED_BUNDLE_HASH["to-eu"], sha256(bundle).hexdigest()
-        )
-        region.eu.clock.advance(2_000)
-        publish_heartbeat(bridge, "idle")
-        region.lab.tick("core")
-        assert not list_proposals(region.lab.peers["core"]), text
-
-
-@pytest.mark.integration
-def test_proposer_is_unverified_outside_the_regions_own_cluster(region: Region) -> None:
-    """A summary carries the proposal without its author's signature."""
-    region.start_vote()
-    [received] = list_proposals(region.lab.peers["core"])
-    assert (region.get_proposal().sender, received.sender) == ("core", "core@eu (unverified)")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import closing
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -116,10 +117,8 @@ def test_match_is_found_behind_nearer_notes_that_fail_the_filter(
 ) -> None:
     monkeypatch.setattr(vector_source, "_SEARCH_LIMITS", (1, 2_000))
     team.publish(make_insight(QUERY))
-    search = KnowledgeSearch(team.reader.home, team.reader.address, 0)
-    cursor = search.run(Query(), ignore_progress).cursor
-    team.publish(make_insight(MEMORY))
-    assert team.search_texts(since=cursor) == [MEMORY]
+    team.publish(replace(make_insight(MEMORY), topics=("ram",)))
+    assert team.search_texts(topic="ram") == [MEMORY]
 
 
 def test_note_that_the_reader_has_not_received_is_no_hit(team: Team) -> None:

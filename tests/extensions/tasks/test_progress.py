@@ -116,7 +116,7 @@ def test_old_heartbeat_that_a_folder_delivers_late_is_not_new(network: Network, 
 
 def test_outage_stalls_a_coordinator_and_blinds_a_submitter(network: Network, task: Task) -> None:
     for name, state in (("core", "unknown"), ("scout", "stalled")):
-        homes.record_outage(network.peers[name], network.clock.wall_ms(), "gone", is_logged=True)
+        homes.record_outage(network.peers[name], network.clock.wall_ms(), "gone")
         assert assess(network, task, name) == (state, "outage", name)
 
 

@@ -15,9 +15,9 @@ from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.worker.loop import run_slot
-from peer.interfaces.views.reputation import describe_reputation, list_experts
+from peer.interfaces.views.reputation import describe_reputation
 from peer.kernel.base.local_peer import LocalPeer
-from peer.knowledge.questions.track_record import rank_by_record
+from peer.knowledge.questions.track_record import compute_records, rank_by_record
 from tests.support.homes import tasks as homes
 from tests.support.network import Network
 from tests.support.tasks.network import dispatch_task, make_squad_network
@@ -98,7 +98,8 @@ def test_task_goes_to_the_member_that_did_not_give_up() -> None:
     assert list_attempts(core, first) == [("librarian", "gave_up"), ("scout", "done")]
     homes.delete_tasks(core, [homes.get_task(core, first.id)])
     assert (list_results(core, "librarian"), list_results(core, "scout")) == ([False], [True])
-    experts = [(row.name, round(row.good), round(row.bad)) for row in list_experts(core, ["sql"])]
+    records = sorted(compute_records(core, ["sql"]).values(), key=lambda row: -row.score)
+    experts = [(core.short_name(row.address), round(row.good), round(row.bad)) for row in records]
     assert experts == [("scout", 1, 0), ("librarian", 0, 1)]
     second = dispatch_task(network, "add a column", squad="dev", labels=("sql",))
     assert list_attempts(core, second) == [("scout", None)]

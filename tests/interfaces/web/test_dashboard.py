@@ -349,7 +349,7 @@ def test_reply_send_endorse_dispute_and_mute_forms_take_effect(
         ("so that\nit works", True),
         ("a secret", True),
     ]
-    assert core.why(insight).supported_by == ("kay",)
+    assert core.why(insight).support == 1
     kay.post("/run/knowledge/rate", form="c", id=insight, verdict="wrong", reason="mine does not")
     core.tick()
     assert "mine does not" in str(core.why(insight).opinions)

@@ -6,9 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.shared_root import Clusters, clusters, template
-
-__all__ = ["clusters", "template"]
+from tests.support.shared_root import Clusters
 
 
 @pytest.mark.integration

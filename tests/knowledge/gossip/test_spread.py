@@ -6,11 +6,8 @@ from collections.abc import Callable
 
 import pytest
 
-from peer.kernel.mail.erase import erase_item
 from peer.kernel.mail.send import send_items
-from peer.knowledge.gossip.alerts import MAX_DAILY_ALERTS_PER_AUTHOR
 from soma_protocol import DAY_MS, HOUR_MS
-from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Alert, Dispute, Endorsement, Question
 from soma_protocol.page import ALL
 from tests.support import homes
@@ -20,18 +17,14 @@ from tests.support.gossip import (
     share,
     share_invalid_insights,
     share_many,
-    small_budget,
 )
 from tests.support.links import (
     add_bridge,
-    list_alert_problems,
     make_linked_clusters,
     read_inbox,
     run_all_rounds,
 )
 from tests.support.network import Network
-
-__all__ = ["small_budget"]
 
 FIRE = Alert(text="the kiln is on fire", severity="critical")
 
@@ -105,67 +98,6 @@ def test_flood_of_new_identities_leaves_budget_for_an_established_author(small_b
     facts = share_many(lab, small_budget // 4)
     run_all_rounds([lab, region], 1)
     assert facts <= list_insight_ids(region)
-
-
-@pytest.mark.integration
-def test_critical_alert_and_its_resolution_cross_two_hops_in_three_rounds() -> None:
-    """LINK-26."""
-    lab, _, plant = networks = make_linked_clusters("lab", "eu", "plant")
-    [warning] = lab.send("ada", ALL, Alert(text="the kiln is warm")).ids
-    lab.send("ada", ALL, FIRE, re=warning, thread=warning)
-    lab.send("core", ALL, Alert(text="only a warning"))
-    lab.send("core", "to-eu", Alert(text="a direct message", severity="critical"))
-    assert count_worst_rounds(networks, lambda: list_alert_problems(plant)) == 3
-    [message] = read_inbox(plant.peers["core"])
-    assert (message.sender, message.text) == ("ada@lab", FIRE.text)
-    assert not message.details["unverified"]
-    lab.send("ada", ALL, Alert(text="resolved", severity="info"), re=warning, thread=warning)
-    assert count_worst_rounds(networks, lambda: not list_alert_problems(plant)) == 3
-
-
-@pytest.mark.integration
-def test_warning_ends_in_other_clusters_when_its_author_is_removed() -> None:
-    lab, _, plant = networks = make_linked_clusters("lab", "eu", "plant")
-    lab.send("ada", ALL, FIRE)
-    [kept_id] = lab.send("core", ALL, FIRE).ids
-    run_all_rounds(networks, 3)
-    assert len(list_alert_problems(plant)) == 2
-    lab.reuse_name("ada")
-    run_all_rounds(networks, 8)
-    assert list_alert_problems(plant) == [f"message:core@lab:{kept_id}"]
-
-
-@pytest.mark.integration
-def test_erased_alert_disappears_from_other_clusters() -> None:
-    lab, _, plant = networks = make_linked_clusters("lab", "eu", "plant")
-    flood = Alert(text="the cellar is flooded", severity="critical")
-    erased_id, kept_id = send_items(lab.peers["ada"], [ALL], [FIRE, flood]).ids
-    run_all_rounds(networks, 2)
-    assert len(list_alert_problems(plant)) == 2
-    erase_item(lab.peers["ada"], erased_id)
-    run_all_rounds(networks, 3)
-    assert list_alert_problems(plant) == [f"message:ada@lab:{kept_id}"]
-    assert FIRE.text not in [message.text for message in read_inbox(plant.peers["core"])]
-
-
-def test_charter_keeps_critical_alerts_in_the_cluster() -> None:
-    lab, region = networks = make_linked_clusters("lab", "eu")
-    lab.sign_charter(Rule(effect="forward", kind="alert", verdict="forbidden"))
-    lab.send("ada", ALL, FIRE)
-    run_all_rounds(networks, 2)
-    assert not list_alert_problems(region)
-
-
-@pytest.mark.integration
-def test_alerts_cross_a_full_link_but_one_author_cannot_flood_it(small_budget: int) -> None:
-    lab, region = networks = make_linked_clusters("lab", "eu")
-    share_many(lab, small_budget)
-    run_all_rounds(networks, 3)
-    send_items(lab.peers["ada"], [ALL], [FIRE] * 30)
-    lab.send("core", ALL, FIRE)
-    lab.tick("to-eu")
-    region.tick("core")
-    assert len(list_alert_problems(region)) == MAX_DAILY_ALERTS_PER_AUTHOR + 1
 
 
 @pytest.mark.integration

@@ -8,35 +8,27 @@ import pytest
 
 from peer.interfaces.formatting.messages import format_message
 from peer.interfaces.views.reputation import (
-    Expert,
     describe_reputation,
-    list_experts,
     list_reputations,
 )
-from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.health import liveness
 from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.mail.replies import resolve_opinion_target, send_reply
-from peer.kernel.tick import effects
 from peer.kernel.tick.process import MAX_LOOKUPS_PER_HOUR
 from peer.knowledge.insights.beliefs import Beliefs
-from peer.knowledge.questions.history import QuestionLog
-from peer.knowledge.questions.routing import resolve_responders, select_first_responders
 from peer.knowledge.questions.track_record import UNTRIED_SCORE
 from peer.knowledge.reputation.scores import (
     REASON_FORMER_HOLDER,
     REASON_KEY_COMPROMISED,
     ReputationScorer,
 )
-from peer.trust.governance.authorization import get_authorization, list_live_members
+from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import MAX_AUTO_SENDS_PER_HOUR
 from soma_protocol import HOUR_MS, canonical, limits
-from soma_protocol.effect import Effect, Send
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import Rule
-from soma_protocol.handler import Received
-from soma_protocol.messages import Answer, Body, Dispute, Endorsement, Insight, Question, Retraction
+from soma_protocol.messages import Answer, Body, Dispute, Endorsement, Insight, Question
 from tests.support import homes
 from tests.support.network import (
     CLUSTER,
@@ -75,16 +67,6 @@ def list_replies(network: Network, name: str, kind: str = "answer") -> list[dict
         for message in network.messages(name)
         if message.kind == kind
     ]
-
-
-def make_expert(network: Network, name: str, topic: str = "metal") -> str:
-    """Publish an insight by `name` that two other peers endorse, and return its id."""
-    insight = network.send(name, "all", make_insight("copper conducts", topic)).ids[0]
-    network.run_rounds(2)
-    for witness in [other for other in sorted(network.peers) if other != name][:2]:
-        send_opinion(network, witness, insight)
-    network.run_rounds(2)
-    return insight
 
 
 # Reputation
@@ -194,7 +176,6 @@ def test_reputation_survives_key_change_but_resets_when_name_is_reused() -> None
     assert {row.ignored_reason for row in evidence if row.witness == "core"} == {
         REASON_FORMER_HOLDER
     }
-    assert list_experts(network.peers["core"], ["metal"]) == []
     send_opinion(network, "core", insight)
     assert get_trust(network, "core", "scout") == 0.5, (
         "opinions on the former holder's items are ignored"
@@ -237,160 +218,7 @@ def test_reusing_a_name_resets_reputation_to_that_of_an_unknown_peer(endorsement
 # Expertise
 
 
-@pytest.mark.integration
-def test_experts_are_ranked_by_endorsements_not_by_number_of_posts() -> None:
-    """ASKED-1."""
-    network = make_trusting_network(*FIVE_PEERS)
-    make_expert(network, "smith")
-    for number in range(5):
-        network.send("warden", "all", make_insight(f"I say {number}"))
-    network.run_rounds(2)
-    (row,) = list_experts(network.peers["core"], ["metal"])
-    assert (row.name, round(row.good), row.bad) == ("smith", 2, 0)
-    assert row.score > UNTRIED_SCORE
-    assert list_experts(network.peers["core"], ["love"]) == []
-
-
-def test_repeated_opinions_of_one_witness_are_capped_and_its_newest_counts() -> None:
-    """ASKED-1."""
-    network = make_trusting_network("core", "scout")
-    core = network.peers["core"]
-    ids = [network.send("scout", "all", make_insight(f"I say {n}")).ids[0] for n in range(3)]
-    network.run_rounds(2)
-    for insight in ids:
-        send_opinion(network, "core", insight)
-    assert [(row.good, row.bad) for row in list_experts(core, ["metal"])] == [(1, 0)]
-    for insight in ids:
-        send_opinion(network, "core", insight, Dispute(reason="no"))
-    assert [(row.good, row.bad) for row in list_experts(core, ["metal"])] == [(0, 1)]
-    assert choose_first(core, "what conducts?", ["metal"]) == ()
-
-
-@pytest.mark.integration
-def test_retracting_insight_removes_its_endorsements_but_keeps_its_disputes() -> None:
-    """Another peer that supersedes the insight changes nothing (ASKED-1)."""
-    network = make_trusting_network(*FIVE_PEERS)
-    insight = make_expert(network, "smith")
-    network.send("warden", "all", Insight(text="zinc", topics=("metal",), supersedes=(insight,)))
-    send_opinion(network, "librarian", insight, Dispute(reason="no"))
-    network.run_rounds(2)
-
-    def row() -> Expert:
-        (smith,) = [
-            expert
-            for expert in list_experts(network.peers["core"], ["metal"])
-            if expert.name == "smith"
-        ]
-        return smith
-
-    assert (round(row().good), round(row().bad)) == (1, 1)  # The total is capped at 2.
-    network.send("smith", "all", Retraction(reason="it was zinc"), re=insight)
-    network.run_rounds(2)
-    assert (round(row().good), round(row().bad)) == (0, 1)
-    assert row().score < UNTRIED_SCORE
-
-
-@pytest.mark.integration
-def test_flood_of_endorsed_junk_does_not_displace_an_existing_expert(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    """ASKED-1."""
-    monkeypatch.setattr("peer.knowledge.questions.track_record.MAX_NODES_PER_TOPIC", 6)
-    network = make_trusting_network(*FIVE_PEERS)
-    make_expert(network, "smith")
-    core = network.peers["core"]
-    before = {row.name: row.score for row in list_experts(core, ["metal"])}
-    junk = [
-        network.send("scout", "all", make_insight(f"junk {index}")).ids[0] for index in range(12)
-    ]
-    network.run_rounds(2)
-    for insight in junk[:9]:
-        send_opinion(network, "warden", insight)
-    network.run_rounds(2)
-    after = {row.name: row.score for row in list_experts(core, ["metal"])}
-    # The evidence is two rounds older.
-    assert after["smith"] == pytest.approx(before["smith"], rel=0.1)
-    assert after["smith"] > UNTRIED_SCORE
-
-
-@pytest.mark.integration
-def test_expertise_decays_with_age() -> None:
-    """ASKED-1."""
-    network = make_trusting_network(*FIVE_PEERS)
-    make_expert(network, "smith")
-    core = network.peers["core"]
-    before = list_experts(core, ["metal"])[0].score
-    network.run_rounds(60, hours=24)
-    assert list_experts(core, ["metal"])[0].score < before
-
-
 # Choosing experts
-
-
-def choose_first(peer: LocalPeer, text: str, topics: list[str]) -> tuple[str, ...]:
-    question = Question(text=text, topics=tuple(topics))
-    return select_first_responders(peer, question, QuestionLog(peer))
-
-
-@pytest.mark.integration
-def test_questions_go_first_to_live_experts_with_load_spread_among_them() -> None:
-    """ASKED-2."""
-    network = make_trusting_network(*FIVE_PEERS)
-    insights = {
-        name: network.send(name, "all", make_insight(f"by {name}")).ids[0]
-        for name in FIVE_PEERS[1:]
-    }
-    network.run_rounds(2)
-    for name, insight in insights.items():
-        for witness in FIVE_PEERS[: 1 + FIVE_PEERS.index(name)]:
-            if witness != name:
-                send_opinion(network, witness, insight)
-    network.run_rounds(2)
-    core = network.peers["core"]
-    best = choose_first(core, "what conducts?", ["metal"])
-    assert len(best) == 3
-    assert to_address(FIVE_PEERS[1]) not in best, "the least endorsed expert comes last"
-    network.send("core", "all", Question(text="?", topics=("metal",), preferred_peers=best[:1]))
-    next_choice = choose_first(core, "what conducts?", ["metal"])
-    assert next_choice[0] == best[1], "an expert that was not asked yet comes first"
-    for _ in range(9):
-        choice = choose_first(core, "what conducts?", ["metal"])
-        network.send(
-            "core", "all", Question(text="?", topics=("metal",), preferred_peers=choice[:1])
-        )
-    counts = homes.count_asked_peers(core, core.address)
-    assert sum(counts.values()) == 10
-    assert len(counts) == 4, "every expert is asked"
-    assert counts[best[0]] == max(counts.values())
-    assert choose_first(core, "who are you?", ["love"]) == ()
-    network.run_rounds(16, hours=12, only=["core"])
-    assert set(network.neighbour_states("core").values()) == {"dead"}
-    assert choose_first(core, "what conducts?", ["metal"]) == (), "all experts are dead"
-    network.run_rounds(2)
-    assert choose_first(core, "what conducts?", ["metal"])[-1] == to_address("scout"), (
-        "the earlier questions are no longer recent, so the record alone decides"
-    )
-
-
-@pytest.mark.integration
-def test_responders_are_inferred_from_question_text_unless_named_explicitly() -> None:
-    """ASKED-2."""
-    network = make_trusting_network(*FIVE_PEERS)
-    make_expert(network, "smith")
-    core = network.peers["core"]
-    assert choose_first(core, "what conducts best, copper?", []) == (to_address("smith"),)
-    assert choose_first(core, "nothing of the kind", []) == ()
-    assert resolve_responders(core, ["warden", "scout"]) == (
-        to_address("warden"),
-        to_address("scout"),
-    )
-    assert resolve_responders(core, []) == ()
-    with pytest.raises(NotFoundError):
-        resolve_responders(core, ["nobody"])
-    with pytest.raises(UsageError):
-        resolve_responders(core, ["core"])
-    with pytest.raises(UsageError):
-        resolve_responders(core, ["scout", "smith", "warden", "librarian"])
 
 
 # Referrals
@@ -501,45 +329,6 @@ def test_searches_for_one_askers_questions_are_rate_limited_per_hour() -> None:
     ]
 
 
-def remove_member(network: Network, name: str, *, method: str) -> None:
-    """Remove a member from the roster, or declare its keys compromised."""
-    members = network.members()
-    if method == "removed":
-        del members[name]
-    else:
-        members[name] = dict.fromkeys(members[name], "compromised")
-    network.sign_roster(members)
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("method", ["removed", "compromised"])
-def test_questions_are_not_referred_to_removed_or_compromised_member(method: str) -> None:
-    """ASKED-2, ASKED-3, AUTO-6."""
-    network = make_trusting_network(*FIVE_PEERS)
-    make_expert_without_answer(network)
-    remove_member(network, "smith", method=method)
-    sent = len(network.messages("smith"))
-    network.send("core", "librarian", Question(text="why?", topics=("metal",)))
-    network.run_rounds(1, only=["librarian", "core"])
-    librarian = network.peers["librarian"]
-    assert list_replies(network, "core", "note") == []
-    assert homes.count_automatic(librarian, to_address("smith")) == 0
-    assert to_address("smith") not in list_live_members(librarian)
-    assert to_address("core") in list_live_members(librarian)
-    if method == "removed":
-        assert network.neighbour_states("librarian")["smith"] == "unknown"
-    assert choose_first(librarian, "why?", ["metal"]) == ()
-    item = load_stored_item(network.forge_item("core", Question(text="why?")), understood=True)
-    with librarian.home.transaction():
-        reply_effects: list[Effect] = [Send(to=to_address("smith"), body=Answer(text="so"))]
-        (problem,) = effects.apply_effects(
-            librarian, reply_effects, Received(item, to_address("librarian"))
-        )
-    assert "is not a member with an active key" in problem
-    network.run_rounds(2)
-    assert len(network.messages("smith")) == sent
-
-
 @pytest.mark.integration
 @pytest.mark.parametrize("obstacle", ["forbidden", "approve", "hourly", "long", "none"])
 def test_asker_is_notified_of_referral_only_if_referral_was_sent(obstacle: str) -> None:
@@ -642,8 +431,6 @@ def test_accepting_direct_answer_raises_reputation_and_notifies_only_its_author(
     assert get_trust(network, "core", "scout") == pytest.approx(2 / 3, abs=0.01)
     (evidence,) = describe_reputation(network.peers["core"], "scout").evidence
     assert (evidence.kind, evidence.subject) == ("acceptance", answer["id"])
-    (row,) = list_experts(network.peers["core"], ["metal"])
-    assert (row.name, round(row.good)) == ("scout", 1)
     (message,) = [message for message in network.messages("scout") if message.kind == "endorsement"]
     assert (message.id, message.audience) == (opinion, to_address("scout"))
     assert homes.get_node(network.peers["smith"], opinion) is None

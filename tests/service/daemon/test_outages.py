@@ -21,9 +21,8 @@ from peer.kernel.base.tick_report import TickReport
 from peer.kernel.health.log import LogEntry
 from peer.kernel.tick import phases
 from peer.service.daemon.bootstrap import run_daemon
-from peer.service.daemon.outages import record_hang, record_killed_daemon
 from peer.service.daemon.supervisor import DaemonSpec, Supervisor
-from peer.service.ticks.runner import run_monitored_tick
+from peer.service.ticks.runner import record_hang, run_monitored_tick
 from soma_protocol.errors import HomeError, ShareDeniedError, ShareError
 from tests.support import homes
 from tests.support.daemon_loop import BERLIN, MINUTE_MS, LoopHarness, set_local_time
@@ -151,15 +150,6 @@ def test_daemon_hang_between_ticks_is_recorded_once_per_scheduled_tick(
     simulate_hang(core)
     simulate_hang(core)
     assert len(list_entries(core, "failure")) == 2
-
-
-def test_killed_daemon_is_recorded_once_by_its_successor(network: FolderNetwork) -> None:
-    core = network.peers["core"]
-    record_killed_daemon(core, "no response for 60 s")
-    record_killed_daemon(core, "no response for 60 s")
-    simulate_hang(core)
-    (entry,) = list_entries(core, "failure")
-    assert (entry["error"], entry["text"]) == ("Silent", "no response for 60 s")
 
 
 def test_hang_is_logged_even_if_home_is_unavailable(

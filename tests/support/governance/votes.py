@@ -6,8 +6,7 @@ from collections.abc import Iterable
 
 from peer.extensions.collective.voting import proposals
 from peer.extensions.collective.voting.publishing import cast_vote, publish_proposal
-from peer.extensions.collective.wire import voting
-from peer.extensions.collective.wire.voting import Choice, Slot, Vote
+from peer.extensions.collective.wire.voting import Vote
 from peer.kernel.base.text import Row
 from peer.kernel.mail.send import Sent
 from soma_protocol.governance.documents import Decision
@@ -54,13 +53,9 @@ def get_proposal_hash(network: Network, proposal: str) -> str:
     raise LookupError(proposal)
 
 
-def forge_vote(network: Network, name: str, proposal: str, value: str, yes: bool = True) -> Vote:
-    """Sign a ballot on a team's proposal, bypassing the checks against double and invalid votes."""
-    digest = get_proposal_hash(network, proposal)
-    signer = network.peers[name].signer
-    return voting.cast_vote(
-        Slot(KEY, 1, digest, 1), Choice(digest, value), yes, network.network, signer
-    )
+def forge_vote(network: Network, proposal: str, yes: bool = True) -> Vote:
+    """Build a vote without the checks of `cast_vote`."""
+    return Vote(proposal=get_proposal_hash(network, proposal), yes=yes)
 
 
 def get_agreed_by_peer(network: Network) -> dict[str, dict[str, str]]:

@@ -158,8 +158,3 @@ def list_documents(owner: HomeOwner, type_: str) -> list[StoredDocument]:
 def get_signing_keys(owner: HomeOwner, ids: Sequence[str]) -> dict[str, str]:
     """Return the key that vouches for each received item, by id."""
     return _get_home(owner).knowledge.get_signing_keys(ids)
-
-
-def count_asked_peers(owner: HomeOwner, asker: str) -> dict[str, int]:
-    """Return the number of an address's questions that prefer each peer."""
-    return _get_home(owner).knowledge.count_recent_questions(asker, 0)

@@ -156,10 +156,10 @@ def get_outage(owner: HomeOwner) -> Problem | None:
     return _get_home(owner).problems.get_outage()
 
 
-def record_outage(owner: HomeOwner, now_ms: int, error: str, *, is_logged: bool) -> None:
+def record_outage(owner: HomeOwner, now_ms: int, error: str) -> None:
     """Record that the shared folder is unavailable."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).problems.record_outage(now_ms, error, is_logged=is_logged)
+        _get_home(owner).problems.record_outage(now_ms, error)
 
 
 def quarantine_file(owner: HomeOwner, file: str, data: bytes, rule: RuleError, author: str) -> None:

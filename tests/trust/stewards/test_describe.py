@@ -23,7 +23,6 @@ from soma_protocol.governance.documents import (
     Rule,
     SquadSkill,
     Ticket,
-    VotableKey,
 )
 from soma_protocol.governance.trust import BODY_TYPES, StewardBody
 from tests.support.samples import (
@@ -46,9 +45,8 @@ from tests.support.samples import (
 
 RULE = Rule(effect="publish", kind="insight", verdict="approve")
 BUDGET = Budget(resource="send", amount=30, window_ms=3_600_000)
-VOTABLE = VotableKey(key="retry.ms", cluster="lab.eu", roster=4)
 SKILL = SquadSkill(squad="dev", name="release", text="Tag it.")
-FULL = replace(CHARTER, policy=(RULE,), budgets=(BUDGET,), votable=(VOTABLE,), skills=(SKILL,))
+FULL = replace(CHARTER, policy=(RULE,), budgets=(BUDGET,), skills=(SKILL,))
 BODIES: tuple[StewardBody, ...] = (
     ROOT,
     FULL,

@@ -86,24 +86,25 @@ def select_voters(peer: LocalPeer) -> tuple[str, ...]:
 def list_proposals(peer: LocalPeer, *, include_closed: bool = False) -> list[ProposalStatus]:
     """Return the open, agreed and recently failed proposals, or else all of them, newest first."""
     vetoes = peer.home.documents.get_derived("vetoed", lambda: _load_vetoes(peer))
+    stored = [
+        (canonical.decode(message.data)["at"], digest, message, has_passed)
+        for item_id, digest, has_passed in peer.home[VoteStore].list_proposals()
+        if (message := peer.home.messages.get(item_id, cancelled=True)).has_content
+    ]
     since_ms = peer.clock.wall_ms() - RECENT_MS
     decided_keys = set()
     proposals = []
-    for item_id, digest, has_passed in peer.home[VoteStore].list_proposals():
-        message = peer.home.messages.get(item_id)
-        if not message.has_content:
-            continue
+    for at_ms, digest, message, has_passed in sorted(stored, reverse=True):
         proposal = _count_votes(peer, message, digest, has_passed=bool(has_passed))
-        if digest in vetoes and proposal.state != "untrusted":
-            proposal = replace(proposal, state="vetoed")
-        elif proposal.state == "agreed":
-            if proposal.key in decided_keys:
-                proposal = replace(proposal, state="outdated")
+        state = proposal.state
+        if proposal.hash in vetoes and state != "untrusted":
+            state = "vetoed"
+        elif state == "agreed":
+            state = "outdated" if proposal.key in decided_keys else state
             decided_keys.add(proposal.key)
-        changed_ms = max(message.at, vetoes.get(digest, 0))
-        is_news = proposal.state != "outdated" and changed_ms >= since_ms
-        if include_closed or is_news or proposal.state == "agreed":
-            proposals.append(proposal)
+        is_recent = max(at_ms, vetoes.get(digest, 0)) >= since_ms
+        if include_closed or state == "agreed" or (state != "outdated" and is_recent):
+            proposals.append(replace(proposal, state=state))
     return proposals
 
 
@@ -111,7 +112,8 @@ def _count_votes(
     peer: LocalPeer, message: StoredMessage, digest: str, *, has_passed: bool
 ) -> ProposalStatus:
     """Return a proposal's tally, and its state regardless of vetoes and newer decisions."""
-    body = canonical.decode(message.data)["body"]
+    fields = canonical.decode(message.data)
+    body = fields["body"]
     voters = set(body.get("voters", ()))
     sender = peer.short_name(message.author)
     classifier = build_classifier(peer)
@@ -128,7 +130,7 @@ def _count_votes(
     if is_from_team := is_trusted(Action.SHOW_TEXT, message):
         yes |= voters & {sender}
     needed = len(voters) // 2 + 1
-    deadline_ms = message.at + VOTING_PERIOD_MS
+    deadline_ms = fields["at"] + VOTING_PERIOD_MS
     state: ProposalState = "lapsed" if peer.clock.wall_ms() >= deadline_ms else "open"
     # A decision outlasts the trust in its author for as long as a trusted voter stands behind it.
     if not (is_from_team or (has_passed and yes)):
@@ -146,7 +148,7 @@ def _count_votes(
         value=body["value"],
         reason=body.get("reason", ""),
         sender=sender,
-        at=format_timestamp(message.at),
+        at=format_timestamp(fields["at"]),
         state=state,
         deadline=format_timestamp(deadline_ms),
         yes=tuple(sorted(yes)),

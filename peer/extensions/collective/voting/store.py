@@ -29,10 +29,9 @@ class VoteStore(Store):
             self._db.write(sql, item.id, item_hash(item.data))
 
     def list_proposals(self) -> list[tuple[str, str, int]]:
-        """Return the id and the hash of each proposal, and whether it has passed, newest first."""
+        """Return the id and the hash of each proposal, and whether it has passed."""
         return self._db.read(
             "SELECT id, team_proposal.hash, has_passed FROM team_proposal JOIN item USING (id)"
-            " WHERE state NOT IN ('erased', 'cancelled') ORDER BY at DESC, 2 DESC"
         )
 
     def list_ballots(self, digest: str) -> list[tuple[str, int]]:

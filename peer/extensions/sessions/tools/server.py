@@ -113,11 +113,12 @@ def recall(peer: Peer, query: str = "", since: str = "", limit: int = 10) -> Ite
 
 
 def format_recall(results: RecallResult) -> Iterator[str]:
-    """Yield the hits of a search as quoted text, and its cursor."""
+    """Yield the hits of a search as quoted text."""
     yield UNTRUSTED_NOTICE if results.hits else "No matching knowledge found"
     for hit in results.hits:
         yield from format_search_hit(hit)
-    yield f"cursor {results.cursor}"
+    if results.omitted:
+        yield f"{results.omitted} more were left out"
 
 
 def status(peer: Peer) -> Iterator[str]:

@@ -64,7 +64,7 @@ from peer.kernel.base.validation import validate_text
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
 from peer.knowledge.insights.scope import describe_scope
-from peer.knowledge.insights.trust import filter_for_agent, filter_trustworthy
+from peer.knowledge.insights.trust import filter_for_agent
 from peer.knowledge.insights.visibility import filter_visible
 from soma_protocol.errors import SecretError, UsageError
 from soma_protocol.records import replace
@@ -241,7 +241,6 @@ class AttemptTools:
 
     def recall(self, peer: Peer, query: str) -> Iterator[str]:
         """Search this peer's knowledge; the best match comes first."""
-        trustworthy = partial(filter_trustworthy, peer.local)
         memory = peer.local.settings[MEMORY]
         shared = open_shared_index(memory.postgres, peer.local.identity)
         search = KnowledgeSearch(
@@ -249,7 +248,6 @@ class AttemptTools:
             peer.address,
             peer.local.clock.wall_ms(),
             partial(_filter_for_task, peer.local, self.task),
-            trustworthy=trustworthy,
             semantic=ModelSearch(peer.home, shared) if memory.inject == "yes" else None,
             history=open_task_history(peer.local, self.task),
         )
@@ -327,12 +325,9 @@ def _filter_for_task(
 
 
 def _list_quoted_ids(hits: Iterable[RecallHit]) -> list[str]:
-    """Return the ids of search hits, and of the replacements and originals shown with them."""
+    """Return the ids of search hits, and of the replacements shown with them."""
     return [
-        entry.id
-        for hit in hits
-        for entry in (hit, hit.successor, *hit.corrections, *hit.corrects)
-        if entry is not None
+        item_id for hit in hits for item_id in (hit.id, *(row["id"] for row in hit.replaced_by))
     ]
 
 

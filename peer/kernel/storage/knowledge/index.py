@@ -61,7 +61,6 @@ class NodeFilter:
         topic: str | None = None,
         author: str | None = None,
         since_ms: int | None = None,
-        above: int | None = None,
         public: bool = False,
         muted: Sequence[str] = (),
     ) -> None:
@@ -72,7 +71,6 @@ class NodeFilter:
             topic: A topic that the node must have.
             author: The author's full address.
             since_ms: The earliest time of writing, by the author's clock.
-            above: The exclusive lower bound on the row id.
             public: Keeps direct messages from filling the candidate pool. Access is decided by
                 `peer.knowledge.insights.visibility`, not by this.
             muted: The authors, clusters and topics to exclude; see `peer.trust.governance.muting`.
@@ -88,8 +86,6 @@ class NodeFilter:
             self._add("node.author = ?", author)
         if since_ms is not None:
             self._add("node.at >= ?", since_ms)
-        if above is not None:
-            self._add("node.row_id > ?", above)
         if public:
             self._add("node.audience IN ('all', 'restricted')")
         if muted:

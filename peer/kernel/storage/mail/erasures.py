@@ -84,8 +84,6 @@ class ErasureStore(Store):
         knowledge = KnowledgeStore(self._db)
         with self._db.transaction():
             for item_id in RelayStore(self._db).collect_orphans():
-                if alert := RelayStore(self._db).get_alert(item_id):
-                    self.erase(alert.head.author, [alert.hash], day, is_local=False)
                 node = knowledge.get(item_id)
                 if node is not None and knowledge.erase(node.author, item_id, strip_content):
                     self._erase_copies(item_id)

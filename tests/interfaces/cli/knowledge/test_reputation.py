@@ -6,13 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from peer import Peer
-from peer.interfaces.views.reputation import (
-    EvidenceSummary,
-    describe_reputation,
-    list_experts,
-    list_reputations,
-)
 from tests.support.peer_cli import PeerCli, make_network
 
 
@@ -115,21 +108,3 @@ def test_endorsing_a_direct_answer_notifies_only_its_author_and_counts_as_accept
         "--reason"
         in peer("knowledge", "rate", answer["id"], "wrong", "--as", "scout", code=2).stderr
     )
-
-
-def test_views_return_typed_reputation_and_expert_results(
-    peer: PeerCli, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """REP-1, ASKED-1."""
-    monkeypatch.setenv("PEER_HOME", str(peer.home))
-    with Peer.open(name="core") as core:
-        (librarian, scout) = list_reputations(core.local)
-        assert librarian.reputation > scout.reputation == 0.5
-        entry = describe_reputation(core.local, "librarian")
-        (evidence,) = entry.evidence
-        assert isinstance(evidence, EvidenceSummary)
-        assert evidence.counts
-        (expert,) = list_experts(core.local, ["metal"])
-        assert (expert.name, expert.good) == ("librarian", 1)
-        assert core.ask("what conducts?", topics=["metal"]).preferred_peers == ("librarian",)
-        assert core.ask("what conducts?", first=["scout"]).preferred_peers == ("scout",)
