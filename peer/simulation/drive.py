@@ -230,7 +230,7 @@ class DriveView:
         self.step: StepHook | None = None
         self.skip: Callable[[int], bool] | None = None
         self.on_write: Callable[[str, bytes], None] | None = None
-        self.calls = self.read_bytes = self.written_bytes = 0
+        self.calls = 0
         self.unconfirmed: list[tuple[str, bytes]] = []
         self._rng = rng
         self._stale: dict[str, dict[str, StaleEntry]] = {}
@@ -251,7 +251,6 @@ class DriveView:
             raise MissingError("no such name", "the file may appear later", path=path)
         else:
             raise SpecialFileError("not a regular file", path=path)
-        self.read_bytes += len(data)
         return data
 
     def read_many(
@@ -266,9 +265,7 @@ class DriveView:
         return read_sequentially(self._read_directly, paths, bytes_max, known)
 
     def _read_directly(self, path: str, bytes_max: int) -> bytes:
-        data = self.store.read(path, bytes_max)
-        self.read_bytes += len(data)
-        return data
+        return self.store.read(path, bytes_max)
 
     def read_range(self, path: str, offset: int, bytes_max: int) -> bytes:
         """Read at most `bytes_max` bytes of a file from `offset`, as this machine sees it."""
@@ -449,7 +446,6 @@ class DriveView:
             folder, _, name = path.rpartition("/")
             # A machine sees its own change immediately.
             self._stale.get(folder, {}).pop(name, None)
-        self.written_bytes += len(data)
         self.drive.record_change(self, self.store, path, before)
         if op == "place" and self.on_write is not None:
             self.on_write(path, data)

@@ -52,7 +52,6 @@ class Ledger:
         waiting: The (recipient, item id) deliveries that are still outstanding.
         promised: The number of deliveries promised so far.
         waived: The number of those that are no longer required.
-        latencies: The rounds from sending to processing, for each delivery.
     """
 
     messages: dict[str, Message] = field(default_factory=dict)
@@ -62,7 +61,6 @@ class Ledger:
     waiting: set[tuple[str, str]] = field(default_factory=set)
     promised: int = 0
     waived: int = 0
-    latencies: list[int] = field(default_factory=list)
 
     def collect_new_items(
         self, instance: Instance, active: Callable[[], list[Instance]], round_number: int
@@ -127,15 +125,12 @@ class Ledger:
         Args:
             recipient: The recipient's short name.
             item_id: The id of the message.
-            round_number: The current round, used to compute the latency.
+            round_number: The current round.
         """
         if (recipient, item_id) in self.processed:
             return
         self.processed[recipient, item_id] = round_number
         self.waiting.discard((recipient, item_id))
-        message = self.messages.get(item_id)
-        # A message processed while its send is still running is not in the ledger yet.
-        self.latencies.append(0 if message is None else round_number - message.round)
 
     def waive_lost_messages(
         self, author: str, stored_ids: Iterable[str], *, automatic: bool = False

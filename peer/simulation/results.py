@@ -21,7 +21,6 @@ class Violation:
 
     Attributes:
         checker: The name of the checker, or "crash" for an unexpected exception.
-        at_ms: The simulated time since the start of the run.
         peer: The affected peer, or "" if there is none.
         text: A description of the violation.
     """
@@ -58,37 +57,15 @@ class RoundStats:
     """Statistics of the simulated network at the end of one round (one tick interval).
 
     Attributes:
-        at_ms: The simulated time since the start of the run.
-        quiet: Whether the round belongs to the fault-free quiet phase.
-        promised: The messages sent so far, counting a broadcast once per recipient.
-        in_flight: How many of those are not yet processed.
-        ticks: The ticks of all peers in this round.
-        calls: The shared-folder calls of those ticks.
-        read_bytes: The bytes that those ticks read.
-        written_bytes: The bytes that those ticks wrote.
         files: The current number of files on the drive.
         share_bytes: Their total size.
         home_bytes: The current total size of all home databases.
-        quarantined: The files that this round's ticks quarantined.
-        problems: The problems that those ticks reported.
-        paused: How many of those ticks were paused.
     """
 
     number: int
-    at_ms: int
-    quiet: bool
-    promised: int
-    in_flight: int
-    ticks: int
-    calls: int
-    read_bytes: int
-    written_bytes: int
     files: int
     share_bytes: int
     home_bytes: int
-    quarantined: int
-    problems: int
-    paused: int
 
 
 @record
@@ -105,7 +82,6 @@ class RunResult:
         injected_faults: The injected faults.
         reactions: For each fault type, how often each peer reaction was observed in the round of an
             injection and the next.
-        latencies: The delivery latency in rounds of every processed message, in ascending order.
         totals: Event counts over the whole run.
         digest: A hex BLAKE2b hash of everything that happened.
     """
@@ -121,7 +97,6 @@ class RunResult:
     injected_faults: tuple[InjectedFault, ...]
     reactions: dict[str, dict[str, int]]
     rounds: tuple[RoundStats, ...]
-    latencies: tuple[int, ...]
     totals: dict[str, int]
     digest: str
 
@@ -135,31 +110,8 @@ class RunResult:
         return {"ok": self.ok, **asdict(self)}
 
 
-_SUMMED_FIELDS = (
-    "promised",
-    "in_flight",
-    "ticks",
-    "calls",
-    "read_bytes",
-    "written_bytes",
-    "files",
-    "share_bytes",
-    "home_bytes",
-    "quarantined",
-    "problems",
-    "paused",
-)
-
-
-def merge_rounds(rounds: Sequence[RoundStats]) -> RoundStats:
-    """Combine the statistics of the same round in several clusters."""
-    sums = {name: sum(getattr(stats, name) for stats in rounds) for name in _SUMMED_FIELDS}
-    return replace(rounds[0], at_ms=max(stats.at_ms for stats in rounds), **sums)
-
-
 def merge_results(results: Sequence[RunResult]) -> RunResult:
-    """Combine the per-cluster results of a multi-cluster run into one result."""
-    longest = max(len(result.rounds) for result in results)
+    """Combine the results of linked clusters. `rounds` describes the first cluster."""
     reactions: dict[str, Counter[str]] = {}
     for result in results:
         for fault, counts in result.reactions.items():
@@ -177,12 +129,6 @@ def merge_results(results: Sequence[RunResult]) -> RunResult:
         reactions={
             fault: dict(sorted(counts.items())) for fault, counts in sorted(reactions.items())
         },
-        # A violation can end the run before every cluster has finished the last round.
-        rounds=tuple(
-            merge_rounds([result.rounds[min(number, len(result.rounds) - 1)] for result in results])
-            for number in range(longest)
-        ),
-        latencies=tuple(sorted(wait for result in results for wait in result.latencies)),
         totals=dict(sorted(sum((Counter(result.totals) for result in results), Counter()).items())),
         digest=blake2b(digests.encode(), digest_size=32).hexdigest(),
     )

@@ -28,7 +28,7 @@ from peer.simulation.drive import DRIVE_LAGS, walk_files
 from peer.simulation.hooks import SimulationHooks
 from peer.simulation.instance import Instance
 from peer.simulation.plan import Plan
-from peer.simulation.results import RoundStats, RunResult, merge_results, merge_rounds
+from peer.simulation.results import RoundStats, RunResult, merge_results
 from peer.simulation.world import InvariantViolation, World
 from soma_protocol.cache import enable_cache
 from soma_protocol.governance.documents import (
@@ -40,19 +40,13 @@ MIN_CACHE_ENTRIES = 4_000
 GC_THRESHOLD = 50_000  # Allocations between garbage collections.
 CACHE_ENTRIES_PER_PEER = 10  # A heartbeat alone needs three: signature, parsed form, digest.
 
-RoundCallback = Callable[[RoundStats, int], None]
 Event = tuple[int, int, Callable[[], None]]
 
 
-def run_simulation(plan: Plan, on_round: RoundCallback | None = None) -> RunResult:
-    """Simulate a network according to a plan, stopping at the first invariant violation.
-
-    Args:
-        plan: The scenario, seed and overrides.
-        on_round: Called after each round with its statistics and the total number of rounds.
-    """
+def run_simulation(plan: Plan) -> RunResult:
+    """Simulate a network according to a plan, stopping at the first invariant violation."""
     with speed_up_peers(len(plan.list_peer_names())):
-        return _run_worlds(plan, on_round)
+        return _run_worlds(plan)
 
 
 @contextmanager
@@ -70,7 +64,7 @@ def speed_up_peers(peer_count: int) -> Iterator[None]:
         gc.set_threshold(*thresholds)
 
 
-def _run_worlds(plan: Plan, on_round: RoundCallback | None) -> RunResult:
+def _run_worlds(plan: Plan) -> RunResult:
     worlds = {cluster: World(plan, cluster) for cluster in plan.scenario.clusters}
     history: dict[str, list[RoundStats]] = {cluster: [] for cluster in worlds}
     violations = []
@@ -85,8 +79,6 @@ def _run_worlds(plan: Plan, on_round: RoundCallback | None) -> RunResult:
                     _apply_drive_lags(world)
                 _run_round(world, number, rates)
                 history[cluster].append(_sample_round(world))
-            if on_round is not None:
-                on_round(merge_rounds([rounds[-1] for rounds in history.values()]), ticks + quiet)
         for world in worlds.values():
             for checker in world.checkers:
                 checker.on_run_end()
@@ -156,7 +148,6 @@ def _run_round(world: World, number: int, rates: dict[str, int]) -> None:
     world.round = number
     start_ms = number * world.every_ms
     world.now_ms = max(world.now_ms, start_ms)
-    world.round_totals = Counter()
     due: list[Event] = []
     for instance in [*world.instances.values(), *world.clones.values()]:
         due_ms = start_ms + _draw_tick_offset_ms(world, instance)
@@ -184,7 +175,6 @@ def _run_round(world: World, number: int, rates: dict[str, int]) -> None:
         due_ms, _, action = heapq.heappop(due)
         world.now_ms = max(world.now_ms, due_ms)
         action()
-    world.totals.update(world.round_totals)
     for checker in world.checkers:
         checker.on_round_end()
 
@@ -259,24 +249,11 @@ def _choose_fault_target(world: World, planned: dict[str, Any]) -> str:
 
 def _sample_round(world: World) -> RoundStats:
     files = dict(walk_files(world.drive.store, ""))
-    honest_names = {member.name for member in world.list_honest_members()}
-    totals = world.round_totals
     return RoundStats(
         number=world.round,
-        at_ms=world.now_ms,
-        quiet=world.quiet,
-        promised=world.ledger.promised,
-        in_flight=sum(recipient in honest_names for recipient, _ in world.ledger.waiting),
-        ticks=totals["ticks"],
-        calls=totals["calls"],
-        read_bytes=totals["read_bytes"],
-        written_bytes=totals["written_bytes"],
         files=len(files),
         share_bytes=sum(map(len, files.values())),
         home_bytes=sum(member.database.size_bytes for member in world.instances.values()),
-        quarantined=totals["quarantined"],
-        problems=totals["problems"],
-        paused=totals["paused"],
     )
 
 
@@ -312,7 +289,6 @@ def _build_result(world: World, rounds: list[RoundStats], violations: list[Any])
         injected_faults=tuple(world.injected_faults),
         reactions={fault: dict(sorted(counts.items())) for fault, counts in reactions.items()},
         rounds=tuple(rounds),
-        latencies=tuple(sorted(world.ledger.latencies)),
         totals=dict(sorted(totals.items())),
         digest=world.digest(),
     )

@@ -67,7 +67,6 @@ class World:
         clones: The running second copies of peers, by short name.
         joiners: The signed request of each invited peer that is not in `instances`.
         totals: Event counts for the whole run.
-        round_totals: Event counts for the current round.
         reactions: Counts of the peers' reactions to faults, by round.
         settings: The settings of every peer.
         user_name: The peer on which a simulated user depends, if any. Faults never replace it.
@@ -100,7 +99,6 @@ class World:
         self.checkers: Sequence[Observer] = ()
         self.injected_faults: list[InjectedFault] = []
         self.totals: Counter[str] = Counter()
-        self.round_totals: Counter[str] = Counter()
         self.reactions: dict[int, Counter[str]] = {}
         self.reaction_trackers: dict[Instance, ReactionTracker] = {}
         self.heartbeat_log = HeartbeatLog()
@@ -315,7 +313,7 @@ class World:
 
         A bridge's other identities tick with it, unless `is_alone` is set.
         """
-        calls, read, written = self._read_io_counters(instance)
+        calls = instance.view.calls
 
         def tick_linked(local: LocalPeer) -> None:
             nonlocal calls
@@ -338,16 +336,12 @@ class World:
         instance.failure = None
         self.run_operation(instance, "tick", run)
         instance.pause_cause = instance.find_pause_cause()
-        after = self._read_io_counters(instance)
-        self.round_totals["ticks"] += 1
-        self.round_totals["calls"] += after[0] - calls
-        self.round_totals["read_bytes"] += after[1] - read
-        self.round_totals["written_bytes"] += after[2] - written
-        self.round_totals.update(summarize_report(instance.report))
+        self.totals["ticks"] += 1
+        self.totals.update(summarize_report(instance.report))
         for reaction in self.reaction_trackers[instance].collect_new(instance):
             self.record_reaction(reaction)
         for checker in self.checkers:
-            checker.after_operation(instance, "tick", after[0] - calls)
+            checker.after_operation(instance, "tick", instance.view.calls - calls)
         instance.release_snapshot()
 
     def send_message(self, instance: Instance, to: Sequence[str], body: Body) -> None:
@@ -366,7 +360,7 @@ class World:
                 checker.on_sent(instance, sent)
 
         self.run_observed(instance, "send", send)
-        self.round_totals["sends"] += 1
+        self.totals["sends"] += 1
 
     def run_observed(
         self, instance: Instance, operation: str, action: Callable[[], object]
@@ -379,10 +373,6 @@ class World:
         for checker in self.checkers:
             checker.after_operation(instance, operation, 0)
         instance.release_snapshot()
-
-    def _read_io_counters(self, instance: Instance) -> tuple[int, int, int]:
-        view = instance.view
-        return view.calls, view.read_bytes, view.written_bytes
 
     def run_operation(
         self, instance: Instance, operation: str, action: Callable[[], object]
@@ -404,7 +394,7 @@ class World:
         except Killed:
             instance.kill_processes()
             instance.failure = "killed"
-            self.round_totals["killed"] += 1
+            self.totals["killed"] += 1
         except ShareError as error:
             instance.failure = type(error).__name__
         except Exception as error:

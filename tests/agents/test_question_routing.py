@@ -247,45 +247,24 @@ def test_agent_neither_quotes_nor_forwards_for_a_direct_question() -> None:
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("is_disputed_by_outsider", [False, True])
-def test_repeated_question_is_answered_from_the_askers_home(is_disputed_by_outsider: bool) -> None:
-    """ASKED-10."""
-    team = Team(bob=RUST)
-    put_in_squad(team, "ann", "bob")
-    first_id = team.ask("ann")
-    team.run()
-    if is_disputed_by_outsider:
-        [answer_id] = team.list_answers("ann", first_id)
-        team.network.send("abe", "all", Dispute(reason="no"), re=answer_id)
-        team.run(1)
-    second_id = team.ask("ann", REWORDED)
-    team.run()
-    assert team.researchers == ["bob"]
-    assert [text.splitlines()[0] for text in team.list_texts("ann", second_id)] == [RUST]
-
-
-@pytest.mark.integration
-def test_disputed_answer_is_not_repeated_and_its_question_moves_on() -> None:
-    """ASKED-9, ASKED-10."""
+def test_question_moves_on_after_its_answer_is_disputed() -> None:
+    """ASKED-9."""
     team = Team(bob="Gremlins.", cat=RUST)
     first_id = team.ask("ann", QUESTION, "bob")
     team.run()
     team.judge("ann", first_id, Dispute(reason="There are none."))
     team.run()
-    second_id = team.ask("ann", REWORDED)
-    team.run()
     assert team.researchers == ["bob", "cat"]
     assert team.list_texts("ann", first_id) == ["Gremlins.", RUST]
-    assert [text.splitlines()[0] for text in team.list_texts("ann", second_id)] == [RUST]
 
 
 @pytest.mark.integration
 def test_question_goes_to_the_peer_with_matching_knowledge_or_related_answers() -> None:
     """ASKED-2."""
-    team = Team(bob="", cat=RUST, dan=RUST)
+    team = Team(bob="", cat="The valves of the old pump.", dan=RUST)
     ann = team.network.peers["ann"]
     team.network.send("dan", "all", Insight(text="Order turbine blades in spring."))
-    team.ask("abe", "Which pump valves leak?", "bob", "cat")
+    team.ask("ann", "Which pump valves leak?", "bob", "cat")
     team.run(6)
     assert ask_question(ann, "Who inspects the turbine?").preferred_peers == ("dan",)
     assert ask_question(ann, "How are pump valves sealed?").preferred_peers == ("cat",)

@@ -277,12 +277,9 @@ def test_number_of_catch_all_except_clauses_does_not_exceed_the_allowed_maximum(
 # behaviour. The exceptions are the started subprocesses and the reusable NATS and git connections.
 ALLOWED_GLOBAL_STATE = {
     "peer/interfaces/operation.py": {"_operations"},
-    "peer/knowledge/insights/curation/comparison.py": {"_parse"},
     "peer/extensions/tasks/lifecycle/leases.py": {"_decode_capacity"},
-    "peer/extensions/collective/wire/sketch.py": {"_decode_filters", "_encode_word"},
     "peer/extensions/memory/embedding/__init__.py": {"load_embedder", "load_model"},
     "peer/extensions/memory/embedding/model.py": {"_build_gelu_table"},
-    "peer/knowledge/questions/history.py": {"_analyze_question", "_find_objects"},
     "peer/kernel/storage/database.py": {
         "_extract_tables",
         "_get_empty_template",

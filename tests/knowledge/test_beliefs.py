@@ -308,30 +308,6 @@ def test_insight_from_direct_message_is_not_used_to_answer_other_peers() -> None
     assert list_answer_texts(network, "scout") == []
 
 
-@pytest.mark.integration
-def test_announcing_work_that_another_peer_is_already_doing_gets_one_reply_from_it() -> None:
-    """Work overlaps if it shares most keywords, unless it was retracted (KNOW-11)."""
-    network = make_trusting_network("core", "scout", "smith", "warden")
-    (own_id,) = network.send(
-        "core", "all", Announcement(text="I sort alloys", topics=("metal",))
-    ).ids
-    network.send("warden", "all", Announcement(text="I paint the fence behind the house"))
-    network.run_rounds(2)
-    network.send("scout", "all", Announcement(text="alloys, all sorted", topics=("metal", "store")))
-    network.send("smith", "all", Announcement(text="somebody should paint the house fence"))
-    network.run_rounds(3)
-    assert list_answer_texts(network, "scout") == ["I am working on that, too: I sort alloys"]
-    assert list_answer_texts(network, "smith") == [
-        "I am working on that, too: I paint the fence behind the house"
-    ]
-    assert list_answer_texts(network, "core") == list_answer_texts(network, "warden") == []
-    network.send("core", "all", Retraction(reason="done"), re=own_id)
-    network.run_rounds(2)
-    network.send("warden", "all", Announcement(text="sorting alloys again", topics=("metal",)))
-    network.run_rounds(3)
-    assert len(list_answer_texts(network, "warden")) == 1, "only scout still works on it"
-
-
 def test_announcements_of_differently_numbered_issues_do_not_overlap() -> None:
     """KNOW-11."""
     network = make_trusting_network("core", "scout")

@@ -119,7 +119,6 @@ def test_search_filters_return_exactly_the_matching_items(
         (NodeFilter(author=SMITH), lambda row_id: nodes[row_id].author == SMITH),
         (NodeFilter(kinds=("question",)), lambda row_id: nodes[row_id].kind == "question"),
         (NodeFilter(since_ms=50_000), lambda row_id: nodes[row_id].at >= 50_000),
-        (NodeFilter(above=190), lambda row_id: row_id > 190),
         (NodeFilter(public=True), lambda row_id: nodes[row_id].audience == "all"),
         (
             NodeFilter(kinds=SEARCHABLE_KINDS, topic="metal", since_ms=10_000, author=SCOUT),
@@ -153,7 +152,7 @@ def test_search_for_very_common_word_scans_only_the_newest_matches(
     assert search_index(indexed_home, "conducts best") == search_index(indexed_home, "best"), (
         "the rarer word decides the result"
     )
-    assert min(search_index(indexed_home, "conducts", NodeFilter(above=0, topic="roof"))) < 20
+    assert min(search_index(indexed_home, "conducts", NodeFilter(topic="roof"))) < 20
 
 
 @pytest.mark.integration

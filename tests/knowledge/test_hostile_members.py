@@ -12,17 +12,19 @@ from peer.knowledge.insights.feedback import record_feedback
 from peer.knowledge.insights.matching import MAX_INSIGHT_CHARS
 from peer.knowledge.insights.relevance import Scope, find_relevant_insights
 from peer.knowledge.questions.asking import ask_question
-from soma_protocol.messages import Answer, Body, Dispute, Insight, Question, Research
+from soma_protocol.messages import Body, Dispute, Insight, Question
 from tests.support.insights import (
     FACT,
-    PAYLOAD,
     QUESTION,
     discredit,
     find_for_ann,
+    network,
     publish,
     publish_all,
 )
 from tests.support.network import Network
+
+__all__ = ["network"]
 
 
 @pytest.mark.integration
@@ -130,17 +132,3 @@ def test_dispute_under_a_stolen_key_does_not_hide_a_correction(network: Network)
     network.reuse_name("cy")
     network.run_rounds(2, hours=0)
     assert find_for_ann(network)[0].correction is not None
-
-
-@pytest.mark.integration
-def test_answer_under_a_stolen_key_is_not_repeated(network: Network) -> None:
-    """TRUST-1."""
-    ann = network.peers["ann"]
-    [question] = ask_question(ann, QUESTION, preferred_peers=["cy"]).ids
-    network.run_rounds(1, hours=0)
-    network.send("cy", "ann", Answer(text=PAYLOAD), re=question, thread=question, depth=1)
-    publish_all(network, "cy", Research(step="answered"), re=question)
-    assert PAYLOAD in (ask_question(ann, QUESTION).answer or "")
-    network.rekey("cy", "compromised")
-    network.run_rounds(2, hours=0)
-    assert ask_question(ann, QUESTION).answer is None

@@ -5,8 +5,6 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.mail.cancel import cancel_message
@@ -156,67 +154,6 @@ class TestHits:
         rows = search_home(home, "how well does copper conduct heat?", limit=60)["hits"]
         hit_ids = [row["id"] for row in rows]
         assert hit_ids.index(answer_id) < hit_ids.index(question_id)
-
-
-class TestCursor:
-    @pytest.mark.integration
-    @given(st.lists(st.integers(0, 3), max_size=25), st.integers(1, 4))
-    def test_paging_by_cursor_returns_each_new_item_exactly_once(
-        self, steps: list[int], limit: int
-    ) -> None:
-        """A step of 0 fetches a page; any other step adds that many insights (RECALL-5)."""
-        home = make_home()
-        returned = list[str]()
-        added = list[str]()
-        cursor = search_home(home)["cursor"]
-        for step in [*steps, *[0] * 80]:
-            for _ in range(step):
-                number = len(added)
-                added.append(add_item(home, number, Insight(text=f"number {number}")))
-                add_item(home, 1000 + number, Endorsement(), "smith@lab.eu", added[-1])
-            if not step:
-                result = search_home(home, since=cursor, limit=limit)
-                returned += [row["id"] for row in result["hits"]]
-                cursor = result["cursor"]
-                assert result["omitted"] == len(added) - len(returned)
-        assert returned == added
-
-    def test_search_cursor_stays_valid_after_newest_item_is_erased(self) -> None:
-        network = make_network("core", "scout")
-        network.send("scout", "all", Insight(text="copper conducts"))
-        last = network.send("scout", "all", Insight(text="tin melts")).ids[0]
-        network.run_rounds(2)
-        home = network.peers["core"].home
-        cursor = search_home(home)["cursor"]
-        erase_item(network.peers["scout"], last)
-        network.run_rounds(2)
-        assert search_home(home, since=cursor)["hits"] == []
-        network.send("scout", "all", Insight(text="gold is soft"))
-        network.run_rounds(2)
-        assert [row["text"] for row in search_home(home, since=cursor)["hits"]] == ["gold is soft"]
-
-    def test_cursor_combined_with_query_returns_only_new_matches(self) -> None:
-        home = make_home()
-        add_item(home, 1, Insight(text="copper one"))
-        cursor = search_home(home)["cursor"]
-        add_item(home, 2, Insight(text="copper two"))
-        add_item(home, 3, Insight(text="tin"))
-        assert [row["text"] for row in search_home(home, "copper", since=cursor)["hits"]] == [
-            "copper two"
-        ]
-
-    def test_search_cursor_made_stale_by_repair_or_restore_restarts_from_the_beginning(
-        self,
-    ) -> None:
-        """Row ids may have been reused after a repair or a restore (RECALL-5)."""
-        home = make_home()
-        add_item(home, 1, Insight(text="copper"))
-        epoch, _, row_id = search_home(home)["cursor"].partition(".")
-        assert search_home(home, since=f"{epoch}.{row_id}")["hits"] == []
-        assert len(search_home(home, since=f"aaaaaaaa.{row_id}")["hits"]) == 1
-        assert len(search_home(home, since=f"{epoch}.{int(row_id) + 5}")["hits"]) == 1, (
-            "as after restoring a backup"
-        )
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,6 @@ from peer.knowledge.insights.matching import Match
 from peer.knowledge.insights.relevance import (
     RelevantInsight,
     Scope,
-    extract_content_words,
     find_relevant_insights,
     list_best_supported_insights,
 )
@@ -223,12 +222,6 @@ def test_larger_home_requires_a_closer_match() -> None:
     candidates = [gate.Candidate(Match(1.0, 0.3, 0.3, frozenset("a"), is_negated=False))]
     assert gate.select_background(candidates, 8, insight_count=100) == [0]
     assert gate.select_background(candidates, 8, insight_count=100_000) == []
-
-
-def test_content_words_ignore_inflection_order_and_stop_words() -> None:
-    words = extract_content_words("Why do the valves fail?")
-    assert words == extract_content_words("failing valve")
-    assert words != extract_content_words("Why do the pumps fail?")
 
 
 @pytest.mark.integration

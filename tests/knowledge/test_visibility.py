@@ -12,10 +12,8 @@ from peer.kernel.mail.replies import retract_item
 from peer.knowledge.insights.visibility import filter_visible
 from soma_protocol.governance.documents import Charter, Rule
 from soma_protocol.messages import (
-    Announcement,
     Answer,
     Dispute,
-    Endorsement,
     Insight,
     Question,
 )
@@ -136,37 +134,6 @@ def test_answer_to_a_linked_cluster_cites_public_but_not_cluster_only_insights()
 
     [answer] = homes.list_received(region.peers["ada"], "answer")
     assert answer.body["insights"] == [public_id]
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize(("topics", "is_shared"), [(("doors",), True), (("doors", "local"), False)])
-def test_duplicate_work_warning_to_a_linked_cluster_quotes_no_cluster_only_announcement(
-    topics: tuple[str, ...], is_shared: bool
-) -> None:
-    lab, region = make_linked_clusters("lab", "eu")
-    lab.send("core", ALL, Announcement(text=f"painting\n{SECRET_TEXT}", topics=topics))
-    region.send("ada", ALL, Announcement(text="painting", topics=("doors",)))
-    run_all_rounds([lab, region], 8)
-
-    assert bool(homes.list_written(lab.peers["core"], "answer")) == is_shared
-    assert has_secret(region.peers["ada"]) == is_shared
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize(("topics", "is_referred"), [((), True), (("local",), False)])
-def test_question_from_linked_cluster_is_not_referred_to_expert_with_cluster_only_insights(
-    topics: tuple[str, ...], is_referred: bool
-) -> None:
-    lab, region = make_linked_clusters("lab", "eu")
-    # The insight has expired, so it is not used as an answer.
-    insight = Insight(text=SECRET_TEXT, topics=("doors", *topics), valid_until=1)
-    [insight_id] = lab.send("core", ALL, insight).ids
-    lab.run_rounds()
-    lab.send("ada", ALL, Endorsement(), re=insight_id)
-    region.send("ada", "ada@lab", QUESTION)
-    run_all_rounds([lab, region], 6)
-
-    assert bool(homes.list_written(lab.peers["ada"], "question")) == is_referred
 
 
 @pytest.mark.integration

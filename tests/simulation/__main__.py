@@ -4,7 +4,6 @@
     python -m tests.simulation list
     python -m tests.simulation soak [--hours H | --seeds N --from SEED] [--scenario NAME]
     python -m tests.simulation replay SEED|FILE [--minimise]
-    python -m tests.simulation compare SCENARIO SCENARIO [--seed N]
 
 `soak` runs consecutive seeds on all cores and saves the failing ones as files for `replay`. Each
 command exits with 1 if an invariant was violated.
@@ -26,17 +25,13 @@ from peer.simulation.faults import load_faults
 from peer.simulation.plan import Plan
 from peer.simulation.results import RunResult
 from peer.simulation.run import run_simulation
-from peer.simulation.scenario import MAX_PERMILLE, load_scenario, validate_fault_name
-from soma_protocol.errors import UsageError
+from peer.simulation.scenario import load_scenario, validate_fault_name
 from tests.simulation.tools import replay
 from tests.simulation.tools.campaign import PlanResult, run_campaign
-from tests.simulation.tools.compare import summarize_result
 from tests.simulation.tools.minimise import minimise_plan
 from tests.simulation.tools.output import (
     format_catalog,
     format_outcome,
-    format_violation,
-    run_with_progress,
 )
 
 HOUR_MS = 3_600_000
@@ -47,7 +42,7 @@ DEFAULT_RATE_PERMILLE = 10
 
 def run_plan(plan: Plan) -> int:
     """Run one plan, print its outcome and return the exit code."""
-    result = run_with_progress(plan)
+    result = run_simulation(plan)
     click.echo("\n".join(format_outcome(result, plan.format_command())))
     return int(not result.ok)
 
@@ -60,8 +55,6 @@ def _parse_faults(text: str) -> dict[str, Any]:
     for part in text.split(","):
         name, has_rate, number = part.strip().partition("=")
         rate = int(number) if has_rate else DEFAULT_RATE_PERMILLE
-        if not 0 <= rate <= MAX_PERMILLE:
-            raise UsageError(f"--faults {part}: the rate must be from 0 to {MAX_PERMILLE}")
         names = load_faults() if name == "all" else [validate_fault_name(name, "--faults")]
         rates.update(dict.fromkeys(names, rate))
     return {"faults": rates}
@@ -118,7 +111,7 @@ def run_replay(seed_or_path: str, shrink: bool) -> int:
     )
     if shrink:
         plan = minimise_plan(plan, run_simulation, on_progress=_print_progress)
-    result = run_with_progress(plan)
+    result = run_simulation(plan)
     replay_command = f"python -m tests.simulation replay {seed_or_path}"
     if shrink and not result.ok:
         file = replay.save_plan(plan, result.violations, suffix="-small")
@@ -135,19 +128,6 @@ def run_replay(seed_or_path: str, shrink: bool) -> int:
 def _print_progress(runs: int, best: RunResult) -> None:
     size = f"{len(best.names)} peers, {len(best.rounds)} rounds, {len(best.injected_faults)} faults"
     print(f"run {runs}: {size}", file=sys.stderr)
-
-
-def run_comparison(names: list[str], seed: int) -> int:
-    """Run two scenarios with the same seed and print their statistics side by side."""
-    results = [run_with_progress(Plan(load_scenario(name), seed)) for name in names]
-    left, right = map(summarize_result, results)
-    print(f"{'':32}{names[0]:>20}{names[1]:>20}")
-    for label, value in left.items():
-        print(f"{label:32}{value:>20}{right[label]:>20}")
-    violations = [violation for result in results for violation in result.violations]
-    for violation in violations:
-        print(format_violation(violation))
-    return int(bool(violations))
 
 
 def main(arguments: list[str]) -> int:
@@ -176,9 +156,6 @@ def main(arguments: list[str]) -> int:
     command = commands.add_parser("replay")
     command.add_argument("target", metavar="SEED|FILE")
     command.add_argument("--minimise", action="store_true")
-    command = commands.add_parser("compare")
-    command.add_argument("names", metavar="SCENARIO", nargs=2)
-    command.add_argument("--seed", type=int, default=DEFAULT_SEED)
     args = parser.parse_args(arguments)
     if args.command == "run":
         scenario = load_scenario(args.scenario)
@@ -190,9 +167,7 @@ def main(arguments: list[str]) -> int:
         return 0
     if args.command == "soak":
         return run_soak(args.scenario, args.hours, args.seeds, args.first, args.workers)
-    if args.command == "replay":
-        return run_replay(args.target, args.minimise)
-    return run_comparison(args.names, args.seed)
+    return run_replay(args.target, args.minimise)
 
 
 if __name__ == "__main__":

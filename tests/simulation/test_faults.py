@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Callable
-from contextlib import nullcontext
 from dataclasses import replace
 
 import pytest
@@ -14,7 +13,6 @@ from peer.kernel.storage import state_keys
 from peer.simulation import faults, run
 from peer.simulation.drive import Killed, walk_files
 from peer.simulation.faults import files, membership
-from peer.simulation.faults.files import restore_steward_documents
 from peer.simulation.instance import Instance
 from peer.simulation.plan import BATCH_FAULTS, Plan, Scenario
 from peer.simulation.rng import SeededRng
@@ -25,7 +23,6 @@ from soma_protocol.errors import (
     ShareDeniedError,
     ShareFullError,
     ShareUnavailableError,
-    UndecryptableError,
 )
 from soma_protocol.governance.documents import Order, find_active_halts
 from soma_registry import layout
@@ -36,7 +33,7 @@ pytestmark = pytest.mark.slow
 
 # These faults need linked clusters.
 BRIDGE_FAULTS = ("false-relay", "receipt-from-abroad", "withheld-mail", "doubled-mail")
-PREREQUISITES = {"rejoin": "leave", "hide-orders": "halt", "foreign-card": "join"}
+PREREQUISITES = {"rejoin": "leave", "hide-orders": "halt"}
 MAX_TRIES = 60
 
 SCENARIO = """
@@ -190,11 +187,9 @@ def test_corruption_fault_changes_exactly_one_file(
 
 
 @pytest.mark.parametrize(
-    "fault", ["forge", "tampered", "struck-out", "double-use", "false-receipt", "bad-ciphertext"]
+    "fault", ["forge", "tampered", "struck-out", "double-use", "false-receipt"]
 )
-def test_forgeries_decrypt_for_their_readers_unless_the_ciphertext_is_attacked(
-    fault: str, worlds: list[World]
-) -> None:
+def test_forgeries_decrypt_for_their_readers(fault: str, worlds: list[World]) -> None:
     world = make_running_world(worlds)
     before = read_drive(world)
     inject(world, fault, "page|tells")
@@ -202,8 +197,7 @@ def test_forgeries_decrypt_for_their_readers_unless_the_ciphertext_is_attacked(
     path = next(path for path in list_changed_paths(before, after) if not layout.is_public(path))
     route = layout.parse_direct_path(path)
     share = world.instances[route.reader if route else "scout"].get_local().share
-    with pytest.raises(UndecryptableError) if fault == "bad-ciphertext" else nullcontext():
-        share.decode(path, after[path])
+    share.decode(path, after[path])
 
 
 @pytest.mark.parametrize("fault", ["duplicated", "conflict-copy", "swap"])
@@ -226,15 +220,6 @@ def test_deletion_fault_only_removes_files(worlds: list[World]) -> None:
     inject(world, "deleted")
     after = read_drive(world)
     assert after.items() < before.items()
-
-
-def test_sweep_fault_deletes_steward_documents_repeatedly(worlds: list[World]) -> None:
-    world = make_running_world(worlds)
-    inject(world, "swept")
-    for _ in range(2):
-        world.run_next_event()
-        assert not [path for path in read_drive(world) if path.startswith(("charter/", "orders/"))]
-        restore_steward_documents(world)
 
 
 @pytest.mark.parametrize("fault", ["resurrected", "replay"])
@@ -294,18 +279,6 @@ def test_hung_drive_call_kills_the_tick_after_a_minute(worlds: list[World]) -> N
     world.tick(core)
     assert core.failure == "killed"
     assert world.now_ms - before >= 60_000
-
-
-def test_slow_drive_fault_makes_a_tick_take_much_longer(worlds: list[World]) -> None:
-    world = make_running_world(worlds)
-    core = world.instances["core"]
-    started_ms = world.now_ms
-    world.tick(core)
-    normal_ms = world.now_ms - started_ms
-    started_ms = world.now_ms
-    inject(world, "slow")
-    world.tick(core)
-    assert world.now_ms - started_ms > 10 * normal_ms
 
 
 @pytest.mark.parametrize("fault", ["late-names", "late-files", "stale-reads", "missing-names"])
@@ -561,7 +534,6 @@ def test_simulated_machine_clone_inherits_only_drive_faults_that_affect_all_peer
     world = make_running_world(worlds)
     inject(world, "full", "for core$")
     inject(world, "late-files", ", core$")
-    inject(world, "slow")
     inject(world, "twin")
     assert not world.clones["core"].view.interceptors
     assert not world.clones["core"].view.lags
@@ -639,13 +611,6 @@ def test_halt_order_hidden_by_simulated_attacker_reappears_once_faults_stop(
     assert world.instances["core"].view.list_names(layout.ORDERS, 10) == []
     world.start_quiet_phase()
     assert len(world.instances["core"].view.list_names(layout.ORDERS, 10)) == 1
-
-
-def test_inbox_flood_adds_between_20_and_300_files(worlds: list[World]) -> None:
-    world = make_running_world(worlds)
-    before = len(read_drive(world))
-    inject(world, "flood", "peers/core/inbox")
-    assert 20 <= len(read_drive(world)) - before <= 300
 
 
 def test_receipt_deletion_fault_removes_receipts_now_or_on_read(worlds: list[World]) -> None:

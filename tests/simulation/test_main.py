@@ -56,12 +56,3 @@ def test_soak_command_saves_failing_simulation_and_replay_command_shrinks_it(
         "python -m tests.simulation replay failing-seeds/restless-1-small.json\n"
     )
     assert main(["replay", "failing-seeds/restless-1-small.json"]) == 1
-
-
-def test_comparing_simulations_prints_statistics_and_fails_on_invariant_violation(
-    capsys: pytest.CaptureFixture[str], tmp_path: Path
-) -> None:
-    file = tmp_path / "restless.toml"
-    file.write_text(FAILING_SCENARIO)
-    assert main(["compare", str(file), str(file), "--seed", "3"]) == 1
-    assert "messages sent" in capsys.readouterr().out

@@ -20,7 +20,7 @@ def test_forged_steward_documents_pause_no_peer_and_approve_nothing(seed: int) -
     result = run_simulation(plan)
     assert result.violations == ()
     assert sum(fault.fault == "usurp" for fault in result.injected_faults) > 15
-    assert not any(stats.paused for stats in result.rounds)
+    assert not result.totals.get("paused")
 
 
 @pytest.mark.slow

@@ -24,7 +24,6 @@ from peer.kernel.base.untrusted import quote_untrusted
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.kernel.storage.knowledge.index import NodeFilter
-from peer.kernel.storage.tokenizer import stem_words
 from peer.knowledge.hooks import KnowledgeHooks
 from peer.knowledge.insights import gate
 from peer.knowledge.insights.beliefs import Beliefs
@@ -327,14 +326,6 @@ def quote_insight_text(text: str, repository: str | None, agent_repository: str 
         return quote_untrusted(text.strip())
     name = one_line(repository, _MAX_REPOSITORY_CHARS)
     return quote_untrusted(f"[repository {name}] {text.strip()}")
-
-
-def extract_content_words(text: str) -> frozenset[str]:
-    """Return the stems of a text's words, without stop words.
-
-    Question words and negations are stop words, so "Who deploys?" equals "When do we deploy?".
-    """
-    return frozenset(stem_words(word.text for word in split_words(text)).values())
 
 
 def _list_backers(peer: LocalPeer) -> list[str]:

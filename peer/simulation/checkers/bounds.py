@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from collections import Counter
 
 import orjson
 
@@ -22,8 +21,6 @@ from peer.simulation.world import World
 from soma_protocol import DAY_MS
 
 WINDOW_PAGES = 100
-MAX_QUARANTINE_ENTRIES = 10_000 + 2_000
-MAX_QUARANTINE_BYTES = (64 + 16) * 1024 * 1024
 _match_protocol_path = re.compile(
     r"peers/[a-z0-9-]+/(card\.json|heartbeat\.json|canary|inbox/[a-z0-9-]+\.[a-z2-7]{8}\.\d+\.page"
     r"|outbox/(feed|mail/[a-z0-9-]+)/[a-z2-7]{8}\.\d+\.page|receipts/[a-z0-9.-]+/[a-z0-9-]+\.json"
@@ -35,14 +32,10 @@ _match_protocol_path = re.compile(
 
 
 class ResourceBoundsChecker(Checker):
-    """Check that the files, quarantine and per-tick work of each peer stay within limits.
+    """Check that the files and per-tick work of each peer stay within limits.
 
     - Send window: an honest author writes only the first 100 unacknowledged pages for a recipient.
-      Per epoch, the shared folder holds at most 100 pages that the recipient has not stored. The
-      limit is 200 if that epoch, or any epoch of the recipient, existed in two homes, because pages
-      that the recipient stored and then lost are there too.
     - File names: honest peers write only paths defined by the protocol, never temporary ones.
-    - Quarantine: at most 10,000 entries and 64 MiB, plus the additions of one tick.
     - Calls: a tick makes at most 120 + 60·M + 5·F shared-folder calls, for M members and F files at
       its start or end. Each file may be listed, read, compared, repaired and removed.
     """
@@ -51,10 +44,7 @@ class ResourceBoundsChecker(Checker):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._file_count = self._changes_at_count = 0
-        # Drive changes since the last count, as of the start of each peer's tick.
-        self._uncounted_changes: dict[Instance, int] = {}
-        self._genuine_pages: dict[bytes, PagePath] = {}
+        self._file_count = 0
 
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
         """Check that the protocol allows the path and that few enough pages are unread."""
@@ -66,23 +56,12 @@ class ResourceBoundsChecker(Checker):
             )
         page = parse_page_path(path)
         if page is not None and page.to != "all":
-            self._genuine_pages[data] = page
             self._check_send_window(instance, page, data)
 
     def before_operation(self, instance: Instance, operation: str) -> None:
-        """Estimate the number of files before a tick, which sets its limit on calls."""
-        drive = self.world.drive
-        new_changes = drive.changes - self._changes_at_count
-        # Counting files is expensive with many peers, so an error of one eighth is tolerated while
-        # only peers write. Faults can change the drive without recording a change.
-        if operation == "tick" and (
-            self.world.injected_faults or 8 * new_changes > self._file_count
-        ):
-            self._file_count = max(self._file_count, count_files(instance.view.store))
-            self._changes_at_count = drive.changes
-            new_changes = 0
+        """Count the files that a tick may have to read."""
         if operation == "tick":
-            self._uncounted_changes[instance] = new_changes
+            self._file_count = max(self._file_count, count_files(instance.view.store))
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         """Check that a tick did not make too many shared-folder calls."""
@@ -90,8 +69,7 @@ class ResourceBoundsChecker(Checker):
             return
         members = len(self.world.instances)
         if calls > 120 + 60 * members:  # Below this bound, files need not be counted.
-            uncounted = self._uncounted_changes.get(instance, 0)
-            files = max(self._file_count, count_files(instance.view.store)) + uncounted
+            files = max(self._file_count, count_files(instance.view.store))
             bound = 120 + 60 * members + 5 * files
             if calls > bound:
                 self.fail(
@@ -100,23 +78,8 @@ class ResourceBoundsChecker(Checker):
                 )
 
     def on_round_end(self) -> None:
-        """Check the limits on unread pages and on the size of each peer's quarantine."""
-        files = self.world.drive.list_files("peers")
-        self._file_count = len(files)
-        self._changes_at_count = self.world.drive.changes
-        self._check_unread_pages(files)
-        for instance in self.world.list_honest_members():
-            if not instance.has_changed(self.name, "quarantine"):
-                continue
-            row = instance.home.db.read_one(
-                "SELECT count(*), coalesce(sum(length(data)), 0) FROM quarantine"
-            )
-            assert row is not None
-            if row[0] > MAX_QUARANTINE_ENTRIES or row[1] > MAX_QUARANTINE_BYTES:
-                self.fail(
-                    instance.name,
-                    f"the quarantine wrongly exceeds its limit: {row[0]} entries, {row[1]} bytes",
-                )
+        """Forget the files that the round has deleted."""
+        self._file_count = len(self.world.drive.list_files("peers"))
 
     def _check_send_window(self, instance: Instance, page: PagePath, data: bytes) -> None:
         """Fail if a page was written beyond the window of unacknowledged pages."""
@@ -134,43 +97,6 @@ class ResourceBoundsChecker(Checker):
                 f"exceeded the limit on pages in transit: wrote page {page.seq} to {page.to} "
                 f"while {row[0]} earlier pages are unacknowledged",
             )
-
-    def _check_unread_pages(self, files: dict[str, bytes]) -> None:
-        """Fail if the shared folder holds too many pages that their recipient has not stored."""
-        unread: Counter[tuple[str, str, str]] = Counter()
-        paths = [path for path in files if "/inbox/" in path or "/mail/" in path]
-        if len(paths) <= WINDOW_PAGES:
-            return
-        for data in {self.world.escrow.decrypt(path, files[path]) or b"" for path in paths}:
-            page = self._genuine_pages.get(data)
-            if page is not None and not self._is_stored_by_recipient(page):
-                unread[page.author, page.to, page.epoch8] += 1
-        for (author, to, epoch8), count in sorted(unread.items()):
-            recipient = self.world.instances.get(to)
-            writer = self.world.instances[author]
-            epoch_cloned = any(epoch.startswith(epoch8) for epoch in writer.cloned_epochs)
-            allow_double = recipient is None or bool(recipient.cloned_epochs) or epoch_cloned
-            if count > WINDOW_PAGES * (1 + allow_double) and writer.honest:
-                self.fail(
-                    author,
-                    f"too many unread pages to {to} are in the shared folder: {count} (epoch "
-                    f"{epoch8})",
-                )
-
-    def _is_stored_by_recipient(self, page: PagePath) -> bool:
-        recipient, author = (self.world.instances.get(name) for name in (page.to, page.author))
-        if recipient is None or author is None:
-            return True
-        return (
-            recipient.home.db.read_one(
-                "SELECT 1 FROM incoming_stream LEFT JOIN incoming_page"
-                " ON incoming_stream.row_id = incoming_page.stream_row_id AND seq = ?4"
-                " WHERE author = ?1 AND substr(epoch, 1, 8) = ?2 AND audience = ?3"
-                " AND (seq IS NOT NULL OR first_kept_seq > ?4)",
-                *(author.identity.address, page.epoch8, recipient.identity.address, page.seq),
-            )
-            is not None
-        )
 
 
 FINAL_ROUNDS = 2

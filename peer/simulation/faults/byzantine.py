@@ -24,7 +24,7 @@ from soma_protocol import canonical, peer_documents, wire
 from soma_protocol.encrypted_fields import encrypt_heartbeat
 from soma_protocol.file_encryption import derive_decryption_key
 from soma_protocol.governance.documents import HEAD, ORDER, ROSTER, DocumentHead
-from soma_protocol.messages import Alert, Answer, Body, Insight, Item, Note, Question, Relay
+from soma_protocol.messages import Insight, Note, Relay
 from soma_protocol.page import ALL, PageHeader, build_page
 from soma_protocol.peer_documents import (
     Card,
@@ -286,111 +286,6 @@ def _make_false_steward_heads(
     if rng.roll_permille(500):  # Claim that the steward signed it.
         signed["signatures"][0]["key"] = world.steward.signing.identity.key
     return {"heads": (signed,)}
-
-
-@register_fault("false-epochs")
-def inject_false_epochs(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Make a hostile member's heartbeat declare arbitrary epochs ended, or start a new one.
-
-    An epoch identifies one copy of a peer's database, and peers reject heartbeats from ended ones.
-    The epochs may belong to other peers, be the attacker's current one or be invented. The
-    declaration must affect only the attacker.
-
-    Args:
-        world: The simulated network.
-        instance: The peer in whose slot the fault occurs.
-        rng: The source of random choices.
-
-    Returns:
-        A description of the fault, or None if it could not be injected.
-    """
-    attacker = get_or_create_attacker(world, instance)
-    victims = list_victims(world, attacker) if attacker else []
-    if attacker is None or not victims:
-        return None
-    ended_epochs = [other.home.state.epoch for other in victims] + [
-        canonical.encode_base32(rng.random_bytes(16))
-    ]
-    if rng.roll_permille(300):
-        ended_epochs.append(attacker.home.state.epoch)
-    epoch = (
-        canonical.encode_base32(rng.random_bytes(16))
-        if rng.roll_permille(400)
-        else attacker.home.state.epoch
-    )
-    record_locally = rng.roll_permille(700)
-    write_false_heartbeat(
-        world,
-        attacker,
-        lambda genuine: replace(genuine, epoch=epoch, earlier_epochs=tuple(ended_epochs)),
-        record_locally=record_locally,
-    )
-    return (
-        f"the attacker {attacker.name} falsely claims that {len(ended_epochs)} of its epochs "
-        "(sequences of pages) have ended"
-    )
-
-
-MAX_FLOOD_MESSAGES = 400
-MAX_FLOODS = 4  # Per run, because every flood is expensive to simulate.
-
-
-@register_fault("flood-messages")
-def inject_message_flood(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Make a hostile member send hundreds of valid messages, false answers and reply loops.
-
-    The messages are queued in the attacker's home and delivered by its normal tick.
-
-    Args:
-        world: The simulated network.
-        instance: The peer in whose slot the fault occurs.
-        rng: The source of random choices.
-
-    Returns:
-        A description of the fault, or None if it could not be injected.
-    """
-    attacker = get_or_create_attacker(world, instance)
-    victims = list_victims(world, attacker) if attacker else []
-    earlier_floods = sum(fault.fault == "flood-messages" for fault in world.injected_faults)
-    if attacker is None or not victims or earlier_floods >= MAX_FLOODS:
-        return None
-    recipient = rng.choice(victims)
-    audience = ALL if rng.roll_permille(200) else recipient.identity.address
-    count = 20 + rng.randrange(MAX_FLOOD_MESSAGES - 20)
-    items = [_make_flood_message(attacker, recipient, rng, number) for number in range(count)]
-    with attacker.suspend_armed_actions(), attacker.home.transaction():
-        attacker.home.sent.add(items, audience, attacker.clock.wall_ms())
-    return (
-        f"the attacker {attacker.name} sends a flood of {count} messages to "
-        f"{audience.partition('@')[0]}"
-    )
-
-
-def _make_flood_message(
-    attacker: Instance, recipient: Instance, rng: SeededRng, number: int
-) -> Item:
-    text = f"{number} of a flood"
-    latest_item = recipient.home.db.read_one(
-        "SELECT id FROM item WHERE is_local = 1 ORDER BY row_id DESC LIMIT 1"
-    )
-    reply_to = None if latest_item is None else str(latest_item[0])
-    bodies: tuple[Body, ...] = (
-        Note(text=text),
-        # The extra words keep an insight that has the same number from passing as the answer.
-        Question(text=f"who sent unanswerable question {text}", topics=("tin",)),
-        Answer(text=text),
-        Insight(text=text, topics=("tin",), confidence=1000),
-        Alert(text=text, severity="critical"),
-    )
-    return forge_item(
-        attacker.identity.address,
-        rng.choice(bodies),
-        rng,
-        attacker.clock.wall_ms(),
-        auto=rng.roll_permille(500),
-        depth=rng.randrange(6),
-        re=reply_to if rng.roll_permille(500) else None,
-    )
 
 
 @register_fault("false-relay")

@@ -273,31 +273,6 @@ def inject_io_errors(world: World, instance: Instance, rng: SeededRng) -> str | 
     return f"{path} cannot be read or written by {affected}{timing}"
 
 
-@register_fault("slow")
-def inject_slow_drive(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Make every drive call of one machine take up to several seconds.
-
-    On CIFS, listing 1,000 names was measured at 0.8 s and listing 20,000 at 39 s.
-
-    Args:
-        world: The simulated network.
-        instance: The peer in whose slot the fault occurs.
-        rng: The source of random choices.
-
-    Returns:
-        A description of the fault, or None if it could not be injected.
-    """
-    max_delay_ms = min(200 + rng.randrange(8_000), max(world.every_ms // 400, 1))
-    delay_rng = rng.fork("pace")
-    install_interceptor(
-        world,
-        [instance.view.owner],
-        draw_duration_ms(world, rng, 4),
-        lambda op, path: world.advance_time(1 + delay_rng.randrange(max_delay_ms)),
-    )
-    return f"calls to the drive take up to {max_delay_ms} ms"
-
-
 @register_fault("frozen")
 def inject_hung_drive(world: World, instance: Instance, rng: SeededRng) -> str | None:
     """Make drive calls hang until the 60-second deadline kills the process.

@@ -10,12 +10,9 @@ from peer.simulation.drive import DRIVE_LAGS
 from peer.simulation.faults import register_fault
 from peer.simulation.faults.files import (
     choose_copy_target,
-    choose_file,
     choose_plaintext,
     draw_duration_ms,
-    get_visible_store,
     write_as_insider,
-    write_node,
 )
 from peer.simulation.faults.machines import make_kill_action
 from peer.simulation.faults.membership import can_leave, is_admitted
@@ -24,44 +21,9 @@ from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
 from peer.trust.membership.tickets import build_request
-from soma_protocol.file_encryption import read_key_id
 
 PRIVATE_KINDS = ("message", "feed", "mail", "receipt")
 INVITED_NAMES = ("invited-1", "invited-2")
-
-
-@register_fault("bad-ciphertext")
-def inject_bad_ciphertext(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Give an encrypted file another key id or another file's end, or replace it with plaintext.
-
-    Args:
-        world: The simulated network.
-        instance: The peer in whose slot the fault occurs.
-        rng: The source of random choices.
-
-    Returns:
-        A description of the fault, or None if it could not be injected.
-    """
-    file, other_file = (choose_file(world, instance, rng, PRIVATE_KINDS) for _ in range(2))
-    if file is None or other_file is None or not world.escrow.is_encrypted:
-        return None
-    path, data = file
-    content = world.escrow.decrypt(path, data)
-    if content is None or world.escrow.decrypt(*other_file) is None:
-        return None  # Another fault has already damaged a file.
-    other = other_file[1]
-    key_id = read_key_id(data)
-    offset = rng.randrange(min(len(data), len(other)))
-    variants = {
-        "an unknown key id": data.replace(key_id, rng.random_bytes(len(key_id))),
-        "zeros in its key id": data.replace(rng.choice((key_id[:32], key_id[-32:])), bytes(32)),
-        "the key id of another file": data.replace(key_id, read_key_id(other)),
-        "the end of another file": data[:offset] + other[offset : len(data)] + data[len(other) :],
-        "no encryption": content,
-    }
-    variant = rng.choice([label for label, changed in variants.items() if changed != data])
-    write_node(world, get_visible_store(world, instance), path, variants[variant])
-    return f"{path} has {variant}"
 
 
 @register_fault("tampered")

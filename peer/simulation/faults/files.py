@@ -5,7 +5,7 @@ While the drive is partitioned, a fault acts on the side that its machine sees.
 
 from __future__ import annotations
 
-from peer.simulation.drive import ensure_folder, make_conflict_name, peek_node, walk_files
+from peer.simulation.drive import ensure_folder, peek_node, walk_files
 from peer.simulation.faults import register_fault
 from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
@@ -352,37 +352,6 @@ def inject_deletion(world: World, instance: Instance, rng: SeededRng) -> str | N
     return f"the folder {folder}"
 
 
-@register_fault("swept")
-def inject_repeated_document_deletion(
-    world: World, instance: Instance, rng: SeededRng
-) -> str | None:
-    """Delete all steward documents repeatedly for several rounds.
-
-    Documents that a peer read in the meantime stay effective and are written back afterwards.
-
-    Args:
-        world: The simulated network.
-        instance: The peer in whose slot the fault occurs.
-        rng: The source of random choices.
-
-    Returns:
-        A description of the fault, or None if it could not be injected.
-    """
-    store = get_visible_store(world, instance)
-    times = 2 + rng.randrange(6)
-
-    def sweep() -> None:
-        for folder in TOP_FOLDERS[:2]:
-            if isinstance(peek_node(store, folder), dict):
-                for name in sorted(store.get_folder_nodes(folder)):
-                    remove_node(world, store, f"{folder}/{name}")
-
-    for repetition in range(times):
-        world.schedule(repetition * world.every_ms // 2, sweep)
-    schedule_steward_repair(world, rng, TOP_FOLDERS[0])
-    return f"every half round, {times} times"
-
-
 @register_fault("resurrected")
 def inject_resurrected_files(world: World, instance: Instance, rng: SeededRng) -> str | None:
     """Bring back files that were replaced or removed, as a Syncthing conflict can.
@@ -493,75 +462,7 @@ def choose_copy_target(world: World, path: str, rng: SeededRng) -> str:
     return f"{folder}/{layout.outbox_file_name(page)}"
 
 
-MAX_CONFLICT_COPIES = 200
-
-
-@register_fault("conflict-copy")
-def inject_conflict_copies(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Add conflict copies of a file, such as `x.sync-conflict-20261121-015315-N3EJAFG.json`.
-
-    Args:
-        world: The simulated network.
-        instance: The peer in whose slot the fault occurs.
-        rng: The source of random choices.
-
-    Returns:
-        A description of the fault, or None if it could not be injected.
-    """
-    file = choose_file(world, instance, rng)
-    store = get_visible_store(world, instance)
-    if (
-        file is None
-        or len(store.get_folder_nodes(file[0].rpartition("/")[0])) > MAX_CONFLICT_COPIES
-    ):
-        return None
-    path, data = file
-    copies = 1 + rng.randrange(6) // 5 * rng.randrange(6)
-    for number in range(copies):
-        write_node(world, store, _choose_copy_name(path, rng.fork(number)), data)
-    return f"{copies} of {path}"
-
-
-def _choose_copy_name(path: str, rng: SeededRng) -> str:
-    stem, _, extension = path.rpartition(".")
-    candidates = (
-        make_conflict_name(path, rng),
-        f"{stem} (conflicted copy {rng.randrange(30) + 1}).{extension}",
-        f"{stem}-{rng.randrange(9) + 1}.{extension}",
-        f"{stem} - Copy.{extension}",
-        f"{path}~",
-        f"{stem}.{extension.upper()}",
-    )
-    return rng.choice(candidates)
-
-
-ODD_NAMES = (
-    " ",
-    ".",
-    "..hidden",
-    "-rf",
-    "CON",
-    "nul.page",
-    "COM1.json",
-    "trailing.",
-    "x" * 130,
-    "ü.page",
-    "a b.page",
-    "new\nline.page",
-    "100%.page",
-    "core.page",
-    "0.roster.abcdefgh.json",
-    "Heartbeat.JSON",
-    ".nfs0000000000000001",
-    ".fuse_hidden0001",
-    "~syncthing~x.tmp",
-    "core.aaaaaaaa.01.page",
-    "core.aaaaaaaa.0.page",
-    "core.aaaaaaa1.1.page",
-    "desktop.ini",
-    ".DS_Store",
-    "Thumbs.db",
-)
+ODD_NAMES = ("..hidden", "x" * 130, "new\nline.page", "core.aaaaaaaa.01.page", "Heartbeat.JSON")
 
 
 @register_fault("junk")

@@ -7,7 +7,7 @@ from typing import Any
 from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
-from soma_protocol import canonical, peer_documents
+from soma_protocol import canonical
 from soma_protocol.errors import RuleError
 from soma_protocol.governance import verify
 from soma_protocol.governance.documents import (
@@ -27,7 +27,6 @@ from soma_protocol.governance.documents import (
 from soma_protocol.governance.trust import DELEGABLE_ROLES, ROLES, StewardBody
 from soma_protocol.messages import Body, Item, ItemHead, build_item
 from soma_protocol.page import PageHeader, build_page
-from soma_protocol.peer_documents import Card
 from soma_protocol.signing import Signer, pre_auth_encode
 from soma_registry import layout
 
@@ -148,24 +147,6 @@ def forge_page(
         at=_steward_time_ms(world),
     )
     return build_page(header, [item.data for item in items], signer).data
-
-
-def forge_card(world: World, signer: Signer, name: str) -> bytes:
-    """Build a forged card (a peer's request to join) that pairs a name with an attacker's key.
-
-    Args:
-        world: The simulated network.
-        signer: The attacker's key.
-        name: The peer name to claim.
-    """
-    card = Card(
-        network=world.steward.network,
-        name=name,
-        cluster=world.cluster,
-        key=signer.key,
-        at=_steward_time_ms(world),
-    )
-    return peer_documents.sign_peer_document(card, signer)
 
 
 def forge_order(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from functools import partial
 
-from peer.kernel.storage import state_keys
 from peer.simulation.drive import peek_node
 from peer.simulation.faults import register_fault
 from peer.simulation.faults.drive import install_interceptor
@@ -24,7 +23,6 @@ from peer.simulation.faults.files import (
 from peer.simulation.faults.forgeries import (
     ForgedFile,
     advance_number,
-    forge_card,
     forge_item,
     forge_order,
     forge_page,
@@ -44,7 +42,6 @@ from soma_protocol.messages import Body, Insight, Note, Question
 from soma_protocol.signing import Signer
 from soma_registry import layout
 from soma_registry.layout import PageName
-from soma_registry.memory import MemoryShare
 
 
 @register_fault("forge")
@@ -148,34 +145,6 @@ def _remove_forgery(world: World, path: str, data: bytes) -> None:
             remove_node(world, store, path)
 
 
-@register_fault("foreign-card")
-def inject_foreign_card(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Write a card with an outsider's key, under a member's name or a new name.
-
-    A card is the file with which a peer asks to be admitted. A steward who checks the fingerprint
-    given by the real owner is not deceived.
-
-    Args:
-        world: The simulated network.
-        instance: The peer in whose slot the fault occurs.
-        rng: The source of random choices.
-
-    Returns:
-        A description of the fault, or None if it could not be injected.
-    """
-    names = [member.name for member in world.list_members()]
-    waiting = [
-        member.name
-        for member in world.list_members()
-        if not member.home.state.get(state_keys.HEARTBEAT_SEQ)
-    ]
-    name = rng.choice(waiting) if waiting else rng.choice([*names, "mallory"])
-    data = forge_card(world, Signer(rng.random_bytes(32)), name)
-    if not write_node(world, get_visible_store(world, instance), layout.card_path(name), data):
-        return None
-    return f"an outsider forges the card (name and public key) of {name}"
-
-
 @register_fault("usurp")
 def inject_steward_impersonation(world: World, instance: Instance, rng: SeededRng) -> str | None:
     """Forge, modify or misplace a steward document without holding a steward's key.
@@ -212,84 +181,6 @@ def inject_steward_impersonation(world: World, instance: Instance, rng: SeededRn
     )
     schedule_steward_repair(world, rng, path)
     return f"{path}: {description}"
-
-
-MAX_FLOOD_FILES = 300
-MAX_FLOOD_DOCUMENTS = 60  # Every peer reads each of them on every tick.
-
-
-@register_fault("flood")
-def inject_file_flood(world: World, instance: Instance, rng: SeededRng) -> str | None:
-    """Flood an inbox, the orders folder or the charter folder with junk files.
-
-    Args:
-        world: The simulated network.
-        instance: The peer in whose slot the fault occurs.
-        rng: The source of random choices.
-
-    Returns:
-        A description of the fault, or None if it could not be injected.
-    """
-    store = get_visible_store(world, instance)
-    folder = rng.choice((layout.inbox_folder(instance.name),) * 3 + (layout.ORDERS, layout.CHARTER))
-    is_inbox = folder not in (layout.ORDERS, layout.CHARTER)
-    count = 20 + rng.randrange((MAX_FLOOD_FILES if is_inbox else MAX_FLOOD_DOCUMENTS) - 20)
-    well_formed = rng.roll_permille(600)
-    try:
-        if len(store.get_folder_nodes(folder)) > MAX_FLOOD_FILES:
-            return None  # The folder is already flooded.
-        if is_inbox:
-            files = _make_junk_messages(world, instance, rng, count)
-        else:
-            files = _make_junk_documents(folder, rng, count)
-        if not well_formed:
-            files = {
-                f"{canonical.encode_base32(rng.random_bytes(8))}.tmp": b"junk" for _ in range(count)
-            }
-        store.get_folder_nodes(folder).update(files)
-    except ShareError:
-        return None
-    if not is_inbox or not well_formed:
-        world.schedule_recovery(
-            draw_duration_ms(world, rng, 8), lambda: _remove_junk(world, store, folder, [*files])
-        )
-    return f"{count} {'well formed' if well_formed else 'odd'} junk file names appear in {folder}"
-
-
-def _make_junk_messages(
-    world: World, instance: Instance, rng: SeededRng, count: int
-) -> dict[str, bytes]:
-    """Return forged inbox pages for a peer, from a neighbour's name or an unknown one."""
-    signer = Signer(rng.random_bytes(32))
-    authors = [member.name for member in world.list_members() if member is not instance] + [
-        "mallory"
-    ]
-    author = f"{rng.choice(authors)}@{instance.identity.cluster}"
-    epoch = canonical.encode_base32(rng.random_bytes(16))
-    note = forge_item(author, Note(text="flood"), rng, instance.clock.wall_ms())
-    position = (author, epoch, instance.identity.address, 1)
-    data = forge_page(world, signer, position, [note])
-    names = (PageName(author.partition("@")[0], epoch[:8], seq + 1) for seq in range(count))
-    inbox = layout.inbox_folder(instance.name)
-    return {
-        name: world.encrypt(f"{inbox}/{name}", data) for name in map(layout.inbox_file_name, names)
-    }
-
-
-def _make_junk_documents(folder: str, rng: SeededRng, count: int) -> dict[str, bytes]:
-    files = {}
-    for number in range(count):
-        digest = rng.random_bytes(8).hex()
-        numbered = f"{number + 2}.roster.{digest[:8]}.json"
-        name = f"{digest}.json" if folder == layout.ORDERS else numbered
-        files[name] = b'{"signatures":[],"signed":{}}'
-    return files
-
-
-def _remove_junk(world: World, store: MemoryShare, folder: str, names: list[str]) -> None:
-    for side in {id(candidate): candidate for candidate in (store, world.drive.store)}.values():
-        for name in names:
-            remove_node(world, side, f"{folder}/{name}")
 
 
 MAX_REPLAYED_FILES = 12

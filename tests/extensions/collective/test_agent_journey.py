@@ -9,7 +9,10 @@ from typing import Any
 
 import pytest
 
+from tests.journeys.conftest import laptop
 from tests.journeys.team import Account, add_agent
+
+__all__ = ["laptop"]
 
 pytestmark = [pytest.mark.posix, pytest.mark.integration]
 

@@ -16,8 +16,11 @@ from peer.trust.stewards.charters import add_goal
 from peer.trust.stewards.decisions import sign_decision
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
+from tests.agents.conftest import make_team
 from tests.support.agents.turn_helpers import rest
 from tests.support.turns import OWNER, Team
+
+__all__ = ["make_team"]
 
 
 def propose_each_message(turn: Turn) -> None:

@@ -14,7 +14,6 @@ from typing import Any
 import pytest
 
 from peer.extensions.collective.regions.report import ClusterStatus, build_cluster_report
-from peer.extensions.collective.state_keys import BUNDLE_HAS_VOTES
 from peer.extensions.collective.summaries import (
     fetch_summaries,
     list_summaries,
@@ -90,7 +89,6 @@ class Region:
         homes.set_value(
             bridge, state_keys.ANNOUNCED_BUNDLE_HASH["to-lab"], sha256(data).hexdigest()
         )
-        homes.set_value(bridge, BUNDLE_HAS_VOTES["to-lab"], 1)
         publish_heartbeat(bridge, "idle")
         return self.observe()
 

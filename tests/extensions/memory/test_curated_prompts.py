@@ -9,9 +9,11 @@ from peer.knowledge.insights.curation import editing
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.messages import InsightSource, InsightTriggers
 from soma_protocol.records import replace
-from tests.support.insights import note, publish
+from tests.support.insights import network, note, publish
 from tests.support.network import Network
 from tests.support.selection import select
+
+__all__ = ["network"]
 
 ERROR = "OperationalError: database is locked"
 LESSON = note("Stop the watcher first.", topics=("db",), triggers=InsightTriggers(errors=(ERROR,)))

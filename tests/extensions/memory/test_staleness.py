@@ -10,11 +10,13 @@ from peer.extensions.memory.staleness import FileHistory
 from peer.interfaces.api.peer import Peer
 from peer.kernel.base.caller import Caller
 from soma_protocol.messages import Insight, InsightTriggers
-from tests.support.insights import SHOP, note, publish
+from tests.support.insights import SHOP, network, note, publish
 from tests.support.network import Network
 from tests.support.peer_cli import make_network
-from tests.support.repositories import run_git
+from tests.support.repositories import repo, run_git
 from tests.support.selection import select
+
+__all__ = ["network", "repo"]
 
 pytestmark = pytest.mark.integration
 

@@ -116,9 +116,7 @@ def test_agent_that_uses_the_command_line_gives_feedback(
     assert list_evidence(peer) == [("wrong", insight_id)]
     peer("knowledge", "rate", insight_id, "helped", "--as", "core")
     assert list_evidence(peer) == [("endorsement", insight_id)]
-    assert peer("knowledge", "show", insight_id, "--as", "core", "--json").json["supported_by"] == [
-        "core"
-    ]
+    assert peer("knowledge", "show", insight_id, "--as", "core", "--json").json["support"] == 1
 
 
 @pytest.mark.integration

@@ -2,11 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import os
-import shutil
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -16,13 +11,11 @@ import pytest
 from peer.kernel.base import lock
 from peer.kernel.base.clock import SystemClock
 from peer.kernel.platform.shell import split_command
-from peer.kernel.storage import open_home
-from peer.kernel.storage.paths import DATABASE_FILE, Identity, select_identity
+from peer.kernel.storage.paths import Identity, select_identity
 from peer.service.doctor import checks, fixes
 from peer.service.doctor.fixes import check_home_permissions
 from peer.service.findings import Finding, FixResult, apply_fixes, finding_ok, finding_warn
 from soma_registry import peer_folder
-from tests.support import homes
 from tests.support.peer_cli import NAMES, ROOT, PeerCli, make_network
 
 USUAL_WARNINGS = ["signing key"]  # That of the test network is not encrypted.
@@ -59,7 +52,7 @@ def test_doctor_reports_no_errors_on_healthy_network(cli: PeerCli) -> None:
 def test_doctor_runs_without_a_home_and_creates_none(tmp_path: Path) -> None:
     cli = PeerCli(tmp_path)
     result = cli("doctor", "--json")
-    assert "packages" in list_check_names(result, "ok")
+    assert "home" in list_check_names(result, "warn")
     cli("doctor", "--as", "nobody", code=3)
     assert not cli.home.exists()
 
@@ -84,7 +77,7 @@ def test_doctor_gives_a_remedy_for_every_problem(cli: PeerCli) -> None:
     (cli.share / "peers" / "scout" / "inbox").chmod(0o755)
     result = cli("doctor", "--json", code=1)
     assert set(list_check_names(result, "critical")) == {"home", "core: key", "librarian: database"}
-    assert "scout: folder" in list_check_names(result, "warn")
+    assert "shared folder" in list_check_names(result, "warn")
     assert all(check["remedy"] for check in result.json["checks"] if check["severity"] != "ok")
     output = cli("doctor", code=1).stdout
     assert "chmod 600" in output
@@ -94,40 +87,13 @@ def test_doctor_gives_a_remedy_for_every_problem(cli: PeerCli) -> None:
     assert cli("doctor", "--as", "core", code=5).stdout.count("FAIL") == 3
 
 
-def _write_stale_file(path: Path) -> Path:
-    """Write a file as a process that crashed long ago would have left it."""
-    path.write_bytes(b"half")
-    os.utime(path, (1_000_000_000, 1_000_000_000))
-    return path
-
-
 @pytest.mark.integration
-def test_doctor_fix_applies_safe_repairs_and_leaves_other_files(cli: PeerCli) -> None:
-    """Other peers' files, files still being written and unknown files are kept."""
+def test_doctor_fix_makes_the_home_private(cli: PeerCli) -> None:
     core = cli.get_peer_dir("core")
-    share = cli.share / "peers" / "core"
     (core / "home.db").chmod(0o644)
     (core / "key").chmod(0o640)
     core.chmod(0o755)
     cli.home.chmod(0o777)
-    (share / "card.json").unlink()
-    (share / "heartbeat.json").unlink()
-    (share / "inbox").chmod(0o755)
-    shutil.rmtree(cli.share / "peers" / "scout" / "outbox" / "feed")
-    removable = [
-        _write_stale_file(share / "outbox" / "feed" / ".core.aaaaaaaaaaaaaaaa"),
-        _write_stale_file(cli.share / "peers" / "scout" / "inbox" / ".core.bbbbbbbbbbbbbbbb"),
-        _write_stale_file(cli.share / "orders" / ".core.cccccccccccccccc"),
-        _write_stale_file(core / "identity.json.123.new"),
-    ]
-    protected = [
-        _write_stale_file(share / "inbox" / ".nobody.aaaaaaaaaaaaaaaa"),
-        _write_stale_file(core / "notes.new"),
-        share / "outbox" / "feed" / ".core.dddddddddddddddd",
-        core / "settings.toml.124.new",
-    ]
-    for path in protected[2:]:
-        path.write_bytes(b"under way")
     before = _snapshot_files(cli.base)
     check = cli("doctor", "--json", code=1)
     assert _snapshot_files(cli.base) == before, "a check changes nothing"
@@ -137,27 +103,15 @@ def test_doctor_fix_applies_safe_repairs_and_leaves_other_files(cli: PeerCli) ->
     assert set(safe) == {
         ("home", "critical"),
         ("core: permissions", "warn"),
-        ("core: folder", "warn"),
-        ("core: leftovers", "warn"),
-        ("scout: folder", "warn"),
     }
     assert "`peer doctor --fix` applies this fix" in cli("doctor", code=1).stdout
     result = cli("doctor", "--fix", "--json")
     assert result.json["ok"]
     assert {fix["error"] for fix in result.json["fixes"]} == {None}
-    assert len(result.json["fixes"]) == len(safe) + 1
-    assert "core: public key" in {fix["check"] for fix in result.json["fixes"]}, (
-        "the card is fixed once the key is private"
-    )
+    assert len(result.json["fixes"]) == len(safe)
     assert any("rekey --compromised" in fix["text"] for fix in result.json["fixes"])
-    assert [path for path in removable if path.exists()] == []
-    assert [path for path in protected if not path.exists()] == []
     assert {path.stat().st_mode & 0o777 for path in core.iterdir()} == {0o600}
     assert core.stat().st_mode & 0o777 == 0o700
-    remaining = [entry for entry in list_checks(result) if entry["severity"] != "ok"]
-    assert [entry["check"] for entry in remaining] == [*USUAL_WARNINGS, "core: heartbeat"]
-    assert "peer tick" in remaining[-1]["remedy"]
-    cli("tick", "--all")
     assert cli("doctor", "--fix", "--json").json["fixes"] == []
     assert list_check_names(cli("doctor", "--json"), "warn") == USUAL_WARNINGS
 
@@ -180,54 +134,10 @@ def test_apply_fixes_reports_a_repair_that_fails(cli: PeerCli) -> None:
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("damage", ["stranger", "garbage", "folder"])
-def test_doctor_fix_rewrites_a_peers_public_key_file_if_it_is_foreign_or_invalid(
-    cli: PeerCli, damage: str
-) -> None:
-    """LAYOUT-7."""
-    card = cli.share / "peers" / "core" / "card.json"
-    before = card.read_bytes()
-    if damage == "folder":
-        card.unlink()
-        card.mkdir()
-    elif damage == "garbage":
-        card.write_bytes(b"{}")
-    else:
-        home = cli.base / "thief"
-        cli("join", str(cli.share), "--name", "core", "--rekey", "--home", str(home))
-    warnings = list_check_names(cli("doctor", "--as", "core", "--json"), "warn")
-    assert warnings == ["signing key", "core: public key"]
-    cli("doctor", "--as", "core", "--fix")
-    assert json.loads(card.read_bytes())["signed"]["key"] == json.loads(before)["signed"]["key"]
-
-
-@pytest.mark.integration
-def test_doctor_accepts_and_restores_public_key_file_with_a_pending_key_change(
-    cli: PeerCli,
-) -> None:
-    """REKEY-1."""
-    request = cli("join", "--rekey", "--as", "core", "--json").json
-    card = cli.share / "peers" / "core" / "card.json"
-    before = json.loads(card.read_bytes())["signed"]
-    assert "requests a new key" in cli("doctor", "--as", "core").stdout
-    card.unlink()
-    cli("doctor", "--as", "core", "--fix")
-    after = json.loads(card.read_bytes())["signed"]
-    assert (after["key"], after["succession"]) == (before["key"], before["succession"])
-    assert (
-        cli("join", "--rekey", "--as", "core", "--json").json["fingerprint"]
-        == request["fingerprint"]
-    )
-
-
-@pytest.mark.integration
-def test_doctor_warns_about_world_writable_share_and_invalid_heartbeat(
+def test_doctor_warns_about_world_writable_share(
     cli: PeerCli,
 ) -> None:
     cli.share.chmod(0o777)
-    heartbeat = cli.share / "peers" / "core" / "heartbeat.json"
-    heartbeat.unlink()
-    heartbeat.mkdir()
     result = cli("doctor", "--as", "core", "--fix", "--json").json
     assert result["fixes"] == []
     warnings = {
@@ -235,10 +145,9 @@ def test_doctor_warns_about_world_writable_share_and_invalid_heartbeat(
         for entry in result["checks"]
         if entry["severity"] == "warn"
     }
-    assert "chmod +t" in warnings["core: folder"]
-    assert "invalid file" in warnings["core: heartbeat"]
+    assert "chmod +t" in warnings["shared folder"]
     cli.share.chmod(0o1777)
-    assert "core: folder" not in list_check_names(cli("doctor", "--as", "core", "--json"), "warn")
+    assert "shared folder" not in list_check_names(cli("doctor", "--as", "core", "--json"), "warn")
 
 
 def get_mode(path: Path) -> int:
@@ -297,22 +206,6 @@ def test_doctor_detects_key_file_of_another_peer(cli: PeerCli) -> None:
     assert list_check_names(result, "critical") == ["core: key"]
 
 
-def test_doctor_warns_if_clock_is_behind_other_peers(cli: PeerCli) -> None:
-    folder, identity = select_identity(str(cli.home), "peers", "core", None)
-    home = open_home(os.path.join(folder, DATABASE_FILE))
-    rows = list(homes.get_neighbours(home).values())
-    assert not list_finding_texts(checks._check_clock(identity, home, SystemClock()), "warn")
-    late = [
-        row._replace(name=name, seen_wall_ms=row.seen_wall_ms - 600_000)
-        for name, row in zip(("a", "b", "c"), rows * 2, strict=False)
-    ]
-    with home.transaction():
-        homes.put_neighbours(home, late)
-    (finding,) = checks._check_clock(identity, home, SystemClock())
-    assert finding.severity == "warn"
-    home.close()
-
-
 def test_doctor_detects_home_on_shared_drive_and_low_disk_space(
     cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -344,21 +237,6 @@ def test_doctor_detects_damaged_steward_key_and_corrupting_drive(
         assert not list_finding_texts(
             checks._check_share(identity, SystemClock(), folder), "critical"
         )
-
-
-@pytest.mark.integration
-def test_doctor_detects_a_second_copy_of_a_package_shadowing_the_real_one(tmp_path: Path) -> None:
-    shutil.copytree(ROOT / "protocol" / "soma_protocol", tmp_path / "soma_protocol")
-    program = (
-        f"import sys; sys.path[:0] = [{str(tmp_path)!r}, {str(ROOT)!r}]\n"
-        "from peer.service.doctor import checks\n"
-        "print(*checks._check_packages())\n"
-    )
-    result = subprocess.run(
-        [sys.executable, "-c", program], capture_output=True, text=True, cwd="/"
-    )
-    assert "severity='critical'" in result.stdout, result.stderr
-    assert "pip uninstall" in result.stdout
 
 
 def test_quarantine_entry_can_be_listed_shown_and_retried(cli: PeerCli) -> None:

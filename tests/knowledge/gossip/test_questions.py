@@ -20,11 +20,10 @@ from tests.support.links import (
 pytestmark = pytest.mark.integration
 
 
-def test_default_router_divides_the_visits_of_a_question_and_returns_its_answer(
+def test_bridge_divides_the_visits_of_a_question_and_returns_its_answer(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """LINK-35."""
-    monkeypatch.setattr("peer.knowledge.gossip.forward.list_hooks", lambda base: ())
     monkeypatch.setattr("soma_protocol.limits.question_visits_max", 2)
     _, lab, _, port = networks = make_star("lab", "plant", "port")
     [asked] = port.send("ada", ALL, Question(text="who?")).ids

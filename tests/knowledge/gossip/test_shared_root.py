@@ -6,7 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.shared_root import Clusters
+from tests.support.shared_root import Clusters, clusters, template
+
+__all__ = ["clusters", "template"]
 
 
 @pytest.mark.integration

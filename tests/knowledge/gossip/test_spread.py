@@ -17,6 +17,7 @@ from tests.support.gossip import (
     share,
     share_invalid_insights,
     share_many,
+    small_budget,
 )
 from tests.support.links import (
     add_bridge,
@@ -25,6 +26,8 @@ from tests.support.links import (
     run_all_rounds,
 )
 from tests.support.network import Network
+
+__all__ = ["small_budget"]
 
 FIRE = Alert(text="the kiln is on fire", severity="critical")
 
@@ -101,7 +104,7 @@ def test_flood_of_new_identities_leaves_budget_for_an_established_author(small_b
 
 
 @pytest.mark.integration
-def test_new_links_backfill_only_valid_insights_and_open_alerts_over_two_hops() -> None:
+def test_new_links_backfill_only_valid_insights_over_two_hops() -> None:
     """LINK-23."""
     lab, region, plant = networks = [
         make_linked_clusters(name, seed=seed)[0] for seed, name in enumerate(("lab", "eu", "plant"))
@@ -110,8 +113,7 @@ def test_new_links_backfill_only_valid_insights_and_open_alerts_over_two_hops() 
     lab.run_rounds(12, hours=120)  # The original pages expire.
     share_invalid_insights(lab)
     lab.send("ada", ALL, Question(text="an old question"))
-    resolved_id, open_id = send_items(lab.peers["ada"], [ALL], [FIRE, FIRE]).ids
-    lab.send("ada", ALL, Alert(text="over", severity="info"), re=resolved_id, thread=resolved_id)
+    send_items(lab.peers["ada"], [ALL], [FIRE])
     region.clock = plant.clock = lab.clock
     add_bridge(lab, region)
     run_all_rounds([lab, region], 4)
@@ -119,7 +121,7 @@ def test_new_links_backfill_only_valid_insights_and_open_alerts_over_two_hops() 
     run_all_rounds(networks, 2)
     for network in (region, plant):
         assert list_insight_ids(network) == valid
-        assert [message.id for message in read_inbox(network.peers["core"])] == [open_id]
+        assert not read_inbox(network.peers["core"])
         assert not homes.list_nodes(network.peers["core"], "question")
         assert_nothing_leaked(network)
 

@@ -12,11 +12,9 @@ from peer.interfaces.views.reputation import (
     list_reputations,
 )
 from peer.kernel.health import liveness
-from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.mail.replies import resolve_opinion_target, send_reply
 from peer.kernel.tick.process import MAX_LOOKUPS_PER_HOUR
-from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.questions.track_record import UNTRIED_SCORE
 from peer.knowledge.reputation.scores import (
     REASON_FORMER_HOLDER,
@@ -24,10 +22,8 @@ from peer.knowledge.reputation.scores import (
     ReputationScorer,
 )
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.charter_rules import MAX_AUTO_SENDS_PER_HOUR
-from soma_protocol import HOUR_MS, canonical, limits
+from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import NotFoundError, UsageError
-from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Answer, Body, Dispute, Endorsement, Insight, Question
 from tests.support import homes
 from tests.support.network import (
@@ -38,7 +34,6 @@ from tests.support.network import (
     make_insight,
     make_trusting_network,
 )
-from tests.support.views import list_briefed
 
 
 def to_address(name: str) -> str:
@@ -235,52 +230,6 @@ def make_expert_without_answer(network: Network) -> None:
 
 
 @pytest.mark.integration
-def test_unanswerable_question_is_referred_once_and_answer_reaches_asker_and_referrer() -> None:
-    """ASKED-3, ASKED-4."""
-    network = make_trusting_network(*FIVE_PEERS)
-    make_expert_without_answer(network)
-    question_id = network.send("core", "librarian", Question(text="why?", topics=("metal",))).ids[0]
-    network.run_rounds(2)
-    (note,) = list_replies(network, "core", "note")
-    assert (note["author"], note["re"], note["auto"]) == (
-        to_address("librarian"),
-        question_id,
-        True,
-    )
-    assert "smith" in note["body"]["text"]
-    (entry,) = list_briefed(network.peers["core"], "Your unanswered questions")
-    assert entry.text.startswith(question_id[:8]), "a referred question stays open"
-    (message,) = [message for message in network.messages("smith") if message.kind == "question"]
-    question = canonical.decode(message.data)
-    assert question["body"]["asker"] == to_address("core")
-    assert (question["author"], question["re"], question["auto"]) == (
-        to_address("librarian"),
-        question_id,
-        True,
-    )
-    network.run_rounds(6)
-    assert (
-        len([message for message in network.messages("smith") if message.kind == "question"]) == 1
-    )
-    assert list_replies(network, "core", "note") == [note]
-    assert list_replies(network, "core") == [], "the expert has no automatic answer"
-    send_reply(network.peers["smith"], message.id[:8], "because it has free electrons")
-    network.run_rounds(2)
-    for name in ("core", "librarian"):
-        answer = list_replies(network, name)[-1]
-        assert (answer["author"], answer["re"], answer["thread"]) == (
-            to_address("smith"),
-            question_id,
-            question_id,
-        )
-        beliefs = Beliefs(network.peers[name].home, to_address(name), network.clock.wall_ms())
-        node = homes.get_node(beliefs.home, answer["id"])
-        assert node is not None
-        assert "electrons" in str(node.item.body)
-    assert network.record_round_writes() == []
-
-
-@pytest.mark.integration
 @pytest.mark.parametrize("public", [False, True])
 def test_answer_to_question_altered_in_forwarding_quotes_it_or_is_not_sent_to_the_asker(
     public: bool,
@@ -327,37 +276,6 @@ def test_searches_for_one_askers_questions_are_rate_limited_per_hour() -> None:
     assert [message["body"]["text"][:15] for message in list_replies(network, "scout")] == [
         "copper conducts"
     ]
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("obstacle", ["forbidden", "approve", "hourly", "long", "none"])
-def test_asker_is_notified_of_referral_only_if_referral_was_sent(obstacle: str) -> None:
-    """ASKED-3."""
-    network = make_trusting_network(*FIVE_PEERS)
-    make_expert_without_answer(network)
-    librarian = network.peers["librarian"]
-    text = "why?"
-    if obstacle == "long":  # The question fills an item, so the `asker` field does not fit.
-        size = len(network.forge_item("core", Question(text="", topics=("metal",))))
-        wide_chars = limits.item_bytes_max - limits.text_chars_max - size - 40
-        text = "ä" * wide_chars + "a" * (limits.text_chars_max - wide_chars)
-    network.send("core", "librarian", Question(text=text, topics=("metal",)))
-    if obstacle in ("forbidden", "approve"):
-        network.sign_charter(Rule(effect="send", kind="question", verdict=obstacle))
-    if obstacle == "hourly":
-        earlier_items = [
-            load_stored_item(
-                network.forge_item("librarian", str(index), auto=True), understood=True
-            )
-            for index in range(MAX_AUTO_SENDS_PER_HOUR)
-        ]
-        homes.queue_items(librarian, earlier_items, to_address("smith"), network.clock.wall_ms())
-        network.tick("librarian")
-    network.run_rounds(2)
-    referrals = [message for message in network.messages("smith") if message.kind == "question"]
-    received = homes.list_received(network.peers["librarian"], "question")
-    assert any(message.processed for message in received)
-    assert len(list_replies(network, "core", "note")) == len(referrals) == (obstacle == "none")
 
 
 @pytest.mark.integration

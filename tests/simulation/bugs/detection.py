@@ -77,7 +77,6 @@ SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
         "faults": {"lost-home": 60, "replay": 300, "resurrected": 100},
         "traffic": {"note": 60},
     },
-    "floods": {"peers": (5, 5), "faults": {"flood-messages": 60}},
     "clones": {"peers": (5, 5), "faults": {"twin": 40, "double-use": 60, "restored": 20}},
     "full-drive": {"faults": {"halt": 60, "full": 100, "read-only": 100}},
     "unreadable-files": {"faults": {"unreadable": 150, "vanished": 60, "frozen": 60}},

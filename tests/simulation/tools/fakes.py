@@ -36,23 +36,7 @@ def make_result(
     names = plan.list_peer_names()
     last = min([ticks + quiet - 1, *(violation.round for violation in violations)])
     rounds = tuple(
-        RoundStats(
-            number=number,
-            at_ms=number * EVERY_MS,
-            quiet=number >= ticks,
-            promised=number,
-            in_flight=0,
-            ticks=len(names),
-            calls=20,
-            read_bytes=2_000,
-            written_bytes=500,
-            files=number,
-            share_bytes=1_000,
-            home_bytes=9_000,
-            quarantined=0,
-            problems=0,
-            paused=0,
-        )
+        RoundStats(number=number, files=number, share_bytes=1_000, home_bytes=9_000)
         for number in range(last + 1)
     )
     faults = tuple(
@@ -73,7 +57,6 @@ def make_result(
         injected_faults=faults,
         reactions={},
         rounds=rounds,
-        latencies=(1, 1, 2),
         totals={"promised": 3, "processed": 3},
         digest=f"{plan.seed:064}",
     )

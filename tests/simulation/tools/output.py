@@ -5,13 +5,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from peer.interfaces.cli.progress import Progress
 from peer.interfaces.formatting import output
 from peer.kernel.base.text import format_count
 from peer.simulation import checkers, faults, scenario
-from peer.simulation import run as simulation
-from peer.simulation.plan import Plan
-from peer.simulation.results import RoundStats, RunResult, Violation
+from peer.simulation.results import RunResult, Violation
 from soma_protocol import DAY_MS, HOUR_MS
 
 MAX_SYMPTOMS = 3
@@ -36,20 +33,6 @@ def format_catalog() -> Iterator[str]:
         yield output.bold(section)
         for name, about in rows.items():
             yield f"  {name.ljust(name_width)}  {about}"
-
-
-def run_with_progress(plan: Plan) -> RunResult:
-    """Run a simulation plan, showing a progress line at a terminal."""
-    with Progress() as progress:
-
-        def show_round(stats: RoundStats, rounds: int) -> None:
-            quiet = ", faults stopped" if stats.quiet else ""
-            progress.update(
-                f"{plan.scenario.name}, seed {plan.seed}: round {stats.number + 1} of {rounds},"
-                f" {format_count(stats.in_flight, 'message')} in flight{quiet}"
-            )
-
-        return simulation.run_simulation(plan, show_round if progress.enabled else None)
 
 
 def format_outcome(outcome: RunResult, replay_command: str) -> Iterator[str]:
@@ -100,17 +83,10 @@ def _format_statistics(outcome: RunResult) -> Iterator[tuple[str, str]]:
     if not outcome.rounds:
         return
     last = outcome.rounds[-1]
-    waits = outcome.latencies
-    remainder = (
-        f"{last.in_flight} still unprocessed when the run ended"
-        if last.in_flight
-        else "all processed"
+    yield (
+        "messages",
+        f"{outcome.totals.get('promised', 0)} sent, {outcome.totals.get('processed', 0)} processed",
     )
-    yield "messages", f"{last.promised} sent, {remainder}"
-    if waits:
-        median = waits[len(waits) // 2]
-        p95 = waits[len(waits) * 95 // 100]
-        yield "latency", f"in rounds: median {median}, 95th percentile {p95}, maximum {waits[-1]}"
     if (count := Counter(outcome.totals))["tasks"]:
         wasted = f"{count['agents_rounds_double']} of the {count['agents_rounds']} agent rounds"
         yield (
@@ -120,12 +96,6 @@ def _format_statistics(outcome: RunResult) -> Iterator[tuple[str, str]]:
     if count["merged_commits"]:
         returned = count["conflicts"] + count["failed_checks"]
         yield "merges", f"{count['merged_commits']} commits merged, {returned} results sent back"
-    ticks = sum(stats.ticks for stats in outcome.rounds)
-    if ticks:
-        calls = sum(stats.calls for stats in outcome.rounds) / ticks
-        read = _format_size(sum(stats.read_bytes for stats in outcome.rounds) / ticks)
-        written = _format_size(sum(stats.written_bytes for stats in outcome.rounds) / ticks)
-        yield "work", f"{ticks} ticks; per tick {calls:.3g} calls, {read} read, {written} written"
     files = f"{format_count(last.files, 'file')}, {_format_size(last.share_bytes)}"
     yield "drive", f"{files} at the end; {_format_size(last.home_bytes)} in homes"
     yield "digest", outcome.digest[:16]

@@ -91,12 +91,6 @@ def add_knowledge(
         _get_home(owner).knowledge.add(item, audience, topics, day)
 
 
-def put_neighbours(owner: HomeOwner, neighbours: Sequence[Neighbour]) -> None:
-    """Insert or update neighbours."""
-    with _get_home(owner).db.atomic():
-        _get_home(owner).neighbours.put(neighbours)
-
-
 def set_neighbour_state(owner: HomeOwner, name: str, state: str) -> None:
     """Set a neighbour's liveness, such as `alive` or `dead`."""
     with _get_home(owner).db.atomic():

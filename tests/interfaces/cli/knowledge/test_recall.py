@@ -68,19 +68,6 @@ def test_arguments_that_are_not_utf8_are_rejected(peer: PeerCli, args: tuple[byt
 
 
 @pytest.mark.integration
-def test_recall_since_cursor_returns_only_newer_items(peer: PeerCli) -> None:
-    """RECALL-5."""
-    cursor = peer("knowledge", "search", "--as", "core", "--json").json["cursor"]
-    assert (
-        peer("knowledge", "search", "--as", "core", "--since", cursor, "--json").json["hits"] == []
-    )
-    peer("knowledge", "add", "--as", "scout", "zinc is new")
-    peer.tick_all(2)
-    new = peer("knowledge", "search", "--as", "core", "--since", cursor, "--json").json
-    assert [row["text"] for row in new["hits"]] == ["zinc is new"]
-
-
-@pytest.mark.integration
 def test_invalid_recall_options_exit_with_usage_error(peer: PeerCli) -> None:
     for args in (
         ("--kind", "note"),

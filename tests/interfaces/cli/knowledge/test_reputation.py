@@ -65,31 +65,6 @@ def test_reputation_command_shows_scores_and_the_evidence_behind_them(peer: Peer
 
 
 @pytest.mark.integration
-def test_ask_addresses_topic_experts_first(peer: PeerCli) -> None:
-    """ASKED-1, ASKED-2."""
-    (row,) = peer("member", "reputation", "--topic", "metal", "--as", "scout", "--json").json
-    assert (row["name"], row["good"], row["bad"]) == ("librarian", 1, 0)
-    assert (
-        "librarian"
-        in peer(
-            "member", "reputation", "--topic", "metal", "--topic", "tin", "--as", "scout"
-        ).stdout
-    )
-    assert peer("member", "reputation", "--topic", "love", "--as", "scout", "--json").json == []
-    peer("member", "reputation", "--topic", "Not A Topic", "--as", "scout", code=2)
-    peer("member", "reputation", "core", "--topic", "metal", "--as", "scout", code=2)
-    asked = peer("knowledge", "ask", "what conducts?", "--topic", "metal", "--as", "scout")
-    assert "librarian" in asked.stderr
-    assert peer("knowledge", "ask", "copper conducts what?", "--as", "scout", "--json").json[
-        "preferred_peers"
-    ] == ["librarian"]
-    assert (
-        peer("knowledge", "ask", "who am I?", "--as", "scout", "--json").json["preferred_peers"]
-        == []
-    )
-
-
-@pytest.mark.integration
 def test_endorsing_a_direct_answer_notifies_only_its_author_and_counts_as_accepting_it(
     peer: PeerCli,
 ) -> None:
