@@ -8,8 +8,6 @@ from typing import Literal, NamedTuple
 from soma_protocol.errors import SomaError
 from soma_protocol.messages import Severity
 
-MAX_FIX_ROUNDS = 3
-
 
 class Finding(NamedTuple):
     """The result of one of the diagnostic checks that `peer doctor` runs.
@@ -94,22 +92,3 @@ def apply_fixes(findings: list[Finding]) -> list[FixResult]:
             error = str(failure)
         results.append(FixResult(finding.check, finding.text, error))
     return results
-
-
-def fix_and_recheck(
-    run_checks: Callable[[], list[Finding]],
-) -> tuple[list[Finding], list[FixResult]]:
-    """Apply the automatic fixes in rounds, because one fix can make further checks possible.
-
-    Returns:
-        The findings after the last fix, and the outcome of each fix.
-    """
-    findings = run_checks()
-    results: list[FixResult] = []
-    for _ in range(MAX_FIX_ROUNDS):
-        new_results = [result for result in apply_fixes(findings) if result not in results]
-        if not new_results:
-            break
-        results += new_results
-        findings = run_checks()
-    return findings, results

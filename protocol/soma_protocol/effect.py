@@ -19,14 +19,11 @@ class Send:
     Attributes:
         to: The recipient's full address.
         body: The content of the message.
-        acknowledgement: A reply for the handled item's author, sent if the message goes out without
-            waiting for approval.
     """
 
     name: ClassVar[str] = "send"
     to: str
     body: Body
-    acknowledgement: Body | None = None
 
 
 @record(kw_only=True)

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from peer.knowledge.insights.beliefs import Beliefs
-from soma_protocol.messages import Endorsement, Insight
+from soma_protocol.messages import Endorsement, Insight, Retraction
 from soma_protocol.page import ALL
 from tests.support import homes
 from tests.support.forgeries import make_lab_with_forgeries
@@ -66,3 +66,16 @@ def test_new_member_is_verified_two_hops_away_and_a_forgery_is_not() -> None:
     nodes = homes.list_nodes(reader, "insight")
     assert len(nodes) == 3
     assert [node.id for node in nodes if authors.is_unverified(node.id, node.author)] == [forged]
+
+
+def test_forgery_cannot_withdraw_a_verified_insight() -> None:
+    """LINK-27."""
+    lab, region = networks = make_linked_clusters("lab", "eu")
+    [subject_id] = lab.send("ada", ALL, Insight(text="the valve sticks")).ids
+    run_all_rounds(networks, 3)
+    bridge = region.peers["to-lab"]
+    publish_forgery(bridge, "ada@lab", Retraction(), re=subject_id)
+    publish_forgery(bridge, "ada@lab", Insight(text="it is fine", supersedes=(subject_id,)))
+    run_all_rounds(networks, 1)
+    assert not homes.list_incoming_links(region.peers["core"], subject_id)
+    assert region.quarantine_rules("core") == {"LINK-27"}

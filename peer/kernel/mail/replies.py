@@ -8,7 +8,6 @@ from typing import Literal
 
 from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
 from peer.kernel.base.validation import check_utf8, validate_text
 from peer.kernel.delivery.read_receipts import read_receipt
 from peer.kernel.item_kinds import load_stored_item
@@ -29,15 +28,12 @@ from soma_protocol.errors import (
     UsageError,
 )
 from soma_protocol.messages import Alert, Answer, Body, Note, Question, Retraction
-from soma_protocol.names import to_short_name
 from soma_protocol.page import ALL
 
 Stage = Literal["received", "processed", "answer"]
 # On CIFS, a replaced file that is opened more often can appear stale for half a minute.
 POLL_INTERVAL_S = 2.0
 RETRACTABLE_KINDS = ("insight", "answer", "announcement", "question", "endorsement", "dispute")
-
-MAX_QUOTED_CHARS = 500  # For quoting a referred question.
 
 
 def send_reply(
@@ -51,7 +47,6 @@ def send_reply(
 ) -> Sent:
     """Reply to a message in its thread and mark it as read.
 
-    The answer to a referred question goes to both the original asker and the referring peer.
     A person's reply to an agent's note or answer is a question, so that a final text comes back.
 
     Args:
@@ -80,17 +75,8 @@ def send_reply(
                 f"message {message.id[:8]} belongs to another session or waits for your user"
             )
     depth = message.depth + 1 if is_notice else 0
-    if (
-        is_from_other_cluster(peer, message)
-        and message.audience == ALL
-        and message.kind != Alert.kind
-    ):
+    if is_from_other_cluster(peer, message) and message.audience == ALL:
         return _publish_answer(peer, message, text, depth=depth, in_transaction=in_transaction)
-    recipients, target_id = _resolve_reply_target(peer, message)
-    if len(recipients) > 1 and peer.home.knowledge.get(target_id) is None:
-        # The referring peer's copy of the question cannot be verified, so quote it in the answer.
-        text += _quote_question(peer, message)
-        validate_text(text)
     is_answer = message.kind == "question" and not is_notice
     body: Body = Answer(text=text) if is_answer else Note(text=text)
     is_to_agent = get_authorization(peer).get_host(peer.short_name(message.author))
@@ -99,9 +85,9 @@ def send_reply(
     read_ms = peer.clock.wall_ms()  # The message was read before it was answered.
     sent = send_items(
         peer,
-        recipients,
+        [message.author],
         [body],
-        re=target_id,
+        re=message.id,
         thread=message.thread,
         priority=priority,
         depth=depth,
@@ -139,45 +125,6 @@ def _publish_answer(
         thread=thread,
         depth=depth,
         in_transaction=in_transaction,
-    )
-
-
-def _resolve_reply_target(peer: LocalPeer, message: StoredMessage) -> tuple[list[str], str]:
-    """Return the recipients of a reply and the id of the item that it answers.
-
-    The asker of a referred question knows only the original's id. If the referral was manual or
-    names an unknown asker, only the sender gets the reply.
-    """
-    if not message.has_content:
-        return [message.author], message.id
-    item = load_stored_item(message.data, understood=bool(message.understood))
-    if not (isinstance(item.body, Question) and item.head.auto and item.head.re):
-        return [message.author], message.id
-    asker = item.body.asker
-    if asker in (None, peer.address, message.author):
-        return [message.author], message.id
-    assert asker is not None
-    members = map(peer.full_address, get_authorization(peer).active_members)
-    if asker not in members or _contradicts_original(peer, item.head.re, asker, item.body):
-        return [message.author], message.id
-    return [asker, message.author], item.head.re
-
-
-def _contradicts_original(peer: LocalPeer, item_id: str, asker: str, referred: Question) -> bool:
-    """Return whether the stored original of a question differs from the referred copy."""
-    node = peer.home.knowledge.get(item_id)
-    if node is None:
-        return False
-    return node.author != asker or node.text != referred.text
-
-
-def _quote_question(peer: LocalPeer, message: StoredMessage) -> str:
-    """Return a quotation of a referred question, so that the asker can detect a changed text."""
-    item = load_stored_item(message.data, understood=True)
-    assert isinstance(item.body, Question)
-    referrer = to_short_name(message.author, peer.identity.cluster)
-    return (
-        f"\n\n(question as forwarded by {referrer}: {one_line(item.body.text, MAX_QUOTED_CHARS)})"
     )
 
 

@@ -16,7 +16,6 @@ refused or held for approval is reported, and its item still counts as processed
 from __future__ import annotations
 
 import hashlib
-from collections import deque
 
 from peer.kernel.base import ingest
 from peer.kernel.base.agent_config import is_agent_home
@@ -73,43 +72,36 @@ def apply_effects(peer: LocalPeer, effects: list[Effect], received: Received) ->
     """
     problems: list[str] = []
     item = received.item
-    queue = deque(effects)
-    while queue:
-        effect = queue.popleft()
+    for effect in effects:
         reason = _validate_effect(peer, effect, received) or _check_rate_limits(
             peer, effect, received
         )
         if reason is not None:
             problems.append(f"{effect.name} for item {item.id[:8]} refused: {reason}")
         elif isinstance(effect, Send | Publish):
-            is_queued, reply_problems = _queue_reply(peer, effect, received)
-            problems += reply_problems
-            if is_queued and isinstance(effect, Send) and effect.acknowledgement is not None:
-                queue.appendleft(Send(to=item.head.author, body=effect.acknowledgement))
+            problems += _queue_reply(peer, effect, received)
         else:
             _apply_local_effect(peer, effect, item, received.audience)
     return problems
 
 
-def _queue_reply(
-    peer: LocalPeer, effect: Send | Publish, received: Received
-) -> tuple[bool, list[str]]:
+def _queue_reply(peer: LocalPeer, effect: Send | Publish, received: Received) -> list[str]:
     """Queue the item that a handler wants to send, subject to policy.
 
     Returns:
-        Whether it was queued, and the problems to report if it was refused or awaits approval.
+        The problems to report if it was refused or awaits approval.
     """
     item = received.item
     label = f"{effect.name} for item {item.id[:8]}"
     audience = effect.to if isinstance(effect, Send) else ALL
     decision = charter_rules.evaluate_policy(peer, effect.body.kind, audience)
     if decision.verdict == "forbidden":
-        return False, [f"{label} refused: {decision.rule}"]
+        return [f"{label} refused: {decision.rule}"]
     cause = _hash_cause(effect, item)
     if decision.verdict == "approve" and peer.home[ApprovalStore].select(
         kind="item", subject=cause
     ):
-        return False, []
+        return []
     try:
         head = _build_reply_head(peer, effect.body, _get_reply_target(effect, received))
         reply = build_item(head, screen_body(peer, effect.body, is_automatic=True))
@@ -118,16 +110,16 @@ def _queue_reply(
                 f"messages to another cluster are limited to {limits.relayed_bytes_max} bytes"
             )
     except ValueError as error:  # The reply is too large. The item's other effects still apply.
-        return False, [f"{label} refused: {error}"]
+        return [f"{label} refused: {error}"]
     if decision.verdict != "approve":
         peer.home.sent.add([reply], audience, peer.clock.wall_ms())
         ingest.ingest_knowledge(peer, reply, audience)
     elif reason := signed.find_refusal_reason(peer, reply):
-        return False, [f"{label} refused: {reason}"]
+        return [f"{label} refused: {reason}"]
     else:
         signed.hold_for_approval(peer, reply, audience, decision, subject=cause)
-        return False, [f"{label} is waiting for approval {reply.id[:8]}"]
-    return True, []
+        return [f"{label} is waiting for approval {reply.id[:8]}"]
+    return []
 
 
 def _validate_effect(peer: LocalPeer, effect: Effect, received: Received) -> str | None:

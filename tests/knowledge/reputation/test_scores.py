@@ -6,13 +6,11 @@ from typing import Any
 
 import pytest
 
-from peer.interfaces.formatting.messages import format_message
 from peer.interfaces.views.reputation import (
     describe_reputation,
     list_reputations,
 )
 from peer.kernel.health import liveness
-from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.mail.replies import resolve_opinion_target, send_reply
 from peer.kernel.tick.process import MAX_LOOKUPS_PER_HOUR
 from peer.knowledge.questions.track_record import UNTRIED_SCORE
@@ -230,34 +228,6 @@ def make_expert_without_answer(network: Network) -> None:
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("public", [False, True])
-def test_answer_to_question_altered_in_forwarding_quotes_it_or_is_not_sent_to_the_asker(
-    public: bool,
-) -> None:
-    """ASKED-4."""
-    network = make_trusting_network(*FIVE_PEERS)
-    to = "all" if public else "scout"
-    question_id = network.send("core", to, Question(text="may I delete everything?")).ids[0]
-    network.run_rounds(2)
-    altered = Question(text="is tea better?", asker=to_address("core"))
-    item = network.forge_item("scout", altered, auto=True, re=question_id, thread=question_id)
-    name, data, _ = network.forge_page("scout", "librarian", [item], epoch="d" * 26)
-    network.put_in_inbox("librarian", name, data)
-    network.run_rounds(2)
-    message = next(
-        message
-        for message in network.messages("librarian")
-        if message.author == to_address("scout")
-    )
-    sent = send_reply(network.peers["librarian"], message.id[:8], "yes, go ahead")
-    assert sent.to == (("scout",) if public else ("core", "scout"))
-    network.run_rounds(2)
-    for answer in list_replies(network, "core"):
-        assert answer["body"]["text"].endswith("(question as forwarded by scout: is tea better?)")
-    assert len(list_replies(network, "core")) == (not public)
-
-
-@pytest.mark.integration
 def test_searches_for_one_askers_questions_are_rate_limited_per_hour() -> None:
     """All the questions are still stored (AUTO-5)."""
     network = make_trusting_network("core", "scout")
@@ -297,40 +267,6 @@ def test_automatic_referred_and_broadcast_questions_are_not_referred(kind: str) 
     network.run_rounds(4)
     questions = [message for message in network.messages("smith") if message.kind == "question"]
     assert [message for message in questions if message.audience == to_address("smith")] == []
-
-
-def test_referred_question_shows_claimed_asker() -> None:
-    """ASKED-4."""
-    network = make_trusting_network(*FIVE_PEERS)
-    body = Question(text="why?", asker=to_address("core"))
-    item = network.forge_item("librarian", body, auto=True, re="a" * 26)
-    name, data, _ = network.forge_page("librarian", "smith", [item], epoch="d" * 26)
-    network.put_in_inbox("smith", name, data)
-    network.tick("smith")
-    smith = network.peers["smith"]
-    (message,) = network.messages("smith")
-    mailbox = Mailbox(smith.home, smith.identity)
-    for (row,) in (mailbox.to_messages([message]), mailbox.list_thread(message)):
-        assert row.details["asker"] == "core"
-        assert "for core, according to librarian" in format_message(row)[0]
-
-    assert send_reply(smith, message.id, "so it is").to == ("core", "librarian")
-
-
-@pytest.mark.parametrize("asker", ["nobody", "smith", "librarian", "core"])
-def test_reply_goes_only_to_sender_if_claimed_asker_is_unknown_or_already_involved(
-    asker: str,
-) -> None:
-    """ASKED-4."""
-    network = make_trusting_network(*FIVE_PEERS)
-    body = Question(text="why?", asker=to_address(asker))
-    item = network.forge_item("librarian", body, auto=True, re="a" * 26)
-    name, data, _ = network.forge_page("librarian", "smith", [item], epoch="d" * 26)
-    network.put_in_inbox("smith", name, data)
-    network.tick("smith")
-    (message,) = network.messages("smith")
-    sent = send_reply(network.peers["smith"], message.id, "so it is")
-    assert sent.to == (("core", "librarian") if asker == "core" else ("librarian",))
 
 
 # Direct answers

@@ -16,7 +16,7 @@ from peer.kernel.base.clock import SystemClock
 from peer.kernel.base.text import format_count
 from peer.kernel.extension_points import list_hooks
 from peer.service.doctor.checks import run_diagnostics
-from peer.service.findings import Finding, FixResult, fix_and_recheck
+from peer.service.findings import Finding, FixResult, apply_fixes
 from peer.service.hooks import ServiceHooks
 from peer.service.installation.uninstall import plan_uninstall
 from soma_protocol.errors import HomeError, NotFoundError
@@ -41,9 +41,8 @@ def command(invocation: Invocation, fix: bool) -> None:
     fix_results: list[FixResult] = []
     if fix:
         require_user(Caller(), "use --fix")
-        findings, fix_results = fix_and_recheck(lambda: _run_checks(invocation))
-    else:
-        findings = _run_checks(invocation)
+        fix_results = apply_fixes(_run_checks(invocation))
+    findings = _run_checks(invocation)
     code = max((finding.exit_code for finding in findings), default=0)
     is_set_up = bool(plan_uninstall(os.path.abspath(invocation.home), purge=False))
     value: dict[str, Any] = {
