@@ -232,7 +232,7 @@ def test_unanswerable_question_costs_each_agent_one_turn() -> None:
 
 
 def test_agent_neither_quotes_nor_forwards_for_a_direct_question() -> None:
-    """ASKED-3."""
+    """KNOW-9."""
     team = Team(bob=RUST)
     [insight_id] = team.network.send("abe", "all", INSIGHT).ids
     team.run(1)

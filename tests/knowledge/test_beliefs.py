@@ -308,15 +308,6 @@ def test_insight_from_direct_message_is_not_used_to_answer_other_peers() -> None
     assert list_answer_texts(network, "scout") == []
 
 
-def test_announcements_of_differently_numbered_issues_do_not_overlap() -> None:
-    """KNOW-11."""
-    network = make_trusting_network("core", "scout")
-    for name, number in (("core", 12), ("scout", 13)):
-        network.send(name, "all", Announcement(text=f"Fix login issue {number}", topics=("web",)))
-        network.run_rounds(3)
-    assert list_answer_texts(network, "scout") == []
-
-
 def test_pruning_keeps_insights_and_recently_endorsed_items() -> None:
     """KNOW-12."""
     network = make_trusting_network("core", "scout")

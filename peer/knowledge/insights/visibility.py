@@ -2,7 +2,7 @@
 
 `filter_visible` is the only visibility check. Every path that shows stored items to another peer,
 or to an agent that works for one, goes through it: forwarding over links, automatic answers,
-expert referrals, task offers and `recall` inside a task. The owner's commands
+task offers and `recall` inside a task. The owner's commands
 and agents are subject only to rule 6, through `filter_by_squads`. A person's `peer knowledge
 search` is exempt from that too, and labels the items of other squads.
 

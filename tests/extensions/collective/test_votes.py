@@ -130,11 +130,12 @@ def test_newer_decision_replaces_an_earlier_one_until_it_is_vetoed() -> None:
         propose_value(network, "scout", "fast")
 
 
-def test_voter_with_conflicting_ballots_is_not_counted() -> None:
-    """VOTE-15."""
+@pytest.mark.parametrize("first", [True, False])
+def test_voter_with_conflicting_ballots_is_not_counted(first: bool) -> None:
+    """VOTE-10, VOTE-15."""
     network = make_trusting_network(*THREE)
     slow = propose_value(network, "core", "slow")
-    for yes in (True, False):
+    for yes in (first, not first):
         network.send("scout", "all", forge_vote(network, slow, yes))
     network.run_rounds(2)
     assert get_proposal_row(network, "warden", slow)["yes"] == ["core"]

@@ -1,4 +1,4 @@
-"""Tests for reputation, expertise, the choice of experts and the referral of questions."""
+"""Tests for reputation, its limits and direct answers."""
 
 from __future__ import annotations
 
@@ -22,12 +22,11 @@ from peer.knowledge.reputation.scores import (
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import NotFoundError, UsageError
-from soma_protocol.messages import Answer, Body, Dispute, Endorsement, Insight, Question
+from soma_protocol.messages import Answer, Body, Dispute, Endorsement, Question
 from tests.support import homes
 from tests.support.network import (
     CLUSTER,
     DAY_MS,
-    FIVE_PEERS,
     Network,
     make_insight,
     make_trusting_network,
@@ -214,17 +213,7 @@ def test_reusing_a_name_resets_reputation_to_that_of_an_unknown_peer(endorsement
 # Choosing experts
 
 
-# Referrals
-
-
-def make_expert_without_answer(network: Network) -> None:
-    """Make `smith` the expert on metal with a future insight, which cannot be used as an answer."""
-    early = Insight(text="copper conducts", topics=("metal",), valid_from=4_000_000_000_000)
-    insight = network.send("smith", "all", early).ids[0]
-    network.run_rounds(2)
-    for witness in ("core", "warden", "librarian"):
-        send_opinion(network, witness, insight)
-    network.run_rounds(3)
+# Limits
 
 
 @pytest.mark.integration
@@ -246,27 +235,6 @@ def test_searches_for_one_askers_questions_are_rate_limited_per_hour() -> None:
     assert [message["body"]["text"][:15] for message in list_replies(network, "scout")] == [
         "copper conducts"
     ]
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("kind", ["auto", "asker", "public"])
-def test_automatic_referred_and_broadcast_questions_are_not_referred(kind: str) -> None:
-    """ASKED-3."""
-    network = make_trusting_network(*FIVE_PEERS)
-    make_expert_without_answer(network)
-    question = Question(text="why?", topics=("metal",))
-    if kind == "public":
-        network.send("core", "all", question)
-    else:
-        asker = to_address("scout") if kind == "asker" else None
-        item = network.forge_item(
-            "core", Question(text="why?", topics=("metal",), asker=asker), auto=kind == "auto"
-        )
-        name, data, _ = network.forge_page("core", "librarian", [item], epoch="d" * 26)
-        network.put_in_inbox("librarian", name, data)
-    network.run_rounds(4)
-    questions = [message for message in network.messages("smith") if message.kind == "question"]
-    assert [message for message in questions if message.audience == to_address("smith")] == []
 
 
 # Direct answers
