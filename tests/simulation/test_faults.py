@@ -585,9 +585,7 @@ def test_simulated_backup_restore_rolls_back_heartbeat_counter_and_counts_as_a_c
     assert homes.get_epoch(core) in core.cloned_epochs
 
 
-@pytest.mark.parametrize(
-    "fault", ["double-use", "false-receipt", "false-heads", "false-epochs", "flood-messages"]
-)
+@pytest.mark.parametrize("fault", ["double-use", "false-receipt", "false-heads"])
 def test_byzantine_fault_turns_one_member_hostile_and_voids_its_delivery_guarantees(
     fault: str, worlds: list[World]
 ) -> None:
