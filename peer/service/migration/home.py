@@ -38,9 +38,10 @@ _STOP_TIMEOUT_MS = 5_000  # The old service stops by itself once its installatio
 _REPORT = """\
 {address} was upgraded from version 0.4
 {changes}
-Run `peer setup` or `peer doctor --fix` to update the scheduled job and the connected programs.
-The backup is in {backup}
-Erasures do not reach it, so delete it when you no longer need it.
+- The backup is in {backup}, where upgrade.txt has the next step and the way back.
+
+Run `peer setup` to update the scheduled job and the connected programs.
+Erasures do not reach the backup, so delete it when you no longer need it.
 To go back, run `peer uninstall`, and copy the backup's files into its parent directory, for each
 peer. Delete any home.db-wal there. Install 0.4.0, and run `peer member repair` and `peer setup`.
 """
@@ -146,7 +147,7 @@ def _save_backup(folder: str) -> Path:
 
 
 def _migrate_files(folder: str) -> str:
-    """Finish the migration of a peer whose database is converted, and return its report."""
+    """Finish the migration of a peer whose database is converted, and summarize its report."""
     root, identity = paths.get_home_root(folder), paths.read_identity(folder)
     paths.write_private(os.path.join(folder, SETTINGS_FILE), convert_settings(folder).text.encode())
     if os.path.lexists(skills := os.path.join(folder, "brain", "skills")):
@@ -163,7 +164,7 @@ def _migrate_files(folder: str) -> str:
         remedy = f"see {report} for the backup and for anything that was left out"
         home.problems.open("upgraded", "info", text, remedy, SystemClock().wall_ms())
     paths.save_identity(root, "peers", identity)
-    return os.fsdecode(report.read_bytes()) if report.exists() else text
+    return os.fsdecode(report.read_bytes()).partition("\n\n")[0] if report.exists() else text
 
 
 def _mark_background_work(folder: str, identity: paths.Identity) -> None:

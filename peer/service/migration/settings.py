@@ -35,7 +35,7 @@ def convert_settings(folder: str) -> ConvertedSettings:
     try:
         for name, value in _translate(dict(_flatten(parse_toml(text)))).items():
             if find_definition(name) is None:
-                changes.append(f"The setting {name} no longer exists, and was left out.")
+                changes.append(f"The setting {name} is unknown now, and was left out.")
                 continue
             *headers, key = name.split(".")
             table = sections
