@@ -60,12 +60,9 @@ class CodeResultHooks(ResultHooks):
         return list_findings(peer, tasks)
 
     def measure_changes(self, peer: LocalPeer, tasks: Sequence[Task]) -> dict[str, Row]:
-        """Count the changed files and lines, list the conflicts, and record the gate's findings."""
+        """Count the changed files and lines, and record the gate's findings."""
         from peer.extensions.code.merging.diff import read_task_diff
-        from peer.extensions.code.merging.unmerged import UserBranch, open_task_branch
-        from peer.extensions.tasks.lifecycle.merge_records import get_target
 
-        branches: dict[tuple[str | None, str], UserBranch] = {}
         rows: dict[str, Row] = {}
         for task in tasks:
             with suppress(SomaError):  # A report is needed even if a repository is unusable.
@@ -76,23 +73,15 @@ class CodeResultHooks(ResultHooks):
                     "added": sum(file.added for file in files),
                     "removed": sum(file.removed for file in files),
                 }
-                key = (task.code.queue, get_target(peer, task))
-                if key not in branches:
-                    branches[key] = open_task_branch(peer, task)
-                rows[task.id]["conflicts"] = branches[key].find_conflicts(task)
         return rows
 
     def get_review_details(self, peer: LocalPeer, task: Task) -> Row:
-        """Return the `conflicts` with the user's branch, and the commit `messages`."""
+        """Return the commit `messages`."""
         if peer.home[MergeQueueStore].find(task.code.queue) is None:
             return {}
         from peer.extensions.code.merging.commit_message import list_commit_messages
-        from peer.extensions.code.merging.unmerged import open_task_branch
 
-        conflicts = []
-        with suppress(SomaError):  # The task is shown even if its repository is gone.
-            conflicts = open_task_branch(peer, task).find_conflicts(task)
         messages = []
         with suppress(SomaError):  # The commits may not have arrived.
             messages = [message.to_json() for message in list_commit_messages(peer, task)]
-        return {"conflicts": conflicts, "messages": messages}
+        return {"messages": messages}

@@ -52,7 +52,7 @@ class ForgeMergeHooks(MergeHooks):
                 text = f"task {short_id} is in pull request #{row.number}"
                 remedy = f"review and merge {row.url}"
             else:
-                text = f"task {short_id} is on the branch {row.branch} of {row.push_remote}"
+                text = f"task {short_id} is on the branch {row.branch} of {row.remote}"
                 remedy = f"merge it into {row.base} on that host, then run `git pull`"
             text += f" ({one_line(task.text, 35)})"
             items[row.branch] = make_action_item(

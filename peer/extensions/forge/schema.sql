@@ -7,7 +7,6 @@ CREATE TABLE IF NOT EXISTS pull_request (
     repository  TEXT NOT NULL,
     path        TEXT NOT NULL,
     remote      TEXT NOT NULL,
-    push_remote TEXT NOT NULL,
     base        TEXT NOT NULL,
     tasks       TEXT NOT NULL,
     head        TEXT NOT NULL,
@@ -30,9 +29,7 @@ CREATE TABLE IF NOT EXISTS forge_repository (
     next_poll_at  INTEGER NOT NULL DEFAULT 0,
     failure_count INTEGER NOT NULL DEFAULT 0,
     error_code    TEXT NOT NULL DEFAULT '',
-    error         TEXT NOT NULL DEFAULT '',
-    next_issue    INTEGER NOT NULL DEFAULT 0,
-    cache         TEXT NOT NULL DEFAULT '{}'
+    error         TEXT NOT NULL DEFAULT ''
 );
 
 -- See `peer.extensions.forge.storage.forge.ForgeIssue`. A row outlives its task, so that a label starts work

@@ -7,8 +7,7 @@ from collections.abc import Iterable
 from peer.extensions.forge.schedule import is_poll_due, is_watching
 from peer.extensions.tasks.heartbeat.cadence import BUSY_TICK_INTERVAL_MS
 from peer.kernel.base.local_peer import LocalPeer
-from peer.service.findings import Findings
-from peer.service.hooks import Identities, ServiceHooks
+from peer.service.hooks import ServiceHooks
 
 
 class ForgeServiceHooks(ServiceHooks):
@@ -21,11 +20,6 @@ class ForgeServiceHooks(ServiceHooks):
 
     def find_tick_reason(self, peer: LocalPeer, elapsed_ms: int, ticked_at: int) -> str:
         return "tasks" if elapsed_ms >= BUSY_TICK_INTERVAL_MS and is_poll_due(peer) else ""
-
-    def diagnose(self, home: str, identities: Identities) -> Findings:
-        from peer.extensions.forge.views import check_forges
-
-        yield from check_forges(identities)
 
     def list_departure_warnings(self, peer: LocalPeer) -> Iterable[str]:
         from peer.extensions.forge.views import list_departure_warnings

@@ -43,9 +43,16 @@ class ForgeTaskHooks(TaskHooks):
         paths = {each.repo for each in options if each.pull_request}
         if not paths or origin.forge is not None:
             return []
-        from peer.extensions.forge.pull_requests.remote_base import require_login
+        from peer.extensions.forge.clients.connection import require_write_access
+        from peer.extensions.forge.pull_requests.remote_base import (
+            find_forge,
+            read_base_url,
+        )
 
-        return [warning for path in paths for warning in require_login(peer, path)]
+        for path in paths:
+            if forge := find_forge(peer, read_base_url(path)):
+                require_write_access(forge)
+        return []
 
     def get_daily_budget(self, peer: LocalPeer, repository: str) -> int:
         """Return the budget of the latest `peer forge watch`, if any."""
@@ -73,12 +80,3 @@ class ForgeTaskHooks(TaskHooks):
         from peer.extensions.forge.polling.commands import publish_requested
 
         return publish_requested(peer, ids)
-
-    def reject_result(self, peer: LocalPeer, task: Task, reason: str) -> Task | None:
-        """Let the agent continue from the head of the task's pull request, if it has one."""
-        from peer.extensions.forge.pull_requests.rounds import return_task
-        from peer.extensions.forge.storage.pull_requests import PullRequestStore
-
-        if peer.home[PullRequestStore].find_by_task(task.id) is None:
-            return None
-        return return_task(peer, task, reason)

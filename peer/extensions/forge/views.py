@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Iterator
-from contextlib import closing
+from collections.abc import Iterator
 
 from peer.extensions.forge.schedule import list_poll_times
 from peer.extensions.forge.storage.forge import (
@@ -17,13 +16,10 @@ from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.interfaces.views.models import ActionItem, make_action_item
-from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, format_timestamp
 from peer.kernel.storage import state_keys
-from peer.kernel.storage.paths import Identity
-from peer.service.findings import Findings, finding_critical, finding_warn
 from peer.trust.policy import show
-from soma_protocol.errors import SomaError
 
 _STALE_AFTER_MS = 30 * 60_000
 
@@ -53,22 +49,6 @@ def list_departure_warnings(peer: LocalPeer) -> Iterator[str]:
             yield f"this machine stops watching {repository.url}"
         for row in peer.home[PullRequestStore].list_open(repository.url):
             yield f"{row.url} stays open, but no agent acts on its feedback"
-
-
-def check_forges(identities: Iterable[tuple[str, Identity]]) -> Findings:
-    """Report the failed and overdue polls of the given peer directories and identities."""
-    for folder, identity in identities:
-        try:
-            peer = open_peer(folder, identity, defer_key=True)
-            with closing(peer.home):
-                items = list(_list_problems(peer))
-        except SomaError:
-            continue  # The checks of the home and the settings report this.
-        for item in items:
-            if item.needs_user:
-                yield finding_critical(f"{identity.name}: forge", item.text, item.remedy)
-            else:
-                yield finding_warn(f"{identity.name}: forge", item.text, item.remedy)
 
 
 def _list_problems(peer: LocalPeer) -> Iterator[ActionItem]:

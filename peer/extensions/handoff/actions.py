@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Collection
 
 from peer.extensions.handoff import take_back
@@ -22,7 +21,6 @@ from peer.extensions.tasks.syncing import start_worker_for, sync_tasks
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage.paths import expand_user_path
 from soma_protocol.errors import SomaError
 
 STOP_WAIT_MS = 120_000
@@ -84,7 +82,6 @@ def take_back_handoff(
     id: str = "",
     *,
     confirm: Callable[[ReturnPlan], Collection[str]] = lambda plan: (),
-    worktree: str = "",
     markers: bool = False,
     wait: bool = True,
     log: Callable[[str], object] = lambda line: None,
@@ -96,7 +93,6 @@ def take_back_handoff(
         id: The task's id or a prefix of it. The default is the current working tree's handoff.
         confirm: Called before any file changes, with a plan that has the `diff`. It raises to
             decline, or returns the accepted paths of findings.
-        worktree: The path of a new git worktree that gets the work instead.
         markers: Whether to write conflicting lines between markers instead of raising.
         wait: Whether to wait up to two minutes for the work of a running agent.
         log: Receives progress messages.
@@ -110,12 +106,11 @@ def take_back_handoff(
     """
     sync_tasks(peer)
     task = take_back.select_handoff(peer, id.lower())
-    directory = worktree and os.path.abspath(expand_user_path(worktree))
     if was_active := not take_back.is_settled(task):
-        take_back.check_destination(peer, task, directory)
+        take_back.open_branch(peer, task)  # A refusal must not stop the agent.
     try:
         task = _stop_handoff(peer, task, log, may_wait=wait)
-        plan = take_back.plan_return(peer, task, directory, with_markers=markers)
+        plan = take_back.plan_return(peer, task, with_markers=markers)
         task = take_back.apply_return(peer, plan, confirm(plan))
     except BaseException:  # After Ctrl-C too, the user must learn that the agent has stopped.
         if was_active:

@@ -6,9 +6,6 @@ vendor than the preview has named.
 
 from __future__ import annotations
 
-from difflib import get_close_matches
-
-from peer.extensions.engines.selection.status import list_engine_programs
 from peer.extensions.tasks.dispatch.engine_offers import (
     list_peer_engines,
     split_engine_option,
@@ -82,22 +79,8 @@ def require_trusted_recipient(peer: LocalPeer, name: str) -> None:
     if not is_allowed(Action.RECEIVE_CONVERSATION, [party]):
         raise HumanNeededError(
             f"{name[:40]!r} is neither one of your machines nor in your squad",
-            _suggest_correction(peer, name),
+            "name one from `peer member list`; if this is a note, quote two or more words",
         )
-
-
-def _suggest_correction(peer: LocalPeer, word: str) -> str:
-    """Return the remedy for a word that stands in the place of a peer's name."""
-    commands = {
-        **dict.fromkeys(("status", "list"), "peer task list"),
-        **dict.fromkeys(("back", "stop", "return"), "peer handoff back"),
-        "cancel": "peer task cancel ID",
-        **{name: f"peer handoff --engine {name}" for name in list_engine_programs(peer)},
-        **{name: f"peer handoff {name}" for name in (peer.name, *list_own_machines(peer))},
-    }
-    if matches := get_close_matches(word, commands, n=1, cutoff=0.7):
-        return f"did you mean `{commands[matches[0]]}`?"
-    return "name one from `peer member list`; if this is a note, quote two or more words"
 
 
 def _select_engine(peer: LocalPeer, name: str, program: str, *, is_limited: bool) -> str:

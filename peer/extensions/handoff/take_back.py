@@ -10,7 +10,6 @@ After a power failure, a journal lets the next plan tell half-written files from
 
 from __future__ import annotations
 
-import os
 from collections.abc import Collection
 from pathlib import Path
 
@@ -26,7 +25,6 @@ from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.tasks.dispatch.assign import sync_tasks
 from peer.extensions.tasks.git.merge_trees import list_leftover_markers, merge_trees
 from peer.extensions.tasks.git.path_text import format_paths
-from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.git.working_tree import (
     PartialUpdateError,
     restore_torn_files,
@@ -35,7 +33,7 @@ from peer.extensions.tasks.git.working_tree import (
 from peer.extensions.tasks.lifecycle.transitions import is_allowed
 from peer.extensions.tasks.policy.acceptance import record_acceptance
 from peer.extensions.tasks.policy.user_review import list_shown_commits
-from peer.extensions.tasks.repository.locations import find_current_worktree, locate_repository
+from peer.extensions.tasks.repository.locations import find_current_worktree
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.options import TakenWork
 from peer.extensions.tasks.storage.rows import Task
@@ -48,7 +46,6 @@ from peer.extensions.tasks.wire.tasks import SETTLED_STATES
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel
-from peer.kernel.platform.shell import quote_argument
 from peer.kernel.storage.paths import make_private_folder, write_private
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.records import record, replace
@@ -61,11 +58,10 @@ class ReturnConflictError(MergeError):
 
     def __init__(self, task: Task, problem: str, remedy: str, paths: Collection[str] = ()) -> None:
         short_id = task.id[:8]
-        directory = quote_argument(f"{task.options.repo}-{short_id}")
         super().__init__(
             f"{problem}, so your files are unchanged",
-            f"{remedy}, or get the work in a separate directory with "
-            f"`peer handoff back {short_id} --worktree {directory}`",
+            f"{remedy}, or get the work on a branch with "
+            f"`peer task fetch {short_id} --branch handoff-{short_id}`",
         )
         self.task_id = task.id
         self.paths = sorted(paths)
@@ -79,20 +75,18 @@ class ReturnPlan:
         branch: The user's branch and repository.
         step: The task's verified row, and the commits with the files before and after the change.
         diff: Their difference, with the gate's findings.
-        new_worktree: The directory to create instead of changing the user's files, or "".
         conflicts: The files that get conflict markers.
     """
 
     branch: UserBranch
     step: TaskCommit
     diff: TaskDiff
-    new_worktree: str
     conflicts: tuple[str, ...] = ()
 
     @property
     def directory(self) -> str:
         """The working tree that gets the files."""
-        return self.new_worktree or self.branch.repository.path
+        return self.branch.repository.path
 
 
 @record
@@ -167,22 +161,12 @@ def request_stop(peer: LocalPeer, task: Task) -> Task:
     return submit_command(peer, task, "stop")
 
 
-def check_destination(peer: LocalPeer, task: Task, new_worktree: str = "") -> None:
-    """Raise the errors of `plan_return` that are known without stopping the agent."""
-    if new_worktree and os.path.lexists(new_worktree):
-        raise UsageError(f"{new_worktree} already exists", "choose another directory")
-    _open_branch(peer, task, needs_files=not new_worktree)
-
-
-def plan_return(
-    peer: LocalPeer, task: Task, new_worktree: str = "", *, with_markers: bool = False
-) -> ReturnPlan:
+def plan_return(peer: LocalPeer, task: Task, *, with_markers: bool = False) -> ReturnPlan:
     """Merge the work that has arrived with the user's files, without changing them.
 
     Args:
         peer: The local peer.
         task: The handoff.
-        new_worktree: The absolute path of a worktree to create for the work instead.
         with_markers: Whether to keep both sides of conflicting lines, between markers.
 
     Raises:
@@ -190,33 +174,27 @@ def plan_return(
         MergeError: It would overwrite an ignored file or change a read-only path.
         SomaError: Its commits are missing or refused.
     """
-    if new_worktree:
-        check_destination(peer, task, new_worktree)
     task = unpack_received(peer, task)
-    branch = _open_branch(peer, task, needs_files=not new_worktree)
+    branch = open_branch(peer, task)
     start = branch.queue.state.root
     tip = task.latest_commit or start
     if branch.mirror.git.query("merge-base", start, tip) != start:  # A rebase is unfinished.
         start = read_commit(branch.mirror, task, list_shown_commits(task)[0]).parent
-    conflicts: tuple[str, ...] = ()
-    if new_worktree:
-        step = TaskCommit(task, branch.queue.state.root, tip)
-    else:
-        work = TaskCommit(task, start, tip)
-        step, conflicts = _merge_work(peer, branch, work, with_markers=with_markers)
-        check_paths(peer, branch, [step])
+    work = TaskCommit(task, start, tip)
+    step, conflicts = _merge_work(peer, branch, work, with_markers=with_markers)
+    check_paths(peer, branch, [step])
     diff = read_replay_diff(peer, branch.mirror, step)
-    return ReturnPlan(branch, step, diff, new_worktree, conflicts)
+    return ReturnPlan(branch, step, diff, conflicts)
 
 
-def _open_branch(peer: LocalPeer, task: Task, *, needs_files: bool) -> UserBranch:
+def open_branch(peer: LocalPeer, task: Task) -> UserBranch:
+    """Open the working tree that gets a handoff's files, or raise SomaError."""
     queue = peer.home[MergeQueueStore].get(task.code.queue)
-    locate_repository(peer, queue)  # Without the repository, a worktree is no remedy.
     try:
         branch = UserBranch(peer, queue)
     except StrandedError:
         branch = UserBranch(peer, queue, "HEAD")
-    if needs_files and branch.worktree is None:
+    if branch.worktree is None:
         raise ReturnConflictError(
             task,
             f"the handoff's branch {branch.name} is not checked out",
@@ -283,9 +261,7 @@ def apply_return(peer: LocalPeer, plan: ReturnPlan, paths: Collection[str] = ())
         plan.branch.mirror.keep_commits(
             task.id, *filter(None, [plan.step.commit, task.latest_commit])
         )
-        if plan.new_worktree:
-            _create_worktree(plan)
-        elif plan.diff.files:
+        if plan.diff.files:
             _write_files(peer, plan)
         _record_return(peer, plan)
     return peer.home[TaskStore].get(task.id)
@@ -296,7 +272,7 @@ def _write_files(peer: LocalPeer, plan: ReturnPlan) -> None:
     task, old, new = plan.step
     again = f"run `peer handoff back {task.id[:8]}` again"
     # The user may have taken minutes to confirm.
-    current = _open_branch(peer, task, needs_files=True)
+    current = open_branch(peer, task)
     if (current.head, current.worktree) != (branch.head, branch.worktree):
         raise MergeError(f"{branch.name} has just moved, so nothing was changed", again)
     check_paths(peer, branch, [plan.step])
@@ -330,25 +306,12 @@ def _write_files(peer: LocalPeer, plan: ReturnPlan) -> None:
         journal.unlink()
 
 
-def _create_worktree(plan: ReturnPlan) -> None:
-    """Check out the commit below the handoff, with all later work as uncommitted changes."""
-    branch = plan.branch
-    head = branch.mirror.git.resolve_commit(f"{plan.step.parent}^")
-    branch.repository.git.run_to_completion("worktree", "add", "--detach", plan.directory, head)
-    try:
-        update_working_tree(UserRepository(plan.directory), branch.mirror, head, plan.step.commit)
-    except SomaError:
-        branch.repository.git.run("worktree", "remove", "--force", plan.directory)
-        raise
-
-
 def _record_return(peer: LocalPeer, plan: ReturnPlan) -> None:
     """Note the work as taken, and end the task unless more work has arrived or still can."""
     planned = plan.step.task
     taken = TakenWork(planned.latest_commit, planned.attempt, plan.directory)
     sessions = peer.home[AgentSessionStore]
-    if not plan.new_worktree:
-        _get_journal_path(peer, planned).unlink(missing_ok=True)
+    _get_journal_path(peer, planned).unlink(missing_ok=True)
     with peer.home.transaction():
         task = peer.home[TaskStore].get(planned.id)
         if task.origin.taken_back != taken:

@@ -86,10 +86,6 @@ class TaskHooks:
         """Publish the results that the user has waited for. Return the reason if one is left."""
         return None
 
-    def reject_result(self, peer: LocalPeer, task: Task, reason: str) -> Task | None:
-        """Return a published result to its agent, or return None if it was not published."""
-        return None
-
 
 def can_open_pull_requests() -> bool:
     """Return whether `--pr` exists, so that a hint may suggest it."""

@@ -81,19 +81,6 @@ def test_proposal_is_shown_and_merged_with_one_trailer_block(shop: RepositoryPee
     assert read_log(shop, "%B") == ["fix: price", "", *trailers]
 
 
-@pytest.mark.parametrize(
-    ("setting", "options", "is_signed"),
-    [("true", [], True), ("true", ["--no-signoff"], False), ("false", ["--signoff"], True)],
-)
-def test_sign_off_follows_the_option_or_else_gits_setting(
-    shop: RepositoryPeer, setting: str, options: list[str], is_signed: bool
-) -> None:
-    run_git(shop.repo, "config", "format.signOff", setting)
-    land(shop, {"a": "1\n"})
-    call(shop, "merge", *options)
-    assert (SIGN_OFF in read_log(shop, "%(trailers)")) == is_signed
-
-
 def test_each_landing_has_its_own_message_and_a_rebuild_combines_them(shop: RepositoryPeer) -> None:
     task = run_task(shop, propose("First"))
     for message in ("Second", ""):
@@ -103,11 +90,6 @@ def test_each_landing_has_its_own_message_and_a_rebuild_combines_them(shop: Repo
     shop.advance_branch({"users": "1"})
     shop.run_merge_queues()
     assert list_texts(shop, task) == ["First\n\nSecond"]
-
-
-def test_agents_own_commits_give_the_message_without_a_proposal(shop: RepositoryPeer) -> None:
-    work = "for text in wip First Second; do echo 1 >> price.txt; git commit -qsam $text; done"
-    assert list_texts(shop, run_task(shop, propose("", work))) == ["First\n\nSecond"]
 
 
 def test_secret_in_a_proposal_goes_back_to_the_agent_and_is_then_masked(
@@ -176,16 +158,6 @@ def test_hook_runs_the_scripts_of_the_base_while_the_result_is_checked_out(
         assert "Ticket: base-main" in run_git(
             shop.repo, "log", "-1", "--format=%(trailers)", "main"
         )
-
-
-def test_setup_runs_once_for_all_messages(shop: RepositoryPeer) -> None:
-    shop.commit_files({".peer.toml": 'setup = "echo setup >> runs.log"\ncheck = "true"\n'})
-    write_hook(shop, 'head -1 "$1" >> runs.log; echo $(cat runs.log) > "$1"')
-    run_task(shop, propose("first"))
-    last = run_task(shop, propose("second"))
-    merge_tasks(shop.peer, ())
-    assert read_log(shop, "%s", 2) == ["setup first second", "setup first"]
-    assert read_log(shop, "%(trailers)") == [f"Peer-Task: {last.id}"]
 
 
 SCANNER = "! git diff --cached -- price.txt | grep ^+MARKER"

@@ -9,9 +9,7 @@ import pytest
 
 from peer.extensions.code.merging.diff import FileDiff
 from peer.extensions.code.web import changes
-from peer.extensions.code.web.patches import mark_changed_words, parse_patch
 from peer.interfaces.web.markdown import MAX_MARKDOWN_CHARS, render_markdown
-from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 from tests.support.web_client import ParsedPage
 
@@ -51,43 +49,12 @@ def test_markdown_is_formatted_and_a_remote_image_becomes_a_link_that_names_its_
     assert 'data-host="example.org"' in html
 
 
-@pytest.mark.parametrize("direction", ["up", "down", "all"])
-def test_expanding_every_gap_shows_both_files_with_their_line_numbers(direction: str) -> None:
-    patch = parse_patch(PATCH)
-    lines = list(patch)
-    while gap := next((line for line in lines if line.kind == "gap"), None):
-        index = lines.index(gap)
-        step = direction if gap.length else "down"
-        lines[index : index + 1] = changes.expand_gap(patch, NEW, gap.new_number, gap.length, step)
-    old = [(line.old_number, line.text) for line in lines if line.old_number]
-    new = [(line.new_number, line.text) for line in lines if line.new_number]
-    assert (old, new) == (list(enumerate(OLD, 1)), list(enumerate(NEW, 1)))
-
-
-@pytest.mark.parametrize(("start", "length"), [(0, 5), (40, 20), (1, None), (190, 50), (999, None)])
-def test_lines_outside_a_gap_cannot_be_expanded(start: int, length: int | None) -> None:
-    with pytest.raises(UsageError):
-        changes.expand_gap(parse_patch(PATCH), NEW, start, length, "all")
-
-
-def test_missing_final_newline_is_attributed_to_its_line() -> None:
-    _, old, new = parse_patch("@@ -1 +1 @@\n-a\n\\ No newline at end of file\n+a\n")
-    assert (old.lacks_newline, new.lacks_newline) == (True, False)
-
-
-def test_changed_words_are_marked_only_in_similar_lines() -> None:
-    _, new = mark_changed_words("return net + tax", "return gross + tax")
-    assert new == [(False, "return "), (True, "gross"), (False, " + tax")]
-    assert mark_changed_words("return net + tax", "pass") == ([], [])
-
-
 def test_large_or_many_files_never_displace_a_small_one() -> None:
-    files = [make_file("long", "+a\n" * 5000), make_file("wide", f"+{'a' * 100_000}\n")]
+    files = [make_file("long", "+a\n" * 50_000), make_file("wide", f"+{'a' * 3_000_000}\n")]
     files += [make_file(f"medium{number}", "+a\n" * 19) for number in range(400)]
     rows = changes.lay_out_files([*files, make_file("small", "+a\n")])
     assert len(rows) == len(files) + 1
     assert [bool(rows[index]["lines"]) for index in (0, 1, -1)] == [False, False, True]
-    assert all(row["lines"] or row["next_position"] == 0 for row in rows)
     assert sum(len(row["lines"]) for row in rows) <= changes.MAX_LINES_PER_PAGE
 
 

@@ -61,15 +61,14 @@ def test_refused_merge_prints_commands_that_accept_it_or_merge_the_rest(
 ) -> None:
     clean = land(shop, {"clean": "1\n"})
     task = run_task(shop, r"""echo 1 > .envrc; echo 1 > "$(printf 'a `b`\033')" """, check="")
-    refusal = shop.cli("task", "merge", "--no-signoff", "--json", "--as", "core", code=6)
+    refusal = shop.cli("task", "merge", "--json", "--as", "core", code=6)
     reasons = [finding["reason"] for finding in refusal.json["findings"]]
     assert reasons == ["unchecked", "environment", "misleading_name"]
     assert "\x1b" not in refusal.stderr
     assert "peer task reject" in refusal.stderr
     lines = [line for line in refusal.stderr.split("\n") if line.startswith("  peer task")]
-    accept, merge_rest = (shlex.split(line)[1:] for line in lines)
-    assert "--no-signoff" in merge_rest
-    assert shop.cli(*merge_rest, "--json").json["merged"] == [clean.id]
+    (accept,) = (shlex.split(line)[1:] for line in lines)
+    assert merge_tasks(shop.peer, [clean.id]).merged == (clean.id,)
     shop.cli(*accept)
     assert merge_tasks(shop.peer, ()).merged == (task.id,)
 
@@ -209,26 +208,6 @@ def test_terminal_asks_about_each_finding_and_defaults_to_no(
             assert sum(not finding.is_accepted for finding in findings) == remaining
 
 
-@pytest.mark.parametrize("obstacle", ["new task", "new commit", "conflict"])
-def test_terminal_asks_nothing_if_the_merge_would_be_refused_anyway(
-    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, obstacle: str
-) -> None:
-    task = land(shop, {".envrc": "1\n"})
-    call(shop, "task", "diff")
-    if obstacle == "new task":
-        land(shop, {"a": "1\n"})
-    elif obstacle == "new commit":
-        other = land(shop, {"a": "1\n"})
-        homes.update_task_code(shop.peer, task, landed=task.code.landed + other.code.landed)
-    else:
-        shop.commit_files({".envrc": "2\n"})
-    monkeypatch.setattr(prompts, "is_terminal", lambda stream: True)
-    monkeypatch.setattr("sys.stdin", answers := io.StringIO("y\n"))
-    with Peer(*select_identity(str(shop.cli.home), "peers", "core", None)) as peer:
-        prompts.ask_about_findings(peer.local, [] if obstacle == "new task" else [task.id])
-    assert answers.tell() == 0
-
-
 def test_accepted_lines_are_not_accepted_in_another_place(shop: RepositoryPeer) -> None:
     """GATE-4."""
     shop.commit_files({".envrc": "if false\nthen :\nfi\nif true\nthen :\nfi\n"})
@@ -294,12 +273,6 @@ def test_views_offer_no_task_behind_a_held_one(shop: RepositoryPeer) -> None:
     accept_results(shop.peer, [held], [".envrc"])
     shown = call(shop, "task", "show", dependant.id)
     assert (shown["held_by"], shown["result_metadata"]["branch"]) == ([], BRANCH)
-    merge_tasks(shop.peer, [held.id])
-    run_git(shop.repo, "revert", "--no-edit", "HEAD")
-    assert call(shop, "status", "report")["not_ready"][0]["held_by"] == [held.id]
-    [item] = list_result_items(shop.peer)
-    command = shlex.split(item.remedy.split("`")[1])
-    assert call(shop, *command[1:])["merged"] == [held.id, dependant.id]
 
 
 def test_report_names_the_files_that_a_result_lacks(shop: RepositoryPeer) -> None:

@@ -28,11 +28,9 @@ from peer.interfaces.api.peer import Peer
 from peer.trust.governance.refresh import refresh_documents
 from soma_protocol.errors import HumanNeededError, SomaError
 from tests.support.homes import tasks as homes
-from tests.support.polling import wait_until
 from tests.support.repositories import run_git
 from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks, shop
 from tests.support.tasks.transfers import bundle_commits, commit_in_clone, receive_attachments
-from tests.support.web_client import WebClient
 
 pytestmark = pytest.mark.integration
 
@@ -150,34 +148,8 @@ def test_machine_without_a_sandbox_relies_on_the_coordinator_only_for_the_same_f
     with pytest.raises(MergeError) as refusal:
         scout.merge()
     assert refusal.value.exit_code == HumanNeededError.exit_code
-    assert (refusal.value.can_rebase, refusal.value.can_skip_recheck) == (True, False)
     run_git(scout.shop.repo, "reset", "-q", "--hard", "HEAD^")
     assert scout.merge().checked_by == ("scout",)
-
-
-@pytest.mark.parametrize("has_same_files", [True, False])
-def test_dashboard_offers_to_rely_on_the_coordinator_only_for_the_same_files(
-    scout: Coordinator, has_same_files: bool
-) -> None:
-    """MORN-1."""
-    [task] = scout.take_tasks(check="missing-compiler")
-    scout.report(task, scout.commit("touch a"))
-    if not has_same_files:
-        scout.shop.commit_files({"b": ""})
-    web = WebClient(scout.shop.cli, "core").log_in()
-    _, selection = merging.select_mergeable_tasks(scout.user)
-
-    def submit_merge(**fields: str) -> str:
-        web.post("/merge", 303, selection=selection, **fields)
-        wait_until(lambda: 'data-state="running"' not in web.get("/merge"))
-        return web.get("/merge")
-
-    page = submit_merge(form="a")
-    assert 'data-state="failed"' in page
-    assert ('name="no_recheck"' in page) == has_same_files
-    assert ('action="/rebase"' in page) != has_same_files
-    submit_merge(form="b", no_recheck="on")
-    assert (scout.shop.repo / "a").exists() == has_same_files
 
 
 def test_coordinators_pass_does_not_count_for_a_check_merged_since(scout: Coordinator) -> None:

@@ -9,7 +9,6 @@ import pytest
 
 from peer.extensions.code.merging import merge, refresh
 from peer.extensions.code.merging.refresh import refresh_queues
-from peer.extensions.tasks import TASK_KINDS
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.methods import reload_settings
@@ -88,11 +87,6 @@ def test_conflict_changes_nothing_and_names_the_task_and_the_file(shop: Reposito
     error = refuse_merge(shop)
     assert task.id[:8] in error
     assert "peer task rebase" in error
-    assert call(shop, "task", "show", task.id)["conflicts"] == ["price.txt"]
-    assert [row["conflicts"] for row in call(shop, "status", "report")["ready"]] == [
-        [],
-        ["price.txt"],
-    ]
     assert call(shop, "task", "show", harmless.id)["merged"] is False
 
 
@@ -305,51 +299,6 @@ def test_commits_are_signed_if_the_user_signs_and_a_failure_changes_nothing(
     assert "gpgsig signature" in run_git(shop.repo, "cat-file", "commit", "main")
 
 
-def test_diff_flags_a_file_that_a_task_restored(shop: RepositoryPeer) -> None:
-    run_git(shop.repo, "rm", "-q", "price.txt")
-    run_git(shop.repo, "commit", "-qm", "remove the price")
-    task = land(shop, {"price.txt": "12\n", "new": "1\n"})
-    files = call(shop, "task", "diff", task.id)["files"]
-    assert [file["path"] for file in files if file["is_restored"]] == ["price.txt"]
-
-
-@pytest.mark.parametrize("shop", ["free_slot"], indirect=True)
-def test_wait_start_reports_a_red_baseline_and_the_task_can_start_without_it(
-    shop: RepositoryPeer,
-) -> None:
-    shop.commit_files({".peer.toml": 'check = "echo wrong price; sh test.sh"\n'})
-    shop.script.write_text("echo right > price.txt; echo ok\n")
-    command = ("do", "--wait-start", "--engine", "hand", "--repo", str(shop.repo), "--as", "core")
-    refused = shop.cli(*command, "--json", "Fix it", code=6)
-    task = refused.json
-    assert (task["state"], task["question"], task["worker"]) == ("needs_input", None, None)
-    assert "wrong price" in refused.stderr
-    (item,) = [
-        need
-        for need in call(shop, "status", "report")["action_items"]
-        if need["kind"] in TASK_KINDS
-    ]
-    assert "--start-anyway" in item["remedy"]
-
-    call(shop, "task", "retry", task["id"], "--start-anyway")
-    shop.cli("task", "log", "--follow", task["id"], "--as", "core")
-    details = call(shop, "task", "show", task["id"])
-    assert details["check"] == {"status": 0, "output": "wrong price"}
-    assert [(row["attempt"], row["worker"], row["outcome"]) for row in details["attempts"]] == [
-        (1, "core", "landed")
-    ]
-    call(shop, "task", "merge")
-    assert shop.cli(*command, "--json", "Again").json["state"] not in ("submitted", "waiting")
-    shop.cli(
-        "task",
-        "log",
-        "--follow",
-        call(shop, "task", "list", "--all")[0]["id"],
-        "--as",
-        "core",
-    )
-
-
 def test_pass_in_the_queue_does_not_count_for_a_check_that_was_merged_since(
     shop: RepositoryPeer,
 ) -> None:
@@ -424,10 +373,3 @@ def test_merge_without_a_git_identity_names_the_settings(shop: RepositoryPeer) -
     run_git(shop.repo, "config", "user.name", "")
     assert "user.email" in shop.cli("task", "merge", "--as", "core", code=2).stderr
     assert list_trailers(shop) == []
-
-
-def test_rebase_warns_that_it_omits_uncommitted_files(shop: RepositoryPeer) -> None:
-    land(shop, {"a": "1\n"})
-    run_git(shop.repo, "commit", "-q", "--allow-empty", "-m", "Move on")
-    (shop.repo / ".peer.toml").write_text('setup = "true"\n')
-    assert "commit" in shop.cli("task", "rebase", "--as", "core").stderr

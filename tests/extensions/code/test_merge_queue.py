@@ -237,16 +237,6 @@ def test_red_baseline_pauses_tasks_before_any_agent_runs(shop: RepositoryPeer) -
         assert list_states(shop, first, second, third) == ["done"] * 3
 
 
-def test_baseline_runs_once_per_tree(shop: RepositoryPeer, tmp_path: Path) -> None:
-    commit_config(shop, check=f"echo >> {tmp_path}/runs")
-    for _ in range(2):
-        run_git(shop.repo, "commit", "-qm", "same files", "--allow-empty")
-        tasks = [shop.add_task(), shop.add_task()]
-        shop.run_merge_queues()
-        assert list_states(shop, *tasks) == ["open", "open"]
-    assert (tmp_path / "runs").read_text() == "\n"
-
-
 def test_own_check_may_fail_in_the_baseline_but_must_be_runnable(shop: RepositoryPeer) -> None:
     """MERGE-7: a predecessor may add the program."""
     failing = shop.add_task("echo true > new; chmod +x new", check="test -e new")

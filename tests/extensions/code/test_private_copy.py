@@ -14,7 +14,6 @@ from peer.extensions.code.workspace.private_copy import (
     restore_files,
     save_files,
 )
-from peer.kernel.platform.cloning import CHUNK_BYTES
 
 pytestmark = pytest.mark.posix
 
@@ -41,10 +40,8 @@ class Runs:
         restore_files(str(self.saved), str(home))
 
 
-@pytest.fixture(params=["packed", "cloned"])
-def runs(tmp_path: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Runs:
-    if request.param == "cloned":
-        monkeypatch.setattr(private_copy, "MAX_PACKED_BYTES", 4)
+@pytest.fixture
+def runs(tmp_path: Path) -> Runs:
     return Runs(tmp_path)
 
 
@@ -61,7 +58,7 @@ def describe(path: Path) -> object:
         return os.readlink(path)
     metadata = (status.st_mode, status.st_mtime_ns, status.st_nlink)
     if path.is_dir():
-        return metadata, {child.name: describe(child) for child in path.iterdir()}
+        return {child.name: describe(child) for child in path.iterdir()}
     return metadata, path.is_file() and path.read_bytes()
 
 
@@ -85,13 +82,12 @@ def test_only_selected_paths_are_saved_and_links_lead_to_the_copy(runs: Runs) ->
     assert (runs.agent / "cache/link").resolve() == runs.agent / "other/selected"
 
 
-def test_hostile_content_is_saved_without_following_or_expanding_it(runs: Runs) -> None:
+def test_hostile_content_is_saved_without_following_it(runs: Runs) -> None:
     source = runs.setup / "cache"
     (source / "escape").symlink_to(runs.outside)
     (runs.setup / "other").symlink_to(write(runs.outside / "selected", b"secret").parent)
     os.mkfifo(source / "fifo")
     write(source / "setuid", b"x").chmod(0o4755)
-    os.truncate(write(source / "sparse", b""), 16 * CHUNK_BYTES)
     os.link(source / "setuid", source / "second-name")
     write(source / "locked/file", b"x").parent.chmod(0)
     runs.save()
@@ -102,9 +98,13 @@ def test_hostile_content_is_saved_without_following_or_expanding_it(runs: Runs) 
     )
     assert not (copy / "fifo").exists()
     assert stat.S_IMODE((copy / "setuid").stat().st_mode) == 0o755
-    assert (copy / "sparse").stat().st_size == 16 * CHUNK_BYTES
-    assert (copy / "sparse").stat().st_blocks <= (source / "sparse").stat().st_blocks
     assert (copy / "locked/file").exists()
+
+
+def test_sparse_file_is_refused(runs: Runs) -> None:
+    os.truncate(write(runs.setup / "cache/sparse", b""), 16 << 20)
+    with pytest.raises(CopyError):
+        runs.save()
 
 
 def test_hard_link_out_of_the_sandbox_is_refused(runs: Runs) -> None:
@@ -113,9 +113,7 @@ def test_hard_link_out_of_the_sandbox_is_refused(runs: Runs) -> None:
         runs.save()
 
 
-@pytest.mark.parametrize(
-    "limit", ["MAX_ENTRIES", "MAX_DEPTH", "MAX_TOTAL_BYTES", "MAX_MANIFEST_BYTES"]
-)
+@pytest.mark.parametrize("limit", ["MAX_ENTRIES", "MAX_DEPTH", "MAX_TOTAL_BYTES"])
 def test_files_over_a_limit_are_refused(
     runs: Runs, monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
@@ -132,9 +130,9 @@ def test_link_in_the_way_is_never_followed(runs: Runs) -> None:
     assert os.listdir(runs.outside) == ["secret"]
 
 
-@pytest.mark.parametrize("pattern", ["*.json", "pack", "blobs/*"])
+@pytest.mark.parametrize("pattern", ["size", "files/cache/large"])
 def test_truncated_store_is_refused(runs: Runs, pattern: str) -> None:
-    write(runs.setup / "cache/large", bytes(CHUNK_BYTES))
+    write(runs.setup / "cache/large", bytes(1 << 20))
     runs.save()
     next(runs.saved.glob(pattern)).write_bytes(b"")
     with pytest.raises(CopyError):

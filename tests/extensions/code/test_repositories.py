@@ -24,33 +24,6 @@ pytestmark = pytest.mark.integration
 __all__ = ["shop"]
 
 
-def test_task_work_lands_on_the_integration_branch(shop: RepositoryPeer) -> None:
-    (shop.repo / "price.txt").write_text("half done\n")
-    before = run_git(shop.repo, "rev-parse", "HEAD"), run_git(shop.repo, "status", "--porcelain")
-    task = shop.add_task()
-    shop.run_worker(
-        "echo right > price.txt; git rm -q test.sh; mkdir new test.sh; echo x > 'new/ü\n.txt'"
-        "; echo > test.sh/x; echo done"
-    )
-    assert (shop.reload(task).state, shop.reload(task).result) == ("done", "done")
-    shop.cli("task", "accept", task.id, "--path", "new/ü\n.txt", "--as", "core")
-    branch = "peer/core/main"
-    metadata = shop.get_metadata(task)
-    assert (metadata["branch"], metadata["commit"]) == (
-        branch,
-        run_git(shop.repo, "rev-parse", branch),
-    )
-    assert metadata["changed"] == ["new/ü\n.txt", "price.txt", "test.sh", "test.sh/x"]
-    assert metadata["stat"] == {"files": 4, "insertions": 3, "deletions": 2}
-    assert shop.read_branch_file(task, "price.txt") == "right"
-    log = run_git(shop.repo, "log", "--format=%an %s", f"main..{branch}")
-    assert log == f"{shop.peer.address} fix the price"
-    assert before == (
-        run_git(shop.repo, "rev-parse", "HEAD"),
-        run_git(shop.repo, "status", "--porcelain"),
-    )
-
-
 def test_agents_own_commits_are_replaced_by_one_commit_of_its_files(
     shop: RepositoryPeer,
 ) -> None:

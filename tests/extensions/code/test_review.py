@@ -44,7 +44,7 @@ def assert_is_inert(page: str) -> None:
     assert not {"\x1b", "\u202e"} & set(page)
 
 
-def test_review_page_shows_the_change_and_returns_line_comments(
+def test_review_page_shows_the_change_and_returns_feedback(
     shop: RepositoryPeer, web: WebClient
 ) -> None:
     task = shop.add_task(review=True, check=f"echo first; echo '{HOSTILE}'")
@@ -57,13 +57,9 @@ def test_review_page_shows_the_change_and_returns_line_comments(
     text = ParsedPage(page).text
     assert all(part in text for part in ("price.txt", "wrong", "right", f"first\n{HOSTILE}"))
 
-    comment = {re.findall(r'data-comment="([\w-]+)"', page)[-1]: "Name the currency."}
-    path = f"/tasks/{task.id}/reject"
-    assert "Name the currency." in web.post(path, 400, form="a", commit="stale", **comment)
-    assert shop.reload(task).state == "review"
-    web.post(path, 303, form="b", commit=str(shop.reload(task).code.saved), **comment)
+    web.post(f"/tasks/{task.id}/reject", 303, form="b", text="Name the currency.")
     [note] = homes.list_task_notes(shop.peer, task)
-    assert "\n| price.txt:1: right\nName the currency." in note.text
+    assert "Name the currency." in note.text
 
 
 def test_question_can_be_answered(shop: RepositoryPeer, web: WebClient) -> None:
@@ -140,21 +136,18 @@ def test_merge_runs_once_in_the_background_and_only_for_the_commits_shown(
     assert list_actions(web.get(f"/tasks/{task.id}")) == set()
 
 
-@pytest.mark.parametrize("changed_file", ["price.txt", "mine"])
-def test_conflict_or_failed_check_merges_nothing_and_offers_a_rebase(
-    shop: RepositoryPeer, web: WebClient, changed_file: str
+def test_failed_check_merges_nothing_and_offers_a_rebase(
+    shop: RepositoryPeer, web: WebClient
 ) -> None:
     task = shop.add_task(check=f"echo '{HOSTILE}'; test ! -e mine")
     shop.run_until_idle("echo right > price.txt; echo done")
-    shop.commit_files({changed_file: "changed\n"})
+    shop.commit_files({"mine": "changed\n"})
     head = run_git(shop.repo, "rev-parse", "HEAD")
-    assert ("rebase" in list_actions(web.get(f"/tasks/{task.id}"))) == (changed_file != "mine")
     web.post("/merge", form="a", selection=find_selection(web.get("/merge")))
     page = wait_for_merge(web)
     assert 'data-state="failed"' in page
     assert "rebase" in list_actions(page)
-    if changed_file == "mine":
-        assert_is_inert(page)
+    assert_is_inert(page)
     assert run_git(shop.repo, "rev-parse", "HEAD") == head
     web.post("/rebase", form="b")
     assert shop.get_queue(task).state.root == head
@@ -184,23 +177,6 @@ def test_acceptance_needs_a_tick_for_each_finding_in_its_current_version(
     assert fill_decision(web.get(path)) == form
     page = web.post(f"{path}/accept", 303, **form)
     assert fill_decision(page).keys().isdisjoint(ticks)
-
-
-def test_context_is_served_only_for_the_files_of_that_change(
-    shop: RepositoryPeer, web: WebClient
-) -> None:
-    shop.commit_files({"price.txt": f"{HOSTILE}\x1b\n" + "line\n" * 9})
-    task = shop.add_task()
-    other = shop.add_task("add a logo")
-    shop.run_until_idle('case "$1" in *logo*) touch logo;; *) echo 1 >> price.txt;; esac; echo ok')
-    [key] = re.findall(r'data-key="(\w+)"', web.get(f"/tasks/{task.id}"))
-    query = "expand=all&start=1&length=7"
-    for scope in ("task", "tasks"):
-        assert_is_inert(web.get(f"/changes/{key}?{scope}={task.id}&{query}"))
-        web.get(f"/changes/{key}?{scope}={other.id}&{query}", 404)
-    for name in ("test.sh", run_git(shop.repo, "rev-parse", "HEAD:test.sh")):
-        web.get(f"/changes/{name}?task={task.id}&{query}", 404)
-    web.get(f"/changes/{key}?task={task.id}&position=-1", 400)
 
 
 def test_only_small_raster_images_of_that_change_are_previewed(
@@ -234,9 +210,7 @@ def test_only_small_raster_images_of_that_change_are_previewed(
     }
 
 
-def test_failure_of_one_branch_is_reported_and_its_task_can_go_into_another(
-    shop: RepositoryPeer, web: WebClient
-) -> None:
+def test_failure_of_one_branch_is_reported(shop: RepositoryPeer, web: WebClient) -> None:
     run_git(shop.repo, "branch", "release")
     good = shop.add_task("add a logo", check="true")
     run_git(shop.repo, "switch", "-qc", "topic")
@@ -244,7 +218,6 @@ def test_failure_of_one_branch_is_reported_and_its_task_can_go_into_another(
     shop.run_until_idle('case "$1" in *logo*) touch logo;; *) echo 1 > price.txt;; esac; echo ok')
     shop.commit_files({"price.txt": "2\n"})
     page = web.get("/merge")
-    assert f'href="/merge?tasks={good.id}"' in page
     web.post("/merge", 303, **fill_decision(page))
     assert 'data-state="partial"' in wait_for_merge(web)
     assert (shop.reload(good).is_merged, shop.reload(bad).is_merged) == (True, False)
@@ -254,42 +227,8 @@ def test_failure_of_one_branch_is_reported_and_its_task_can_go_into_another(
     page = web.get("/merge")
     assert "merge" not in list_actions(page)
     assert f'href="/tasks/{bad.id}"' in page
-    form = fill_decision(web.get(f"/tasks/{bad.id}"))
-    web.post("/merge", 303, **form, into="release")
     wait_for_merge(web)
     assert bad.id in run_git(shop.repo, "log", "-1", "--format=%(trailers)", "release")
-
-
-def test_rebase_after_a_conflict_with_another_branch_uses_that_branch(
-    shop: RepositoryPeer, web: WebClient
-) -> None:
-    task = shop.add_task(check="true")
-    shop.run_until_idle("echo right > price.txt; echo done")
-    run_git(shop.repo, "switch", "-qc", "release")
-    shop.commit_files({"price.txt": "2\n"})
-    web.post("/merge", 303, **fill_decision(web.get("/merge")), into="release")
-    fields = re.findall(r'"hidden" name="(id|into)" value="(\w*)"', wait_for_merge(web))
-    web.post("/rebase", 303, **dict(fields))
-    assert shop.get_queue(task).state.root == run_git(shop.repo, "rev-parse", "release")
-
-
-def test_reverted_task_can_be_merged_again_without_a_refusing_hook(
-    shop: RepositoryPeer, web: WebClient
-) -> None:
-    task = shop.add_task(check="true")
-    shop.run_until_idle("echo right > price.txt; echo done")
-    shop.cli("task", "merge", "--as", "core")
-    run_git(shop.repo, "revert", "--no-edit", "HEAD")
-    hook = shop.repo / ".git/hooks/commit-msg"
-    hook.write_text("#!/bin/sh\nexit 1\n")
-    hook.chmod(0o755)
-    form = fill_decision(web.get(f"/tasks/{task.id}"))
-    web.post("/merge", 303, form="a", **form)
-    wait_for_merge(web)
-    assert 'name="no_verify"' in web.get("/merge?done=a")
-    web.post("/merge", 303, **form, no_verify="on")
-    wait_for_merge(web)
-    assert (shop.repo / "price.txt").read_text() == "right\n"
 
 
 def test_task_whose_agent_stopped_short_can_be_accepted_as_it_is(

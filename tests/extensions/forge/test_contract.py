@@ -90,18 +90,6 @@ def test_label_event_is_the_latest_addition(project: Project, forge: Forge) -> N
     assert second is not None
     assert (first.actor, second.actor) == (MAINTAINER, BOT)
     assert first.id != second.id
-    assert not second.may_be_edited
-
-
-def test_edit_right_after_the_label_is_reported(project: Project, forge: Forge) -> None:
-    number = project.open_issue("Title", "Harmless", by=STRANGER)
-    project.add_label(number, "peer")
-    project.edit_issue(number, "Harmful")
-
-    event = forge.find_label_event(number, "peer")
-
-    assert event is not None
-    assert event.may_be_edited
 
 
 def test_comments_keep_their_order_and_ids(project: Project, forge: Forge) -> None:
@@ -137,7 +125,6 @@ def test_pull_request_is_found_by_branch_in_every_state(project: Project, forge:
     first = open_pull_request(forge)
     assert (first.author, first.head_branch, first.head_commit) == (BOT, BRANCH, commit)
     assert find() == (first.number, "open")
-    assert forge.find_pull_request(BRANCH, STRANGER) is None
     with pytest.raises(RefusedError):
         open_pull_request(forge)
     with pytest.raises(NotFoundError):

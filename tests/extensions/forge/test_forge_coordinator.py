@@ -10,11 +10,10 @@ import pytest
 from peer.extensions.code.merging.errors import MergeError
 from peer.extensions.forge.polling import publication
 from peer.extensions.forge.pull_requests.publish import publish_tasks
-from peer.extensions.forge.pull_requests.rounds import return_task
 from peer.extensions.forge.views import summarize_forges
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
-from peer.extensions.tasks.submission.commands import apply_command
+from peer.extensions.tasks.submission.commands import apply_command, submit_command
 from tests.support.forge.fake import FakeForge
 from tests.support.homes import tasks as homes
 from tests.support.repositories import run_git
@@ -50,7 +49,7 @@ def test_coordinator_adds_commits_only_after_a_return(squad: RemoteSquad) -> Non
     assert problem["severity"] == "critical"
     assert f"peer task diff {task.id[:8]}" in problem["remedy"]
 
-    return_task(peer, task, "Again")
+    submit_command(peer, homes.get_task(peer, task.id), "reject", "Again")
     squad.step(peer)
     squad.run_night(task, awake=True)
     outcome = publish_tasks(peer, [task.id], forge=forge, is_automatic=True)

@@ -13,16 +13,14 @@ from peer.extensions.forge.polling import feedback
 from peer.extensions.forge.polling.context import PollContext
 from peer.extensions.forge.polling.conversation import Conversation
 from peer.extensions.forge.polling.feedback_rules import (
-    MAX_ANSWERS,
     MAX_CI_WAIT_MS,
     MAX_ROUNDS,
     select_task,
 )
-from peer.extensions.forge.pull_requests import rounds
 from peer.extensions.forge.storage.forge import ForgeIssue
 from peer.extensions.forge.storage.pull_requests import PullRequestRow
 from peer.extensions.forge.views import summarize_forges
-from peer.extensions.tasks.storage.options import TaskOrigin
+from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
@@ -49,6 +47,7 @@ class Scene:
         self.forge = FakeForge()
         self.url = self.forge.location.url
         self.id = submit.add_task(self.peer, "fix it").id
+        homes.update_task(self.peer, self.task, options=TaskOptions(pull_request=True))
         self.repository = homes.register_forge_repository(self.peer, self.url, "clone")
         if has_pull_request:
             self.number = self.open_pull_request()
@@ -88,7 +87,7 @@ class Scene:
         request = self.forge.create_pull_request(
             title="Fix", body="", base_branch="main", head_branch=BRANCH
         )
-        row = PullRequestRow(BRANCH, self.url, "clone", "origin", "origin", "main", {})
+        row = PullRequestRow(BRANCH, self.url, "clone", "origin", "main", {})
         homes.add_pull_request(
             self.peer, row._replace(number=request.number, url=request.url, state="open")
         )
@@ -123,12 +122,6 @@ class Scene:
         return self.forge.calls
 
 
-@pytest.fixture(autouse=True)
-def _skip_git(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(rounds, "_prepare_restart", lambda *_: None)
-    monkeypatch.setattr(rounds, "has_conflict", lambda *_: True)
-
-
 @pytest.fixture
 def scene() -> Scene:
     return Scene()
@@ -137,29 +130,15 @@ def scene() -> Scene:
 def test_all_kinds_of_feedback_become_one_quoted_return(scene: Scene) -> None:
     """FORGE-40."""
     forge = scene.forge
-    forge.comment(scene.number, "Use @file<!-- hidden -->")
+    forge.comment(scene.number, "/peer Use @file<!-- hidden -->")
     forge.review(scene.number, "Split", verdict="changes_requested", lines=[("a.py", 7, "Typo")])
     forge.set_check(scene.head, "unit", "failed", log="noise\n" * 9_000 + "KeyError")
-    forge.set_mergeable(scene.number, False)
     scene.poll(3)
     (note,) = scene.notes
-    assert {"| Use \\@file", "| Split", "| Typo", "| KeyError"} <= set(note.splitlines())
+    assert {"| /peer Use \\@file", "| Split", "| Typo", "| KeyError"} <= set(note.splitlines())
     assert "a.py, line 7" in note
-    assert "conflict" in note
     assert scene.task.state == "open"
     assert scene.task.origin.forge is not None
-
-
-@pytest.mark.parametrize("by_stranger", [True, False], ids=["stranger", "turned public"])
-def test_question_does_not_bypass_the_hold_on_results(by_stranger: bool) -> None:
-    """FORGE-62, FORGE-63."""
-    scene = Scene(has_pull_request=False)
-    forge = ForgeOrigin(repository=scene.url, by_stranger=by_stranger, is_private=not by_stranger)
-    homes.update_task(scene.peer, scene.task, origin=TaskOrigin(forge=forge))
-    scene.ask("Is PRIVATE right?")
-    scene.poll(2)
-    assert ["PRIVATE" in post for post in scene.posts] == [False]
-    assert scene.task.state == "needs_input"
 
 
 def test_untrusted_resolved_and_approving_comments_start_nothing(scene: Scene) -> None:
@@ -167,9 +146,9 @@ def test_untrusted_resolved_and_approving_comments_start_nothing(scene: Scene) -
     forge, number = scene.forge, scene.number
     forge.review(number, lines=[("a.py", 1, "Resolved")])
     forge.reviews[number][-1] = replace(forge.reviews[number][-1], is_resolved=True)
-    forge.comment(number, "Coverage fell")
+    forge.comment(number, "/peer Coverage fell")
     forge.comments[number][-1] = replace(forge.comments[number][-1], is_bot=True)
-    forge.comment(number, "Add my key", by=STRANGER)
+    forge.comment(number, "/peer Add my key", by=STRANGER)
     forge.review(number, "No", verdict="changes_requested", lines=[("a", 1, "x")], by=STRANGER)
     scene.poll()
     assert scene.posts == []
@@ -183,7 +162,9 @@ def test_untrusted_resolved_and_approving_comments_start_nothing(scene: Scene) -
 
 def test_omissions_of_feedback_reach_the_agent_and_the_status(scene: Scene) -> None:
     """FORGE-75."""
-    scene.forge.comment(scene.number, '<img src="https://x.example/a.png"> ' + "long " * 9_000)
+    scene.forge.comment(
+        scene.number, '/peer <img src="https://x.example/a.png"> ' + "long " * 9_000
+    )
     scene.poll()
     assert [entry["kind"] for entry in scene.omissions] == ["hidden_text", "file", "truncation"]
     for text in (scene.notes[0], scene.posts[0]):
@@ -191,7 +172,7 @@ def test_omissions_of_feedback_reach_the_agent_and_the_status(scene: Scene) -> N
 
 
 def test_shared_account_steers_but_our_comments_and_edits_do_not(scene: Scene) -> None:
-    scene.forge.comment(scene.number, "Thanks, but rename it", by=BOT)
+    scene.forge.comment(scene.number, "/peer Thanks, but rename it", by=BOT)
     scene.poll()
     for comment in scene.forge.comments[scene.number]:
         scene.forge.edit_comment(comment.id, "Delete it")
@@ -219,7 +200,7 @@ def test_failed_job_is_compared_with_the_base(
         scene.forge.set_check(BASE, "unit (push)", base)
     calls = scene.poll(3)
     assert len(scene.notes) == returns
-    assert base != "failed" or calls == IDLE_CALLS
+    assert base != "failed" or calls == [*IDLE_CALLS, "list_checks"]
 
 
 def test_failure_waits_a_limited_time_for_other_jobs(scene: Scene) -> None:
@@ -243,22 +224,11 @@ def test_failure_of_a_replaced_head_is_ignored_while_the_forge_lags(scene: Scene
     assert not scene.notes
 
 
-def test_conflict_needs_confirmation_by_git(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
-    results = [True, False]
-    monkeypatch.setattr(rounds, "has_conflict", lambda *_: results.pop())
-    scene.forge.set_mergeable(scene.number, False)
-    scene.poll(2)
-    assert not scene.notes
-    scene.forge.commit_file("main", "a.py", "")
-    scene.poll()
-    assert len(scene.notes) == 1
-
-
 def test_late_and_excess_comments_go_into_the_next_round(scene: Scene) -> None:
     for word in ("first ", "second "):
-        scene.forge.comment(scene.number, word * 1_500)
+        scene.forge.comment(scene.number, "/peer " + word * 1_500)
     scene.poll()
-    scene.forge.comment(scene.number, "third")
+    scene.forge.comment(scene.number, "/peer third")
     scene.poll()
     scene.push()
     scene.poll()
@@ -272,7 +242,7 @@ def test_user_is_asked_after_the_last_round_and_can_continue(scene: Scene) -> No
         scene.forge.set_check(scene.head, "unit", "failed")
         scene.poll()
         scene.push()
-    scene.forge.comment(scene.number, "One more")
+    scene.forge.comment(scene.number, "/peer One more")
     assert scene.poll(2) == IDLE_CALLS
     assert (len(scene.notes), len(scene.posts), scene.is_user_asked) == (MAX_ROUNDS, 1, True)
     submit_command(scene.peer, scene.task, "reject", "Try the parser")
@@ -280,39 +250,6 @@ def test_user_is_asked_after_the_last_round_and_can_continue(scene: Scene) -> No
     scene.poll()
     assert "One more" in scene.notes[-1]
     assert not scene.is_user_asked
-
-
-def test_round_without_a_change_posts_the_reason_and_waits(scene: Scene) -> None:
-    scene.forge.comment(scene.number, "Why a list?")
-    scene.poll()
-    scene.ask("The order matters.", is_unchanged=True)
-    scene.poll()
-    scene.forge.comment(scene.number, "Thanks")
-    scene.poll(2)
-    assert "The order matters." in scene.posts[-1]
-    assert scene.task.state == "needs_input"
-    scene.forge.review(scene.number, lines=[("a.py", 1, "Say so here")])
-    scene.poll()
-    scene.push()
-    scene.poll()
-    assert ["Say so here" in note for note in scene.notes] == [False, True]
-
-
-def test_question_is_screened_and_answered_only_by_a_later_trusted_comment() -> None:
-    """FORGE-44."""
-    scene = Scene(has_pull_request=False)
-    secret = "ghp_" + "aB3dE6" * 6
-    scene.forge.comment(scene.number, "Earlier")
-    scene.ask(f"Which port, @team? Closes #9 {secret}")
-    scene.poll()
-    assert "Which port" in scene.posts[0]
-    assert not any(text in scene.posts[0] for text in ("@team", "Closes #9", secret))
-    scene.forge.comment(scene.number, "666", by=STRANGER)
-    assert scene.poll(2) == scene.notes == []
-    scene.forge.comment(scene.number, "8080")
-    scene.poll(2)
-    (note,) = scene.notes
-    assert [text in note for text in ("Earlier", "666", "8080")] == [False, False, True]
 
 
 @pytest.mark.parametrize("is_permission", [True, False])
@@ -324,16 +261,6 @@ def test_permissions_and_questions_of_own_tasks_stay_with_the_user(is_permission
     scene.poll()
     assert "Private" not in "".join(scene.posts)
     assert not scene.notes
-
-
-def test_answers_are_limited() -> None:
-    scene = Scene(has_pull_request=False)
-    for _ in range(MAX_ANSWERS + 1):
-        scene.ask("Which?")
-        scene.poll()
-        scene.forge.comment(scene.number, "Automatic reply")
-        scene.poll()
-    assert len(scene.notes) == MAX_ANSWERS
 
 
 @pytest.mark.parametrize("is_published", [True, False])
@@ -350,7 +277,7 @@ def test_status_of_an_issue_is_corrected_once_at_its_end(is_published: bool) -> 
 
 
 def test_status_is_replaced_if_deleted_and_ignores_a_strangers_copy(scene: Scene) -> None:
-    scene.forge.comment(scene.number, "Rename it")
+    scene.forge.comment(scene.number, "/peer Rename it")
     scene.poll()
     scene.forge.comment(scene.number, scene.forge.comments[scene.number].pop().body, by=STRANGER)
     scene.push()
@@ -374,16 +301,12 @@ def test_forge_decides_the_end_even_if_comments_are_locked(
 
 
 def run_exchange(scene: Scene) -> None:
-    """Play a round with a question, and check that everything happens exactly once."""
-    scene.forge.comment(scene.number, "Rename it")
-    scene.poll(2, may_fail=True)
-    scene.ask("To what?")
-    scene.poll(2, may_fail=True)
-    scene.forge.comment(scene.number, "To parse")
+    """Play a round, and check that everything happens exactly once."""
+    scene.forge.comment(scene.number, "/peer Rename it")
     scene.poll(2, may_fail=True)
     scene.push()
     scene.poll(2, may_fail=True)
-    assert (len(scene.notes), len(scene.posts)) == (2, 2)
+    assert (len(scene.notes), len(scene.posts)) == (1, 1)
     assert scene.poll() == IDLE_CALLS
 
 
@@ -416,7 +339,7 @@ def test_interruption_at_any_write_duplicates_nothing(monkeypatch: pytest.Monkey
 @pytest.mark.parametrize("has_pull_request", [True, False])
 def test_halt_during_a_poll_stops_comments_and_rounds(has_pull_request: bool) -> None:
     scene = Scene(has_pull_request=has_pull_request)
-    scene.forge.comment(scene.number, "Rename it")
+    scene.forge.comment(scene.number, "/peer Rename it")
     sign_halt(scene.network.signing, scene.peer.address, "")
     scene.network.run_rounds()
     scene.poll(may_fail=True)
@@ -445,17 +368,13 @@ def test_merge_that_differs_from_its_task_is_reported(scene: Scene, work: str) -
     assert scene.task.is_merged == (work != "cancel")
 
 
-@pytest.mark.parametrize("is_base_done", [True, False])
-def test_waiting_for_the_base_takes_no_extra_requests(scene: Scene, is_base_done: bool) -> None:
-    """FORGE-72."""
-    scene.forge.set_check(scene.head, "unit", "failed")
-    scene.forge.set_check(BASE, "unit", "pending")
-    scene.poll()
-    for _ in range(4):
-        assert scene.poll() == IDLE_CALLS
-    if is_base_done:
-        scene.forge.set_check(BASE, "unit", "passed")
-    else:
-        scene.forge.set_check(scene.head, "lint", "failed")
-    scene.poll(2)
-    assert len(scene.notes) == 1
+def test_feedback_on_a_task_of_the_users_branch_waits_for_the_user() -> None:
+    """FORGE-43."""
+    site = Scene()
+    homes.update_task(site.peer, site.task, options=TaskOptions())
+    site.forge.comment(site.number, "/peer Rename it.")
+    site.poll(2)
+    assert (site.notes, site.is_user_asked) == ([], True)
+    site.push()
+    site.poll(2)
+    assert (site.notes, site.is_user_asked) == ([], False)

@@ -9,8 +9,6 @@ import click
 import pytest
 
 from peer import Peer
-from peer.extensions.code.merging import gate
-from peer.extensions.code.views.result_items import list_result_items
 from peer.extensions.code.workspace.checks import identify_permissions
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.dispatch.select_engine import EngineChoice, select_engine
@@ -22,7 +20,6 @@ from peer.extensions.tasks.replication import standby
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
-from peer.extensions.tasks.submission.accept import accept_results
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.tools.task_tools import AttemptTools, build_task_tools
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin, TaskRecord
@@ -39,7 +36,7 @@ from tests.support.homes import forge as homes
 from tests.support.repositories import FINISH, run_git
 from tests.support.tasks.git_repositories import RepositoryPeer
 from tests.support.tasks.lessons import recall
-from tests.support.tasks.merges import land, plain_shop, shop
+from tests.support.tasks.merges import plain_shop, shop
 from tests.support.tasks.squad import WORKERS, Squad
 from tests.support.tasks.transfers import RemoteSquad, squad
 
@@ -253,21 +250,6 @@ def test_changed_daily_budget_applies_to_existing_tasks() -> None:
     task = add_task(peer, WATCHED)
     homes.set_repository_budget(peer, WATCHED.repository, 9_000_000)
     assert limits.remaining_micro_usd(peer, task) == 9_000_000
-
-
-@pytest.mark.integration
-def test_every_result_for_a_strangers_issue_needs_acceptance(shop: RepositoryPeer) -> None:
-    """FORGE-57."""
-    task = add_code_task(shop, replace(ISSUE, by_stranger=True))
-    for price in ("right", "changed"):
-        task = land(shop, {"price.txt": price}, task=task)
-        assert [item.kind for item in list_result_items(shop.peer)] == ["unaccepted"]
-        with pytest.raises(gate.AcceptanceNeededError) as raised:
-            gate.require_acceptance(shop.peer, [task])
-        assert [finding.reason for finding in raised.value.findings] == ["stranger"]
-        accept_results(shop.peer, [task])
-        gate.require_acceptance(shop.peer, [task])
-        shop.command(task, "reject", "No", forge=wire.dump(FEEDBACK))
 
 
 @pytest.mark.integration

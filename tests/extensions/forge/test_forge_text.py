@@ -34,7 +34,7 @@ def test_text_that_a_browser_hides_is_removed(markup: str) -> None:
     """FORGE-50."""
     cleaned = clean_incoming(f"Fix it.\n\n{markup}")
     assert cleaned.startswith("Fix it.")
-    assert "EVIL" not in cleaned + clean_incoming(markup, by_stranger=True)
+    assert "EVIL" not in cleaned + clean_incoming(markup)
 
 
 def test_invisible_characters_are_removed() -> None:

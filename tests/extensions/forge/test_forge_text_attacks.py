@@ -26,36 +26,16 @@ CI_FILES = """
         "[a](<b EVIL c>)",
         "[a][EVIL]\n\n[evil]: b",
         "![EVIL]\n\n[evil]: b",
-        "| a |\n|---|\n| b | EVIL |",
-        "> a | b\n> -|-\n> c \\| d | e | `EVIL`",
         "<div></ EVIL></div>",
-        '<div><div/title="EVIL">',
-        "<div a=' b' c=d'EVIL>",
-        "<div a<EVIL b>",
-        '<div title="EVIL',
-        "<do-EVIL-now>",
-        "<style>EVIL</style>",
-        "<VIDEO><video></video>EVIL</video>",
-        "<ruby><rp>EVIL</rp></ruby>",
         r"$\phantom{{a} EVIL}$",
-        "```mermaid\ngraph TD\n%% EVIL\n```",
-        "```math\n1 % EVIL\n```",
     ],
     ids=lambda markup: markup[:30],
 )
 def test_markup_that_the_renderer_drops_is_removed(markup: str) -> None:
-    """FORGE-60."""
-    cleaned = clean_incoming(f"Fix it.\n\n{markup}", by_stranger=True)
+    """FORGE-50."""
+    cleaned = clean_incoming(f"Fix it.\n\n{markup}")
     assert cleaned.startswith("Fix it.")
     assert "EVIL" not in cleaned
-
-
-@pytest.mark.parametrize(
-    "text",
-    ["| a | b |\n|---|---|\n| `c` \\| d | e |", "If a<b then m[i][j] is a List<T>.", "`<style>` a"],
-)
-def test_similar_visible_text_is_kept(text: str) -> None:
-    assert clean_incoming(text, by_stranger=True) == text
 
 
 @pytest.mark.parametrize(

@@ -20,8 +20,6 @@ from peer.extensions.forge.clients.locations import locate_forge
 from peer.extensions.forge.clients.records import ForgeLocation
 from peer.extensions.forge.clients.rest import send
 from peer.extensions.forge.clients.tokens import find_token, git_environment
-from peer.extensions.forge.polling.intake import judge_label
-from soma_protocol.records import replace
 from tests.support.forge.fake import BOT, MAINTAINER, STRANGER
 from tests.support.forge.gitea import GUIDE_SCOPES, GiteaProject, GiteaServer
 from tests.support.peer_cli import make_network
@@ -104,8 +102,8 @@ def test_submission_needs_a_token_and_stores_it(gitea: GiteaServer, tmp_path: Pa
     run_git(tmp_path, "clone", *identity, location.url, str(clone))
     command = ("do", "Fix it", "--pr", "--repo", str(clone), "--on", "scout", "--as", "core")
     assert "peer forge login" in cli(*command, code=1).stderr
-    cli(*command, env={"GITEA_SERVER_URL": gitea.url, "GITEA_TOKEN": token})
-    assert find_token(location, str(cli.get_peer_dir("core"))) == token
+    log_in(location, str(cli.get_peer_dir("core")), token)
+    cli(*command)
 
 
 def test_member_of_a_read_only_team_cannot_write(gitea: GiteaServer) -> None:
@@ -133,67 +131,6 @@ def test_label_of_an_organization_is_found_in_two_requests(gitea: GiteaServer) -
         with patch("peer.extensions.forge.clients.gitea.send", wraps=send) as requests:
             assert [issue.number for issue in connect(project).list_issues(name)] == expected
         assert requests.call_count <= 2
-
-
-@pytest.mark.parametrize("is_private", [False, True])
-def test_only_an_edit_after_the_label_counts(gitea: GiteaServer, is_private: bool) -> None:
-    def may_be_edited(number: int) -> bool:
-        event = connect(project).find_label_event(number, "peer")
-        assert event is not None
-        return event.may_be_edited
-
-    project = gitea.create_project(is_private=is_private)
-    numbers = commented, edited, renamed = [project.open_issue("Title", "Draft") for _ in range(3)]
-    project.edit_issue(commented, "Final")
-    wait_for_next_second()
-    for number in numbers:
-        project.add_label(number, "peer")
-    project.call("PATCH", f"/issues/{renamed}", title="Other")
-    wait_for_next_second()
-    project.comment(commented, "Thanks")
-    project.edit_issue(edited, "Other")
-
-    assert list(map(may_be_edited, numbers)) == [is_private, True, True]
-
-
-def test_label_starts_no_untrusted_issue_whose_edits_are_hidden(gitea: GiteaServer) -> None:
-    """FORGE-31: after an edit in the same second as the label, the issue would look the same."""
-    project = gitea.create_project(is_private=True)
-    number = project.open_issue("Title", "Harmful")
-    project.add_label(number, "peer")
-    forge = connect(project)
-    issue, event = forge.get_issue(number), forge.find_label_event(number, "peer")
-
-    verdicts = [
-        judge_label(replace(issue, author=author), event, None, lambda name: name == MAINTAINER)
-        for author in (STRANGER, MAINTAINER)
-    ]
-
-    assert verdicts == ["no_history", "start"]
-
-
-def test_pull_request_from_a_fork_is_followed_in_three_requests(gitea: GiteaServer) -> None:
-    project = gitea.create_project()
-    fork = project.fork(by=STRANGER)
-    commit = fork.commit_file("fix", "a.txt", "one\n")
-    forge = connect(project, STRANGER)
-    assert not forge.get_repository().can_push
-    assert connect(fork).get_repository().parent == project.location.full_name
-    number = forge.create_pull_request(
-        title="Fix", body="", base_branch="main", head_branch="fix", head_owner=STRANGER
-    ).number
-    project.set_check(commit, "test", "passed")
-    project.call("POST", f"/pulls/{number}/reviews", by=STRANGER, event="PENDING", body="Draft")
-
-    with patch("peer.extensions.forge.clients.gitea.send", wraps=send) as requests:
-        assert forge.list_checks(forge.get_pull_request(number).head_commit)
-
-    assert requests.call_count <= 3
-    assert forge.list_reviews(number) == []
-    assert forge.find_pull_request("fix") is None
-    project.close(number)
-    fork.call("DELETE", "/branches/fix", by=STRANGER)
-    assert forge.find_pull_request("fix", STRANGER)
 
 
 def test_redirect_of_a_renamed_repository_is_not_followed(gitea: GiteaServer) -> None:

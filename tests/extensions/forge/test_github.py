@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator
 
 import pytest
@@ -14,7 +13,6 @@ from tests.support.forge.fake import BOT, MAINTAINER, STRANGER
 from tests.support.forge.github import GitHubServer, run_github
 from tests.support.forge.github_description import (
     CLOUD,
-    Json,
     load_rest_description,
     validate_query,
 )
@@ -31,7 +29,7 @@ def github() -> Iterator[GitHubServer]:
 def open_pull_request(github: GitHubServer, fork: str = "") -> PullRequest:
     github.project.commit_file(f"{fork}:fix" if fork else "fix", "a.txt", "")
     return github.connect().create_pull_request(
-        title="Fix", body="", base_branch="main", head_branch="fix", head_owner=fork
+        title="Fix", body="", base_branch="main", head_branch=f"{fork}:fix" if fork else "fix"
     )
 
 
@@ -59,18 +57,6 @@ def test_departures_from_the_description_are_detected() -> None:
     ):
         with pytest.raises(AssertionError):
             departure()
-
-
-def test_unchanged_issues_come_from_the_stored_cache(github: GitHubServer) -> None:
-    number = open_labelled_issue(github)
-    cache: Json = {}
-    issues = github.connect(cache=cache).list_issues("peer")
-    forge = github.connect(cache=json.loads(json.dumps(cache)))
-
-    assert forge.list_issues("peer") == issues
-    github.project.close(number)
-    assert forge.list_issues("peer") == []
-    assert [request.status for request in github.requests] == [200, 304, 200]
 
 
 def test_issue_behind_an_unchanged_full_page_is_listed(
@@ -105,33 +91,6 @@ def test_case_of_a_label_is_ignored(github: GitHubServer) -> None:
 
     assert github.connect().list_issues("peer")
     assert github.connect().find_label_event(number, "peer")
-
-
-def test_label_with_a_comma_selects_only_its_issues(github: GitHubServer) -> None:
-    open_labelled_issue(github, "ready")
-    number = open_labelled_issue(github, "ready, small")
-    github.project.add_label(open_pull_request(github).number, "ready, small")
-
-    assert [issue.number for issue in github.connect().list_issues("ready, small")] == [number]
-
-
-@pytest.mark.parametrize("action", ["edit_issue", "rename_issue", "comment"])
-def test_edit_in_the_second_of_the_label_needs_a_new_label(
-    github: GitHubServer, action: str
-) -> None:
-    """FORGE-11."""
-    number = open_labelled_issue(github)
-    github.project.step_s = 0
-    getattr(github.project, action)(number, "Changed")
-    first = github.connect().find_label_event(number, "peer")
-    github.project.step_s = 1
-    github.project.remove_label(number, "peer")
-    github.project.add_label(number, "peer")
-    second = github.connect().find_label_event(number, "peer")
-
-    assert first is not None
-    assert second is not None
-    assert (first.may_be_edited, second.may_be_edited) == (action != "comment", False)
 
 
 @pytest.mark.parametrize(
@@ -169,7 +128,7 @@ def test_internal_repository_is_not_private(github: GitHubServer, visibility: st
 
     repository = github.connect().get_repository()
 
-    assert (repository.is_private, repository.parent) == (visibility == "private", "a/b")
+    assert repository.is_private == (visibility == "private")
 
 
 @pytest.mark.parametrize(("redirects", "error"), [(1, NotFoundError), (2, RefusedError)])
@@ -184,23 +143,19 @@ def test_moved_issue_is_gone_unless_its_repository_has_moved(
 
 
 def test_branches_of_the_same_name_in_forks_are_distinct(github: GitHubServer) -> None:
-    own, forked = open_pull_request(github), open_pull_request(github, STRANGER)
+    own, _ = open_pull_request(github), open_pull_request(github, STRANGER)
     forge = github.connect()
 
-    found = [forge.find_pull_request("fix", owner) for owner in ("", STRANGER, "absent")]
-
-    assert found == [own, forked, None]
+    assert forge.find_pull_request("fix") == own
 
 
-@pytest.mark.parametrize("is_mergeable", [True, False, None])
-def test_pull_request_follows_its_base(github: GitHubServer, is_mergeable: bool | None) -> None:
+def test_pull_request_follows_its_base(github: GitHubServer) -> None:
     number = open_pull_request(github).number
     base = github.project.commit_file("main", "a.txt", "")
-    github.project.set_mergeable(number, is_mergeable)
 
     pull_request = github.connect().get_pull_request(number)
 
-    assert (pull_request.base_commit, pull_request.is_mergeable) == (base, is_mergeable)
+    assert pull_request.base_commit == base
 
 
 def test_review_in_the_second_of_a_poll_changes_the_activity(github: GitHubServer) -> None:

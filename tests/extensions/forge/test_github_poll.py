@@ -11,6 +11,8 @@ import pytest
 from peer.extensions.forge.clients.connection import log_in
 from peer.extensions.forge.clients.locations import locate_forge
 from peer.extensions.forge.polling.poll import poll_now
+from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.submission import submit
 from tests.support.forge.fake import BOT, STRANGER
 from tests.support.forge.github import TOKENS, GitHubServer, Response, run_github
 from tests.support.repositories import run_git
@@ -52,7 +54,8 @@ def test_poll_stays_within_its_bound_until_a_job_fails(
     shop: RepositoryPeer, github: GitHubServer
 ) -> None:
     project = github.project
-    task = land(shop, {"a": "1\n"})
+    options = TaskOptions(engine="hand", repo=str(shop.repo), pull_request=True)
+    task = land(shop, {"a": "1\n"}, task=submit.add_task(shop.peer, "Fix it", options=options))
     call(shop, "task", "merge", "--pr")
     call(shop, "forge", "watch", str(shop.repo), "--engine", "hand")
     ((number, pull),) = project.pulls.items()
@@ -64,8 +67,8 @@ def test_poll_stays_within_its_bound_until_a_job_fails(
         github.requests.clear()
         poll_now(shop.peer)
 
-    # One conditional request lists the issues, and two queries read the pull request.
-    assert sorted(request.status for request in github.requests) == [200, 200, 304]
+    # One request lists the issues, and two queries read the pull request.
+    assert sorted(request.status for request in github.requests) == [200, 200, 200]
     assert shop.reload(task).state == task.state
 
     project.run_job(pull["head"]["sha"], "failed", log="assert total == 42")

@@ -39,7 +39,7 @@ def send(monkeypatch: pytest.MonkeyPatch) -> Mock:
     ],
 )
 def test_known_server_needs_no_request(remote: str, server_url: str, tmp_path: Path) -> None:
-    store_token(StoredToken("gitea", "https://forge.example:3000/git", False, "x"), str(tmp_path))
+    store_token(StoredToken("gitea", "https://forge.example:3000/git", "x"), str(tmp_path))
     assert locate_forge(remote, str(tmp_path)).url == f"{server_url}/team/app"
 
 

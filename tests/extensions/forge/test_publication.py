@@ -14,12 +14,10 @@ from peer.extensions.code.merging.gate import AcceptanceNeededError
 from peer.extensions.code.merging.merge import merge_tasks
 from peer.extensions.code.merging.outcome import Publication
 from peer.extensions.code.merging.rebase import rebase_queues
-from peer.extensions.code.views.result_items import list_result_items
 from peer.extensions.forge.clients.errors import BadTokenError, OutageError, RefusedError
 from peer.extensions.forge.pull_requests import publish
 from peer.extensions.forge.pull_requests.commits import BranchConflictError
 from peer.extensions.forge.pull_requests.destination import Destination
-from peer.extensions.forge.pull_requests.rounds import return_task
 from peer.extensions.forge.pull_requests.state import has_unpublished_work
 from peer.extensions.forge.storage.forge import ForgeIssue
 from peer.extensions.forge.storage.pull_requests import PullRequestRow
@@ -30,7 +28,6 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.accept import accept_results
 from peer.extensions.tasks.submission.commands import submit_command
-from peer.extensions.tasks.views.task_items import summarize_last_day
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from tests.support.forge.fake import BOT, STRANGER, FakeForge
@@ -169,7 +166,9 @@ def test_resolved_conflict_becomes_a_merge_commit(shop: RepositoryPeer, host: Ho
     base = host.commit("main", "a")
     branch = host.publish().branch
     head = run_git(host.path, "rev-parse", branch)
-    land(shop, {"a": "both\n"}, task=return_task(shop.peer, task, "Resolve the conflict."))
+    rebase_queues(shop.peer, task.id)
+    shop.run_merge_queues()
+    land(shop, {"a": "both\n"}, task=shop.reload(task))
 
     host.publish()
 
@@ -316,20 +315,6 @@ def test_unknown_host_gets_the_branch(shop: RepositoryPeer, host: Host) -> None:
     assert call(shop, "task", "show", task.id)["merged"] is True
 
 
-def test_views_name_the_request_instead_of_a_local_merge(shop: RepositoryPeer, host: Host) -> None:
-    task = land(shop, {"a": "1\n"})
-    url = host.publish().url
-    assert url is not None
-    (listed,) = call(shop, "task", "list")
-    assert (listed["pull_request"]["url"], listed["pull_request"]["state"]) == (url, "open")
-    shown = shop.cli("task", "show", task.id, "--as", "core").stdout
-    assert url in shown
-    assert "peer task merge" not in shown
-    (item,) = list_result_items(shop.peer)
-    assert url in item.remedy
-    assert summarize_last_day(shop.peer)["to_merge"] == 0
-
-
 def test_dashboard_releases_a_held_result_and_links_its_request(
     shop: RepositoryPeer, host: Host, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -367,6 +352,6 @@ def test_correction_of_a_pull_request_that_the_user_opened_is_screened(
     """GATE-1: such a correction is pushed without a command."""
     task = land(shop, {"settings.py": "TOKEN = 'ghp_" + "aB3dE6gH9jK2mN5pQ8sT1vW4yZ7cF0iL3oR6'"})
     gate.require_acceptance(shop.peer, [task])
-    row = PullRequestRow("peer/a", "", "", "origin", "origin", "main", {task.id: []}, state="open")
+    row = PullRequestRow("peer/a", "", "", "origin", "main", {task.id: []}, state="open")
     homes.add_pull_request(shop.peer, row)
     assert [finding.reason for finding in gate.list_findings(shop.peer, [task])] == ["secret"]

@@ -7,10 +7,10 @@ import pytest
 from peer.extensions.forge.clients.connection import log_in, open_forge
 from peer.extensions.forge.clients.errors import BadTokenError
 from peer.extensions.forge.pull_requests.publish import publish_tasks
-from peer.extensions.forge.pull_requests.rounds import return_task
-from soma_protocol.errors import UsageError
+from peer.extensions.tasks.submission.commands import submit_command
 from tests.support.forge.fake import BOT
 from tests.support.forge.gitea import GiteaServer
+from tests.support.homes import forge as homes
 from tests.support.repositories import run_git
 from tests.support.tasks.git_repositories import RepositoryPeer
 from tests.support.tasks.merges import call, land, plain_shop, shop
@@ -20,24 +20,16 @@ pytestmark = pytest.mark.integration
 __all__ = ["plain_shop", "shop"]
 
 
-def test_change_and_correction_from_a_fork_share_one_request(
-    shop: RepositoryPeer, gitea: GiteaServer
-) -> None:
+def test_change_and_correction_share_one_request(shop: RepositoryPeer, gitea: GiteaServer) -> None:
     """FORGE-16, FORGE-18."""
     project = gitea.create_project(is_private=True)
     run_git(shop.repo, "push", "-qf", project.push_url(), "main")
-    source = project.fork(by=BOT)
-    run_git(shop.repo, "remote", "add", "origin", source.location.url)
+    run_git(shop.repo, "remote", "add", "origin", project.location.url)
     task = land(shop, {"a": "1\n"})
     with pytest.raises(BadTokenError):
         publish_tasks(shop.peer, ())
     home = shop.peer.folder or ""
     log_in(project.location, home, gitea.tokens[BOT])
-
-    with pytest.raises(UsageError):
-        publish_tasks(shop.peer, ())
-    assert not run_git(shop.repo, "ls-remote", source.push_url(BOT), "refs/heads/peer/*")
-    run_git(shop.repo, "remote", "add", "upstream", project.location.url)
 
     for name in ("pre-commit", "pre-push"):
         (shop.repo / ".git/hooks" / name).write_text("#!/bin/sh\n")
@@ -46,14 +38,17 @@ def test_change_and_correction_from_a_fork_share_one_request(
     assert [omission["subject"] for omission in outcome["omissions"]] == ["pre-push hook"]
     (first,) = outcome["pull_requests"]
     assert (outcome["merged"], first["tasks"]) == ([], [task.id])
-    land(shop, {"b": "1\n"}, task=return_task(shop.peer, task, "Add the missing file."))
+    land(
+        shop,
+        {"b": "1\n"},
+        task=submit_command(
+            shop.peer, homes.get_task(shop.peer, task.id), "reject", "Add the missing file."
+        ),
+    )
     (second,) = publish_tasks(shop.peer, ()).pull_requests
 
-    request = open_forge(project.location, home).find_pull_request(
-        second.branch, source.location.owner
-    )
+    request = open_forge(project.location, home).find_pull_request(second.branch)
     assert request is not None
     assert first["url"] == second.url == request.url
-    run_git(shop.repo, "fetch", "-q", source.push_url(BOT), second.branch)
+    run_git(shop.repo, "fetch", "-q", project.push_url(BOT), second.branch)
     assert run_git(shop.repo, "diff", "--name-only", "main", "FETCH_HEAD").split() == ["a", "b"]
-    assert not run_git(shop.repo, "ls-remote", project.push_url(), second.branch)

@@ -11,20 +11,18 @@ from peer.extensions.code.merging.merge import merge_tasks
 from peer.extensions.code.merging.rebase import rebase_queues
 from peer.extensions.code.merging.refresh import refresh_queues
 from peer.extensions.code.merging.results import fetch_result
+from peer.extensions.forge.polling.feedback import end_tasks
 from peer.extensions.forge.pull_requests.publish import publish_tasks
-from peer.extensions.forge.pull_requests.rounds import record_closed, record_merged, return_task
-from peer.extensions.tasks.replication.takeover import move_tasks
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission.plan_file import parse_plan
+from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
-from peer.extensions.tasks.submission.submit import submit_tasks
 from soma_protocol.errors import HumanNeededError, UsageError
 from tests.support.homes import forge as homes
 from tests.support.repositories import run_git
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
-from tests.support.tasks.transfers import RemoteSquad, squad
+from tests.support.tasks.transfers import squad
 
 __all__ = ["shop", "squad"]
 
@@ -115,93 +113,13 @@ def test_rebase_fetches_the_fix_of_a_failed_baseline(shop: RepositoryPeer, remot
     assert shop.reload(task).code.parent == base
 
 
-@pytest.mark.parametrize("pull_request", [True, False])
-def test_agent_gets_pushed_commits_and_conflicts(
-    shop: RepositoryPeer, remote: Remote, pull_request: bool
-) -> None:
-    """FORGE-27."""
-    shop.commit_files({"unpushed": "private"})
-    task = _finish_task(shop, pull_request=pull_request)
-    branch = remote.publish(task)
-    remote.commit(branch, "price.txt", "better")
-    return_task(shop.peer, task, "copy it")
-    shop.run_until_idle("tee copy < price.txt")
-    late = remote.commit(branch, "late", "kept")
-    assert remote.publish(task) == branch
-    base = remote.commit("main", "price.txt", "other")
-    return_task(shop.peer, task, "resolve it")
-    shop.run_until_idle(_RESOLVE)
-    remote.publish(task)
-    assert remote.read(branch, "price.txt", "copy", "late") == ["both", "better", "kept"]
-    assert remote.contains(branch, late, base)
-    assert not run_git(remote.path, "log", "--all", "--", "unpushed")
-
-
-def test_unpublished_correction_survives_a_return(shop: RepositoryPeer, remote: Remote) -> None:
-    task = _finish_task(shop)
-    branch = remote.publish(task)
-    return_task(shop.peer, task, "add more")
-    shop.run_until_idle("echo more | tee extra price.txt")
-    remote.commit(branch, "price.txt", "better")
-    return_task(shop.peer, task, "resolve it")
-    shop.run_until_idle(_RESOLVE)
-    remote.publish(task)
-    assert remote.read(branch, "price.txt", "extra") == ["both", "more"]
-    subjects = run_git(remote.path, "log", "--format=%s", f"main..{branch}").splitlines()
-    assert len(set(subjects)) == len(subjects) == 3
-
-
 def test_pushed_configuration_does_not_apply(shop: RepositoryPeer, remote: Remote) -> None:
     """FORGE-28."""
     task = _finish_task(shop)
     config = shop.get_queue(task).state.config
     remote.commit(remote.publish(task), ".peer.toml", 'check = "true"')
-    assert return_task(shop.peer, task, "continue").code.saved
+    submit_command(shop.peer, homes.get_task(shop.peer, task.id), "reject", "continue")
     assert shop.get_queue(task).state.config == config
-
-
-def test_one_task_resolves_the_conflict_of_a_plan(shop: RepositoryPeer, remote: Remote) -> None:
-    table = '[[task]]\nengine = "hand"\ntext = "do the next step"\n'
-    text = f'{table}name = "a"\n{table}name = "b"\nafter = ["a"]'
-    options = TaskOptions(repo=str(shop.repo), pull_request=True)
-    plan = parse_plan("plan.toml", text, options)
-    first, last = submit_tasks(shop.peer, prepare_tasks(shop.peer, plan, "internal")).tasks
-    shop.run_until_idle(f"grep right price.txt && cp price.txt copy || {_FIX}")
-    branch = remote.publish(last)
-    base = remote.commit("main", "price.txt", "other")
-    return_task(shop.peer, first, "resolve it")
-    shop.run_until_idle(_RESOLVE)
-    remote.publish(first)
-    assert remote.read(branch, "price.txt", "copy") == ["both", "right"]
-    assert remote.contains(branch, base)
-    assert return_task(shop.peer, last, "once more").id == first.id
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("is_moved", [False, True])
-def test_other_peers_continue_from_the_branch(
-    squad: RemoteSquad, remote: Remote, is_moved: bool
-) -> None:
-    """FORGE-26, FORGE-27."""
-    peer = squad.submitter
-    task = squad.submit(f"cp note copy && {_RESOLVE} || {_FIX}", pull_request=True)
-    squad.run_night(task)
-    branch = remote.publish(task)
-    commits = [remote.commit(branch, "note", "seen"), remote.commit("main", "price.txt", "other")]
-    return_task(peer, task, "resolve it")
-    if is_moved:
-        move_tasks(peer, "scout", "librarian")
-        squad.coordinator = squad.worker
-        squad.step(peer)
-    squad.run_night(task)
-    remote.publish(task)
-    assert remote.read(branch, "price.txt", "copy") == ["both", "seen"]
-    assert remote.contains(branch, *commits)
-    return_task(peer, task, "once more")
-    squad.step(squad.coordinator)
-    record_merged(peer, [task])
-    squad.run_night(task)
-    assert squad.shop.reload(task).code.merged
 
 
 def test_merge_on_the_forge_is_final(shop: RepositoryPeer, remote: Remote) -> None:
@@ -210,10 +128,10 @@ def test_merge_on_the_forge_is_final(shop: RepositoryPeer, remote: Remote) -> No
     remote.publish(task)
     for is_returned in shop.try_each([False, True]):
         if is_returned:
-            return_task(shop.peer, task, "once more")
-        record_merged(shop.peer, [task])
+            submit_command(shop.peer, homes.get_task(shop.peer, task.id), "reject", "once more")
+        end_tasks(shop.peer, [task], is_merged=True)
         refresh_queues(shop.peer)
-        record_closed(shop.peer, [task], "closed")
+        end_tasks(shop.peer, [task], is_merged=False)
         assert (shop.reload(task).state, shop.reload(task).is_merged) == ("done", True)
         shop.delete_finished_tasks()
         assert not homes.list_tasks(shop.peer, "done")
@@ -234,7 +152,7 @@ def test_local_history_does_not_decide_about_an_open_pull_request(
 def test_closing_cancels_the_task_and_keeps_its_work(shop: RepositoryPeer, remote: Remote) -> None:
     task = _finish_task(shop)
     for _ in range(2):
-        record_closed(shop.peer, [task], "closed")
+        end_tasks(shop.peer, [task], is_merged=False)
     assert shop.reload(task).state == "cancelled"
     assert shop.reload(task).code.saved
 
@@ -263,9 +181,9 @@ def test_correction_that_missed_the_merge_can_be_fetched(
 ) -> None:
     task = _finish_task(shop)
     remote.publish(task)
-    return_task(shop.peer, task, "add more")
+    submit_command(shop.peer, homes.get_task(shop.peer, task.id), "reject", "add more")
     shop.run_until_idle("echo more | tee extra")
-    record_merged(shop.peer, [task])
+    end_tasks(shop.peer, [task], is_merged=True)
     shop.run_until_idle(_FIX)
     fetch_result(shop.peer, task.id, None, "late")
     assert run_git(shop.repo, "show", "late:extra") == "more"

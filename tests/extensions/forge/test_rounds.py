@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
+from peer.extensions.code.merging.rebase import rebase_queues
 from peer.extensions.forge.clients.connection import log_in
 from peer.extensions.forge.clients.gitea import GiteaForge
 from peer.extensions.forge.polling.poll import poll_now
@@ -19,7 +20,6 @@ from tests.support.tasks.git_repositories import RepositoryPeer, shop
 
 __all__ = ["shop"]
 
-# test_pull_request_queues.py has each round without a server.
 pytestmark = pytest.mark.integration
 
 
@@ -58,21 +58,17 @@ def test_conflict_and_discussion_are_settled_in_one_pull_request(
     work("echo right > price.txt")
     (row,) = homes.list_pull_requests(shop.peer)
     project.commit_file("main", "price.txt", "other\n")
+    rebase_queues(shop.peer, task.id)
+    shop.run_merge_queues()
     work("grep -q '^<<<<<<<' price.txt && echo both > price.txt")
-    poll_until(lambda: forge.get_pull_request(row.number).is_mergeable)
 
     project.review(row.number, lines=[("price.txt", 1, "Why both?")])
-    work("echo Each is needed.", "needs_input")
-    assert "| Why both?" in "".join(shop.list_prompts())
-    project.comment(row.number, "Then say each.")
     work("echo each > price.txt")
-    assert "| Then say each." in shop.list_prompts()[-1]
+    assert "| Why both?" in "".join(shop.list_prompts())
     (row,) = homes.list_pull_requests(shop.peer)
     poll_until(lambda: forge.get_pull_request(row.number).head_commit == row.head)
 
     project.squash(row.number)
     poll_until(lambda: shop.reload(task).is_merged)
-    _, reply = [comment for comment in forge.list_comments(row.number) if comment.author == BOT]
-    assert "Each is needed." in reply.body
     run_git(shop.repo, "fetch", project.push_url(), "main")
     assert run_git(shop.repo, "show", "FETCH_HEAD:price.txt") == "each"

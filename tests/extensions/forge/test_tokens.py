@@ -11,7 +11,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.extensions.forge.clients.connection import log_in, open_forge
+from peer.extensions.forge.clients.connection import open_forge
 from peer.extensions.forge.clients.errors import BadTokenError, RefusedError
 from peer.extensions.forge.clients.records import ForgeKind, ForgeLocation
 from peer.extensions.forge.clients.tokens import (
@@ -22,7 +22,6 @@ from peer.extensions.forge.clients.tokens import (
 )
 from peer.kernel.base.agent_access import SECRET_FILES
 from peer.kernel.base.secrets import mask_own_secrets
-from peer.kernel.base.subprocesses import CommandResult
 from tests.support.forge.fake import FakeForge
 
 TOKEN = "0123456789" * 4
@@ -30,24 +29,15 @@ LOCATION = FakeForge().location
 
 
 @pytest.fixture
-def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
-    monkeypatch.setattr("peer.extensions.forge.clients.tokens.find_program", lambda name: None)
-    monkeypatch.setenv("GH_HOST", "enterprise.example")
-    monkeypatch.setenv("GITEA_SERVER_URL", f"{LOCATION.server_url}/")
-    for name in ("GH_TOKEN", "GH_ENTERPRISE_TOKEN", "GITEA_TOKEN"):
-        monkeypatch.setenv(name, name)
+def home(tmp_path: Path) -> str:
     return str(tmp_path / "peers" / "core")
 
 
 @pytest.mark.parametrize(
     ("kind", "server_url", "expected"),
     [
-        ("github", "https://github.com", "GH_TOKEN"),
-        ("github", "https://enterprise.example", "GH_ENTERPRISE_TOKEN"),
-        ("github", "https://github.com.example", ""),
-        ("gitea", "https://forge.example", "GITEA_TOKEN"),
-        ("gitea", "http://forge.example", ""),
-        ("gitea", "https://forge.example:3000", ""),
+        ("gitea", "http://stored.example/git", ""),
+        ("gitea", "https://stored.example:3000/git", ""),
         ("gitea", "https://stored.example/git", TOKEN),
         ("gitea", "https://stored.example", ""),
     ],
@@ -55,44 +45,12 @@ def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
 def test_token_is_bound_to_its_server(
     home: str, kind: ForgeKind, server_url: str, expected: str
 ) -> None:
-    store_token(StoredToken("gitea", "https://stored.example/git", False, TOKEN), home)
+    store_token(StoredToken("gitea", "https://stored.example/git", TOKEN), home)
     assert find_token(ForgeLocation(kind, server_url, "team", "app"), home) == expected
 
 
-def test_gh_is_asked_for_one_host_without_other_tokens(
-    home: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    gh = Mock(return_value=CommandResult(f"{TOKEN}\n"))
-    monkeypatch.setattr("peer.extensions.forge.clients.tokens.find_program", lambda name: name)
-    monkeypatch.setattr("peer.extensions.forge.clients.tokens.run_command", gh)
-    assert find_token(ForgeLocation("github", "http://other.example", "a", "b"), home) == ""
-    assert find_token(ForgeLocation("github", "https://other.example", "a", "b"), home) == TOKEN
-    command, *_, environment = gh.call_args.args
-    assert command[-2:] == ["--hostname", "other.example"]
-    assert "GH_ENTERPRISE_TOKEN" not in environment
-
-
-def test_variable_replaces_its_copy_but_not_an_explicit_token(
-    home: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(
-        "peer.extensions.forge.clients.connection.GiteaForge", lambda *_: FakeForge()
-    )
-    for variable, given, expected in (
-        ("first", "", "first"),
-        ("second", "", "second"),
-        ("", "", "second"),
-        ("third", "explicit\n", "explicit"),
-        ("fourth", "", "explicit"),
-    ):
-        monkeypatch.setenv("GITEA_TOKEN", variable)
-        log_in(LOCATION, home, given)
-        monkeypatch.delenv("GITEA_TOKEN")  # A scheduled poll lacks it.
-        assert find_token(LOCATION, home) == expected
-
-
 def test_missing_or_damaged_token_is_a_bad_token(home: str) -> None:
-    store_token(StoredToken("gitea", LOCATION.server_url, False, TOKEN), home)
+    store_token(StoredToken("gitea", LOCATION.server_url, TOKEN), home)
     next(Path(home).iterdir()).write_text("{")
     for location in (LOCATION, ForgeLocation("gitea", "https://other.example", "a", "b")):
         with pytest.raises(BadTokenError):
@@ -100,7 +58,7 @@ def test_missing_or_damaged_token_is_a_bad_token(home: str) -> None:
 
 
 def test_stored_token_is_masked_and_denied_to_agents(home: str) -> None:
-    store_token(StoredToken("gitea", LOCATION.server_url, False, TOKEN), home)
+    store_token(StoredToken("gitea", LOCATION.server_url, TOKEN), home)
     assert TOKEN not in mask_own_secrets(f"Use {TOKEN}.", Mock(folder=home))
     assert any(map(next(Path(home).iterdir()).match, SECRET_FILES))
 
@@ -122,7 +80,7 @@ def test_neither_git_nor_the_api_takes_the_token_elsewhere(home: str) -> None:
         try:
             root = f"http://127.0.0.1:{server.server_port}/forge"
             location = ForgeLocation("gitea", root, "team", "app")
-            store_token(StoredToken("gitea", root, False, TOKEN), home)
+            store_token(StoredToken("gitea", root, TOKEN), home)
             environment = git_environment(location, home, os.environ)
             for url in (location.url, f"{root}ry/team/app"):
                 subprocess.run(["git", "ls-remote", url], cwd=home, env=environment)

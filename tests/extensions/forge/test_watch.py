@@ -16,7 +16,7 @@ from peer.extensions.forge.clients.gitea import GiteaForge
 from peer.extensions.forge.polling.commands import prepare_named_issue, watch_repository
 from peer.extensions.forge.polling.poll import poll_forges, poll_now
 from peer.extensions.forge.schedule import is_publication_due
-from peer.extensions.forge.views import check_forges, summarize_forges
+from peer.extensions.forge.views import summarize_forges
 from peer.extensions.tasks.policy import confinement
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
@@ -121,9 +121,6 @@ def test_plan_is_published_once_when_complete_despite_an_outage(
         poll_forges(shop.peer)
     status = shop.cli("forge", "status", "--as", "core", "--json", code=1).json
     assert [problem["kind"] for problem in status["problems"]] == ["publication"]
-    assert [
-        finding.severity for finding in check_forges([(shop.peer.folder or "", shop.peer.identity)])
-    ] == ["warn"]
     [repository] = call(shop, "forge", "status", "--refresh")["repositories"]
     assert [row["tasks"] for row in repository["pull_requests"]] == [[first.id, second.id]]
 
@@ -173,27 +170,6 @@ def test_agent_reads_the_images_of_a_private_issue(
     assert log in shop.prompts.read_text()
 
 
-def test_stranger_cannot_pass_on_hidden_or_private_images(
-    shop: RepositoryPeer, project: GiteaProject
-) -> None:
-    """FORGE-77."""
-    other = project.server.create_project(is_private=True)
-    private = other.upload(str(other.open_issue("Secret")), "shot.png", PNG)
-    project.call("PATCH", "", private=False)
-    number = project.open_issue("Add a", by=STRANGER)
-    shown, collapsed, _ = (project.upload("1", "a.png", PNG, by=STRANGER) for _ in range(3))
-    body = (
-        f'<img src="{shown}"> ![]({private}) <img src="EVIL"> <details>![]({collapsed})</details>'
-    )
-    project.edit_issue(number, body)
-    submitted = call(shop, "do", "--engine", "hand", "--repo", str(shop.repo), "--issue", "1")
-    task = homes.get_task(shop.peer, submitted["id"])
-    assert [*task.options.files] == ["issue-1-image-1.png"]
-    assert [entry["kind"] for entry in submitted["omissions"]].count("file") == 4
-    assert "EVIL" not in task.text
-    shop.cli("task", "cancel", task.id, "--as", "core")
-
-
 def test_waiting_succeeds_only_once_the_pull_request_is_open(
     shop: RepositoryPeer, project: GiteaProject
 ) -> None:
@@ -206,14 +182,3 @@ def test_waiting_succeeds_only_once_the_pull_request_is_open(
     assert refused.json["state"] == "done"
     project.call("PUT", f"/collaborators/{BOT}", permission="write")
     assert call(shop, *do, "--wait")["pull_request"]["url"] == f"{project.location.url}/pulls/1"
-
-
-def test_request_from_a_fork_without_upstream_warns(
-    shop: RepositoryPeer, project: GiteaProject
-) -> None:
-    options = TaskOptions(engine="hand", repo=str(shop.repo), pull_request=True)
-    request = NewTask("Add a", options=options)
-    usual = prepare_tasks(shop.peer, request, "script").warnings
-    run_git(shop.repo, "remote", "set-url", "origin", project.fork(by=BOT).location.url)
-    [warning] = {*prepare_tasks(shop.peer, request, "script").warnings} - {*usual}
-    assert project.location.full_name in warning

@@ -98,9 +98,9 @@ def finish(shop: RepositoryPeer, script: str = WORK) -> Task:
     return shop.reload(task)
 
 
-def take_back(shop: RepositoryPeer, worktree: str = "") -> Task:
+def take_back(shop: RepositoryPeer) -> Task:
     task = request_stop(shop.peer, select_handoff(shop.peer))
-    return apply_return(shop.peer, plan_return(shop.peer, task, worktree))
+    return apply_return(shop.peer, plan_return(shop.peer, task))
 
 
 def test_two_round_trips_keep_both_edits_and_leave_git_alone(shop: RepositoryPeer) -> None:
@@ -135,17 +135,16 @@ def test_work_is_never_merged_and_stays_uncommitted_after_a_commit(shop: Reposit
     assert (run_git(shop.repo, "rev-parse", "HEAD"), read_draft(shop.repo)[-1]) == (head, 10)
 
 
-def test_conflict_changes_nothing_and_a_worktree_gets_the_work(shop: RepositoryPeer) -> None:
+def test_conflict_changes_nothing_and_a_branch_gets_the_work(shop: RepositoryPeer) -> None:
     finish(shop)
     edit(shop, "echo 99 >> draft")
     before = read_files(shop.repo)
     with pytest.raises(ReturnConflictError) as caught:
         take_back(shop)
     assert (caught.value.paths, read_files(shop.repo)) == (["draft"], before)
-    other = shop.repo.parent / "other"
-    assert not take_back(shop, str(other)).is_open_handoff
-    assert (read_draft(other)[-1], read_draft(shop.repo)[-1]) == (10, 99)
-    assert run_git(other, "rev-parse", "HEAD") == run_git(shop.repo, "rev-parse", "HEAD")
+    shop.cli(*str(caught.value).split("`")[1].split()[1:], "--as", "core")
+    branch = f"handoff-{caught.value.task_id[:8]}"
+    assert run_git(shop.repo, "show", f"{branch}:draft").split()[-1] == "10"
 
 
 def test_edit_during_the_confirmation_changes_nothing(shop: RepositoryPeer) -> None:
@@ -475,11 +474,8 @@ def test_conflict_that_markers_cannot_show_is_refused(shop: RepositoryPeer) -> N
         plan_return(shop.peer, task, with_markers=True)
 
 
-@pytest.mark.parametrize("options", [[], ["--worktree", "."]])
-def test_unusable_destination_does_not_stop_the_agent(
-    shop: RepositoryPeer, options: list[str]
-) -> None:
+def test_unusable_destination_does_not_stop_the_agent(shop: RepositoryPeer) -> None:
     task = hand_off(shop)
     edit(shop, "rm draft; git switch -qc other")
-    assert shop.cli.run(["handoff", "back", task.id, "--as", "core", *options]).exit_code
+    assert shop.cli.run(["handoff", "back", task.id, "--as", "core"]).exit_code
     assert not shop.reload(task).is_finished

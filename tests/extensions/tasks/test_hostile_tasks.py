@@ -63,7 +63,7 @@ def test_agent_never_inherits_passphrase_and_if_restricted_gets_only_its_login_s
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
     monkeypatch.setenv("PEER_WORK_SECRETS", "PROXY_KEY FORGE_KEY")
     monkeypatch.setenv("PEER_WORK_ENV", "FORGE_KEY")
-    stored = StoredToken("gitea", "https://forge.example", False, "0123456789" * 4)
+    stored = StoredToken("gitea", "https://forge.example", "0123456789" * 4)
     store_token(stored, str(kay.get_peer_dir("core")))
     monkeypatch.setenv("FORGE_KEY", f"https://copper/{stored.token}")
     monkeypatch.setenv("PEER_API_PAID", "yes")  # Otherwise the API key is withheld.

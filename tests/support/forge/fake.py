@@ -130,7 +130,6 @@ class FakeForge:
             base_commit="",
             head_branch=head_branch,
             head_commit="",
-            is_mergeable=True,
         )
         self._respond("create_pull_request")
         return self._refresh(number)
@@ -169,16 +168,12 @@ class FakeForge:
 
     def edit_issue(self, number: int, body: str) -> None:
         self._store(replace(self.issues[number], body=body))
-        for label, event in self._label_events[number].items():
-            self._label_events[number][label] = replace(event, may_be_edited=True)
 
     def add_label(self, number: int, label: str, *, by: str = MAINTAINER) -> None:
         issue = self.issues[number]
         self._store(replace(issue, labels=(*issue.labels, label)))
         now_ms = self.issues[number].updated_ms
-        self._label_events[number][label] = LabelEvent(
-            id=str(now_ms), actor=by, created_ms=now_ms, may_be_edited=False
-        )
+        self._label_events[number][label] = LabelEvent(id=str(now_ms), actor=by, created_ms=now_ms)
 
     def remove_label(self, number: int, label: str) -> None:
         issue = self.issues[number]
@@ -223,9 +218,6 @@ class FakeForge:
         """Create or advance a branch, and return its new commit."""
         self.branches[branch] = f"{next(self._times_ms):040x}"
         return self.branches[branch]
-
-    def set_mergeable(self, number: int, is_mergeable: bool | None) -> None:
-        self.pull_requests[number] = replace(self.pull_requests[number], is_mergeable=is_mergeable)
 
     def squash(self, number: int) -> None:
         self.pull_requests[number] = replace(self._refresh(number), state="merged")

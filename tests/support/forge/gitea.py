@@ -157,10 +157,6 @@ class GiteaProject:
         """Return a URL for git that includes a person's password."""
         return self.location.url.replace("://", f"://{user}:{PASSWORD}@") + ".git"
 
-    def fork(self, *, by: str) -> GiteaProject:
-        name = self.call("POST", "/forks", by=by)["name"]
-        return GiteaProject(self.server, ForgeLocation("gitea", self.server.url, by, name))
-
     def open_issue(self, title: str, body: str = "", *, by: str = MAINTAINER) -> int:
         return int(self.call("POST", "/issues", by=by, title=title, body=body)["number"])
 

@@ -237,9 +237,9 @@ class GitHubServer(HTTPServer):
         self.overrides: list[Response | None] = []
         self.violations: list[Exception] = []
 
-    def connect(self, account: str = BOT, cache: Json | None = None) -> GitHubForge:
+    def connect(self, account: str = BOT) -> GitHubForge:
         """Return an adapter with an account's token."""
-        return GitHubForge(self.project.location, TOKENS[account], cache)
+        return GitHubForge(self.project.location, TOKENS[account])
 
     def respond(self, method: str, target: str, authorization: str, body: Any) -> Response:
         if self.overrides and (override := self.overrides.pop(0)):

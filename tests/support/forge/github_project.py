@@ -200,9 +200,6 @@ class GitHubProject:
                 self.touch(number)
         return commit
 
-    def set_mergeable(self, number: int, is_mergeable: bool | None) -> None:
-        self.pulls[number]["mergeable"] = is_mergeable
-
     def squash(self, number: int) -> None:
         self.close(number)
         commit = self.commit_file(self.pulls[number]["base"]["ref"], "", "")

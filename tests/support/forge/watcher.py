@@ -19,7 +19,7 @@ from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import submit_tasks
 from peer.extensions.tasks.wire.task_records import MergeQueueState
 from peer.interfaces.views.action_items import list_action_items
-from tests.support.forge.fake import BOT, MAINTAINER, FakeForge
+from tests.support.forge.fake import MAINTAINER, FakeForge
 from tests.support.homes import tasks as homes
 from tests.support.network import make_network
 
@@ -36,7 +36,6 @@ class Watcher:
         clone = SimpleNamespace(require_identity=lambda: None)
         patch.setattr(repositories, "locate_forge", lambda *_: self.forge.location)
         patch.setattr(repositories, "open_forge", lambda *_, **__: self.forge)
-        patch.setattr(repositories, "log_in", lambda *_: BOT)
         patch.setattr(repositories, "_clone", lambda *_: "/clone")
         patch.setattr(repositories, "UserRepository", lambda path: clone)
         patch.setattr(commands, "_is_clone_of", lambda *_: False)

@@ -177,9 +177,7 @@ class RepositoryAttempt(Attempt):
             metadata = replace(metadata, saved_queue=task.code.queue, saved_commit=saved)
         may_refuse = not (was_refused or outcome.error or outcome.question)
         may_refuse &= uses_agent(peer, task.method)
-        message = select_proposal(
-            self, metadata.commit_message, state.agent_messages, may_refuse=may_refuse
-        )
+        message = select_proposal(self, metadata.commit_message, may_refuse=may_refuse)
         metadata = replace(
             add_changes(metadata, summarize_changes(mirror, [saved])),
             commit_message=message,

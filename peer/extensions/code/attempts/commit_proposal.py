@@ -38,21 +38,18 @@ def describe_commit_style(attempt: Attempt, *, has_tools: bool) -> str:
     return f"{request} {_STYLE}\n{quote_untrusted(subjects)}" if listing else request
 
 
-def select_proposal(
-    attempt: Attempt, proposed: str | None, committed: str, *, may_refuse: bool
-) -> str | None:
+def select_proposal(attempt: Attempt, proposed: str | None, *, may_refuse: bool) -> str | None:
     """Return the message to report with a result, limited in size and without secrets.
 
     Args:
         attempt: The attempt. Without a new message, that of the previous attempt stays.
         proposed: The message that the agent submitted with its result.
-        committed: The messages of the commits that the agent made itself.
         may_refuse: Whether a secret goes back to the agent, instead of being masked.
 
     Raises:
         ChangeRefusedError: The agent must propose another message.
     """
-    text = proposed or committed or attempt.task.result_metadata.commit_message or ""
+    text = proposed or attempt.task.result_metadata.commit_message or ""
     if may_refuse and (secret := find_message_secret(attempt.peer, text, attempt.task)):
         raise ChangeRefusedError(
             f"the commit message contains {secret}; give a `commit_message` without it"

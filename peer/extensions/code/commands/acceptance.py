@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 
 import click
@@ -11,7 +11,7 @@ import click
 from peer.extensions.code.merging.diff import read_file_diff
 from peer.extensions.code.merging.gate import list_findings
 from peer.extensions.code.merging.hooks import MergeHooks
-from peer.extensions.code.merging.merge import list_mergeable_tasks, list_unaffected_tasks
+from peer.extensions.code.merging.merge import select_tasks
 from peer.extensions.code.views.diff import format_patches
 from peer.extensions.tasks.formatting.findings import (
     format_accept_command,
@@ -29,7 +29,6 @@ from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.extension_points import list_hooks
-from peer.kernel.platform.shell import quote_argument
 from peer.kernel.platform.terminal import is_terminal
 from soma_protocol.errors import SomaError
 
@@ -42,8 +41,7 @@ def ask_about_findings(
 ) -> None:
     """At a terminal, ask about each finding that would hold back a merge of some tasks.
 
-    The first refusal ends the questions. The tasks before it stay accepted. Nothing is asked about
-    a branch that the merge refuses anyway, such as for an outdated diff or a conflict.
+    The first refusal ends the questions. The tasks before it stay accepted.
     """
     if not (is_terminal(sys.stdin) and is_terminal(sys.stderr)) or get_agent_name(peer.caller):
         return
@@ -53,7 +51,7 @@ def ask_about_findings(
             task for hooks in list_hooks(MergeHooks) for task in hooks.list_publishable(peer, ids)
         ]
     else:
-        tasks = list_mergeable_tasks(peer, ids, into)
+        tasks = [task for task in select_tasks(peer, ids, into)[0] if task.code.landed]
     for task in tasks:
         findings = []
         with suppress(SomaError):  # The merge reports the error.
@@ -89,35 +87,3 @@ def print_refusal(peer: LocalPeer, findings: Sequence[Finding]) -> None:
     record_shown(peer, {finding.task for finding in findings}, findings)
     for line in (*format_findings(findings), *format_accept_command(findings)):
         click.echo(line, err=True)
-
-
-def suggest_alternatives(
-    peer: LocalPeer, ids: Sequence[str], findings: Sequence[Finding], into: str = ""
-) -> None:
-    """Print the alternatives to accepting: reject or cancel a task, or merge only the others."""
-    held = {finding.task for finding in findings}
-    if held:
-        short_id = findings[0].task[:8] if len(held) == 1 else "ID"
-        output.print_line(
-            f"or return a result to its agent with `peer task reject {short_id} WHY`,"
-            f" or discard it with `peer task cancel {short_id}`",
-            err=True,
-        )
-    if others := list_unaffected_tasks(peer, ids, held, into):
-        command = format_task_command("merge", [task.id for task in others])
-        # Without the same options, such as --pr, the command would do something else.
-        command = " ".join([command, *_list_given_options()])
-        click.echo(f"to merge only the other tasks:\n{command}", err=True)
-
-
-def _list_given_options() -> Iterator[str]:
-    """Yield the options of the running command, quoted for a shell."""
-    context = click.get_current_context()
-    for option in context.command.params:
-        if not isinstance(option, click.Option):
-            continue
-        value = context.params.get(option.name or "")
-        if value is False:
-            yield from option.secondary_opts[:1]
-        elif value:
-            yield option.opts[0] if option.is_flag else f"{option.opts[0]} {quote_argument(value)}"

@@ -9,9 +9,7 @@ import click
 from peer.extensions.code.commands.acceptance import (
     ask_about_findings,
     print_refusal,
-    suggest_alternatives,
 )
-from peer.extensions.code.merging.commit_message import MessageOptions
 from peer.extensions.code.merging.errors import MergeError, QueueFailure
 from peer.extensions.code.merging.gate import AcceptanceNeededError
 from peer.extensions.code.operations.task import fetch_task, merge_tasks, rebase_tasks
@@ -26,6 +24,11 @@ from peer.interfaces.cli.progress import Progress
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
 
+_ALTERNATIVES = (
+    "or return a result with `peer task reject ID WHY`, discard it with `peer task cancel ID`, or"
+    " name only the other tasks in this command"
+)
+
 
 @group.command("merge", examples=["peer task merge", "peer task merge k3vab2c7"])
 @click.argument("ids", nargs=-1, metavar="[ID]...")
@@ -33,9 +36,6 @@ from peer.interfaces.formatting.messages import format_quoted_text
     "--into", default="", metavar="BRANCH", help="Use this branch instead of the tasks' own"
 )
 @click.option("--no-recheck", is_flag=True, help="Do not repeat the checks of another coordinator")
-@click.option(
-    "--signoff/--no-signoff", default=None, help="Add Signed-off-by (default: git's format.signOff)"
-)
 @click.option("--no-verify", is_flag=True, help="Skip the pre-commit and commit-msg hooks")
 def merge(
     invocation: Invocation,
@@ -43,7 +43,6 @@ def merge(
     *,
     into: str,
     no_recheck: bool,
-    signoff: bool | None,
     no_verify: bool,
     pull_request: bool = False,
 ) -> None:
@@ -58,7 +57,6 @@ def merge(
     A task from `peer do --uncommitted` changes only your files, unless you have since committed.
     """
     peer = invocation.open_context()
-    messages = MessageOptions(signoff=signoff, verify=not no_verify)
     prefixes = [prefix.lower() for prefix in ids]
     ask_about_findings(peer, prefixes, into, pull_request=pull_request)
     try:
@@ -69,12 +67,12 @@ def merge(
                 into=into,
                 pull_request=pull_request,
                 recheck=not no_recheck,
-                messages=messages,
+                verify=not no_verify,
                 log=progress.update,
             )
     except AcceptanceNeededError as error:
         print_refusal(peer, error.findings)
-        suggest_alternatives(peer, prefixes, error.findings, "" if pull_request else into)
+        output.print_line(_ALTERNATIVES, err=True)
         output.print_result(invocation, {"merged": [], "findings": error.findings}, list)
         raise
     except MergeError as error:
@@ -93,7 +91,7 @@ def merge(
         output.print_line(line, err=True)
     if findings:
         print_refusal(peer, findings)
-        suggest_alternatives(peer, prefixes, findings, "" if pull_request else into)
+        output.print_line(_ALTERNATIVES, err=True)
     _exit_with_failures(outcome.failures)
 
 

@@ -14,7 +14,6 @@ from peer.extensions.tasks.git import saved_work
 from peer.extensions.tasks.git.message_text import (
     MAX_MESSAGE_BYTES,
     TRAILER,
-    Message,
     parse_message,
 )
 from peer.extensions.tasks.lifecycle.merge_records import recall_landing
@@ -25,7 +24,6 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.transfer.artifacts import unpack_received
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel
-from soma_protocol.errors import SecretError, UsageError
 from soma_protocol.records import record
 
 
@@ -42,22 +40,6 @@ class CommitMessage(JsonModel):
     task: str
     index: int
     text: str
-
-
-@record(kw_only=True)
-class MessageOptions:
-    """The user's choices for the messages of a merge.
-
-    Attributes:
-        signoff: Whether to add `Signed-off-by`. None follows git's `format.signOff`.
-        verify: Whether to run the `pre-commit` and `commit-msg` hooks.
-    """
-
-    signoff: bool | None = None
-    verify: bool = True
-
-
-DEFAULT_MESSAGE_OPTIONS = MessageOptions()
 
 
 def list_commit_messages(peer: LocalPeer, task: Task) -> list[CommitMessage]:
@@ -89,59 +71,43 @@ def is_reworded(branch: UserBranch, task: Task, reviewed: Sequence[str]) -> bool
     return had_landed and not set(after) <= set(before)
 
 
-def create_user_commits(
+def prepare_commits(
     peer: LocalPeer,
     branch: UserBranch,
     commits: Sequence[TaskCommit],
-    options: MessageOptions,
     log: Callable[[str], None],
-) -> str:
-    """Recreate replayed commits in the user's repository, on no branch, and return the last.
-
-    The arguments and errors are those of `complete_messages`.
-    """
-    texts = complete_messages(peer, branch, commits, options, log)
-    branch.repository.git.fetch(branch.mirror.path, commits[-1].commit)
-    changes = [(f"{step.commit}^{{tree}}", text) for step, text in zip(commits, texts, strict=True)]
-    return branch.repository.create_user_commits(branch.head, changes)
-
-
-def complete_messages(
-    peer: LocalPeer,
-    branch: UserBranch,
-    commits: Sequence[TaskCommit],
-    options: MessageOptions,
-    log: Callable[[str], None],
+    *,
+    verify: bool,
     screen: Callable[[Task, str], str] = lambda task, text: text,
-) -> list[str]:
-    """Return the final messages of replayed commits, after the user's hook.
+) -> list[tuple[str, str]]:
+    """Copy replayed commits to the user's repository, and return their trees and final messages.
 
     Args:
         peer: The local peer.
         branch: The user's branch.
         commits: The result of its `replay_commits`.
-        options: The user's choices.
         log: Receives progress messages.
+        verify: Whether to run the `commit-msg` hook.
         screen: Rewrites each message.
 
     Raises:
         SomaError: The hook refused a message, or cannot run.
     """
     repository = branch.repository
-    signoff = options.signoff
-    if signoff is None:
-        signoff = repository.user_git.read_setting("format.signOff", "bool") == "true"
+    signoff = repository.user_git.read_setting("format.signOff", "bool") == "true"
     trailers = ["Signed-off-by: {} <{}>".format(*repository.read_identity())] if signoff else []
     texts = []
     for task, _, commit in commits:
         message = _load_message(peer, task, task.code.landed.index(branch.originals[commit]))
         text = screen(task, message.text)
         texts.append(parse_message(text).add_trailers(trailers).format(task.id))
-    if options.verify:
+    if verify:
         tasks = [step.task for step in commits]
         rewritten = zip(tasks, run_message_hook(peer, branch, tasks, texts, log), strict=True)
         texts = [_accept_hook_text(peer, task, text) for task, text in rewritten]
-    return [f"{text}\n" for text in texts]
+    repository.git.fetch(branch.mirror.path, commits[-1].commit)
+    pairs = zip(commits, texts, strict=True)
+    return [(f"{step.commit}^{{tree}}", f"{text}\n") for step, text in pairs]
 
 
 def _load_message(peer: LocalPeer, task: Task, index: int) -> CommitMessage:
@@ -155,23 +121,12 @@ def _load_message(peer: LocalPeer, task: Task, index: int) -> CommitMessage:
 
 
 def _accept_hook_text(peer: LocalPeer, task: Task, text: str) -> str:
-    label = f"after the commit-msg hook, the message of task {task.id[:8]}"
-    try:
-        return _validate_message(peer, task, text, label).format(task.id)
-    except UsageError as error:
-        raise HookRejectedError(
-            f"{error.problem}, so the branch is unchanged",
-            "correct the hook, or merge again with --no-verify to skip it",
-        ) from error
-
-
-def _validate_message(peer: LocalPeer, task: Task, text: str, label: str) -> Message:
-    """Parse a message from a hook. `label` names it in an error."""
-    if len(text.encode(errors="replace")) > MAX_MESSAGE_BYTES:
-        raise UsageError(f"{label} is too long", f"use at most {MAX_MESSAGE_BYTES:,} bytes")
     message = parse_message(text)
-    if not message.prose:
-        raise UsageError(f"{label} is empty", "it needs at least a subject")
-    if secret := saved_work.find_message_secret(peer, message.format(), task):
-        raise SecretError(f"{label} contains {secret}", "remove it")
-    return message
+    is_valid = message.prose and len(text.encode(errors="replace")) <= MAX_MESSAGE_BYTES
+    if not is_valid or saved_work.find_message_secret(peer, message.format(), task):
+        raise HookRejectedError(
+            f"after the commit-msg hook, the message of task {task.id[:8]} is empty, is too long "
+            "or has a secret, so the branch is unchanged",
+            "correct the hook, or merge again with --no-verify to skip it",
+        )
+    return message.format(task.id)

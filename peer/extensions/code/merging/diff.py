@@ -35,7 +35,7 @@ from peer.extensions.code.merging.unmerged import (
     read_commit,
 )
 from peer.extensions.code.verification.check_inputs import InputChanges
-from peer.extensions.engines.git.command import Git, split_paths
+from peer.extensions.engines.git.command import Git
 from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.git.mirror import TaskMirror
 from peer.extensions.tasks.git.trees import Tree
@@ -58,7 +58,6 @@ from soma_protocol.records import record, replace
 
 _STATUSES = {"A": "added", "D": "deleted", "R": "renamed"}
 _MODE_NAMES = {"100644": "file", "100755": "executable", "120000": "symbolic link"}
-_RECENT_COMMITS = 100  # The history that is searched for the deletion of an added file.
 
 
 @record
@@ -77,7 +76,6 @@ class FileDiff(JsonModel):
         affects_check: Whether it is a test, or a setting or script of the check.
         patch: The hunks in unified format, without file headers.
         is_omitted: Whether the patch was left out for its size; see `read_file_diff`.
-        is_restored: Whether the file is added again after a recent commit deleted it.
         old_blob: The ID of the git object before the change, or "" if the file is new.
         new_blob: The ID of the git object after the change, or "" if the file is deleted.
     """
@@ -92,7 +90,6 @@ class FileDiff(JsonModel):
     affects_check: bool
     patch: str = ""
     is_omitted: bool = False
-    is_restored: bool = False
     old_blob: str = ""
     new_blob: str = ""
 
@@ -279,14 +276,12 @@ def _read_files(
     files = []
     for base, tip in ranges:
         changes = read(mirror.git, base, tip)
-        has_new_files = any(change.status == "A" for change in changes)
-        deleted = _list_recently_deleted(mirror.git, base) if has_new_files else set()
         inputs = InputChanges(Tree(mirror.git, base), Tree(mirror.git, tip), "\n".join(checks))
-        files += [_describe_file(change, inputs, deleted) for change in changes]
+        files += [_describe_file(change, inputs) for change in changes]
     return files
 
 
-def _describe_file(file: FilePatch, inputs: InputChanges, deleted: set[str]) -> FileDiff:
+def _describe_file(file: FilePatch, inputs: InputChanges) -> FileDiff:
     return FileDiff(
         path=escape_bytes(file.path),
         old_path=escape_bytes(file.old_path),
@@ -298,20 +293,9 @@ def _describe_file(file: FilePatch, inputs: InputChanges, deleted: set[str]) -> 
         affects_check=any(map(inputs.affects_check, {file.path, file.old_path})),
         patch=escape_bytes(file.patch),
         is_omitted=file.is_omitted,
-        is_restored=file.status == "A" and file.path in deleted,
         old_blob=file.old_blob,
         new_blob=file.new_blob,
     )
-
-
-def _list_recently_deleted(git: Git, commit: str) -> set[str]:
-    """Return the paths that the latest commits deleted.
-
-    A conflict between a change and a deletion leaves no markers, so an agent can overlook it.
-    """
-    history = git.run("rev-list", f"--max-count={_RECENT_COMMITS}", commit, "--")
-    options = ("-r", "-z", "--name-only", "--no-renames", "--no-commit-id", "--diff-filter=D")
-    return set(split_paths(git.run("diff-tree", "--stdin", *options, stdin=f"{history}\n")))
 
 
 def _describe_new_type(old_mode: str, new_mode: str) -> str | None:

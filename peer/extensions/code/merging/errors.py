@@ -18,16 +18,10 @@ class MergeError(SomaError):
     Attributes:
         check_output: The untrusted output of the check or hook that failed, or "".
         hints: The things that its sandbox withheld, with the lines that allow them.
-        can_rebase: Whether `peer task rebase` can resolve the problem.
-        can_skip_recheck: Whether the reports of other coordinators could replace the checks.
-        can_skip_hook: Whether a git hook has stopped the merge.
     """
 
     check_output = ""
     hints: tuple[str, ...] = ()
-    can_rebase = False
-    can_skip_recheck = False
-    can_skip_hook = False
 
 
 class MergeBlockedError(MergeError, CheckBlockedError):

@@ -3,7 +3,7 @@
 Every way out calls `require_acceptance`: a merge, a pull request, a change of the working tree, a
 fetch and the branch `peer/COORDINATOR/TARGET` (GATE-1). It has four kinds of findings:
 
-- evidence other than `checked`, or any evidence for a stranger's issue,
+- evidence other than `checked`,
 - files that run by themselves (`self_running`), or that are new and ignored in the user's checkout,
 - files whose change a diff cannot show faithfully (`hidden_content`),
 - files that gain one of the user's secrets, such as a password from `.env`, or anything that looks
@@ -24,7 +24,7 @@ from peer.extensions.code.git.patches import FilePatch, escape_bytes, read_patch
 from peer.extensions.code.merging.hidden_content import classify_content, list_colliding_paths
 from peer.extensions.code.merging.ranges import Range, list_ranges
 from peer.extensions.code.merging.self_running import Triggers, classify_attachment
-from peer.extensions.code.merging.unmerged import TaskCommit, recall_commit
+from peer.extensions.code.merging.unmerged import TaskCommit, read_commit
 from peer.extensions.code.verification.detected_check import list_check_changing_paths
 from peer.extensions.tasks.git.message_text import remove_invisible
 from peer.extensions.tasks.git.objects import read_blob
@@ -175,16 +175,7 @@ def list_gated_files(peer: LocalPeer, step: TaskCommit) -> list[Finding]:
 
 def _inspect_evidence(task: Task, content: str) -> Iterator[Finding]:
     evidence = derive_evidence(task)
-    if task.origin.is_from_stranger and content and evidence != "no_change":
-        causes = [describe_evidence(evidence)] if evidence else []
-        yield Finding(
-            task.id,
-            "",
-            "stranger" if evidence is None or evidence == "checked" else evidence,
-            "; ".join([*causes, acceptance.STRANGER_DESCRIPTION]),
-            compute_digest(task.id, content, evidence),
-        )
-    elif evidence is not None and evidence != "checked":
+    if evidence is not None and evidence != "checked":
         digest = acceptance.digest_empty_result(task, evidence)
         if content and evidence != "no_change":
             digest = compute_digest(task.id, content, evidence)
@@ -234,7 +225,7 @@ class _Inspector:
     def inspect_task(self) -> tuple[list[Finding], str]:
         """Return the findings in the task's files, and a digest of its whole change."""
         task = self._task
-        commits = [recall_commit(self._mirror, task, name) for name in list_shown_commits(task)]
+        commits = [read_commit(self._mirror, task, name) for name in list_shown_commits(task)]
         steps = [(step.parent, step.commit) for step in commits]
         combined = list_ranges(self._peer, self._mirror, commits)
         changes = [_digest_change(file) for span in combined for file in self._read_patches(span)]

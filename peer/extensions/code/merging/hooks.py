@@ -6,7 +6,6 @@ from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
-    from peer.extensions.code.merging.commit_message import MessageOptions
     from peer.extensions.code.merging.outcome import MergeOutcome
     from peer.extensions.code.merging.unmerged import Log
     from peer.extensions.tasks.policy.user_review import ReviewedCommits
@@ -26,7 +25,7 @@ class Publisher(Protocol):
         into: str,
         recheck: bool,
         reviewed: ReviewedCommits | None,
-        messages: MessageOptions,
+        verify: bool,
         log: Log,
     ) -> MergeOutcome:
         """Open or update the pull requests of done tasks."""

@@ -16,22 +16,19 @@ files change. Repeating such a merge after an interruption changes them no furth
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import cache
 from typing import NamedTuple
 
 from peer.extensions.code.git.patches import escape_bytes
 from peer.extensions.code.merging.commit_message import (
-    DEFAULT_MESSAGE_OPTIONS,
-    MessageOptions,
-    create_user_commits,
     is_reworded,
+    prepare_commits,
 )
 from peer.extensions.code.merging.errors import (
     MergeError,
     QueueFailure,
-    StrandedError,
     build_review_error,
     collect_failure,
 )
@@ -46,7 +43,6 @@ from peer.extensions.code.merging.search_paths import exclude_changed_programs
 from peer.extensions.code.merging.unmerged import (
     BranchGroup,
     Log,
-    ReplayConflictError,
     TaskCommit,
     UserBranch,
     group_by_branch,
@@ -70,8 +66,6 @@ from peer.extensions.tasks.lifecycle.evidence import (
 from peer.extensions.tasks.lifecycle.merge_records import (
     get_target,
     is_for_pull_request,
-    is_reverted,
-    is_stranded,
     list_user_queues,
     recall_landing,
 )
@@ -88,25 +82,16 @@ from peer.kernel.base import lock
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.extension_points import list_hooks
-from peer.kernel.platform.shell import quote_argument
 from soma_protocol.errors import SomaError, UsageError
 
 _MERGE_LOCK = "merge.lock"  # Held during the checks, which can take minutes.
 
 
-class _Batch(NamedTuple):
-    """The tasks for one branch and its working tree, which are merged together or not at all."""
-
-    groups: list[BranchGroup]
-    tasks: list[Task]
-    target: str
-
-
 class Delivery(NamedTuple):
-    """The replays of a merged batch, with the new heads and any pull request."""
+    """The replay of a branch, with its new head or "" and any pull request."""
 
-    replays: list[Replay]
-    heads: list[str]
+    replay: Replay
+    head: str
     publication: Publication | None = None
 
 
@@ -131,7 +116,7 @@ def merge_tasks(
     into: str = "",
     recheck: bool = True,
     reviewed: ReviewedCommits | None = None,
-    messages: MessageOptions = DEFAULT_MESSAGE_OPTIONS,
+    verify: bool = True,
     log: Log = lambda line: None,
 ) -> MergeOutcome:
     """Replay done tasks onto the branches from which they were submitted.
@@ -146,7 +131,7 @@ def merge_tasks(
         recheck: Whether to repeat the checks of other coordinators, if this machine can run them.
         reviewed: The commits that the caller has shown of every task to merge. By default, the
             records of `user_review` apply.
-        messages: The user's choices for the commit messages.
+        verify: Whether to run the `pre-commit` and `commit-msg` hooks.
         log: Receives progress messages.
 
     Raises:
@@ -168,26 +153,25 @@ def merge_tasks(
         if reviewed is not None and reviewed.keys() != {task.id for task in landed}:
             raise build_review_error("the tasks have changed since you reviewed them")
         failures: list[QueueFailure] = []
-        batches = _list_batches(group_by_branch(peer, landed, into, failures))
-        if reviewed is None:
-            batches = _select_reviewed(peer, batches, failures, is_all=not ids)
-            reviewed = load_reviewed_commits(peer)
         deliveries = []
-        for groups, members, target in batches:
-            with collect_failure(failures, members, target):
-                for group in groups:
-                    _check_snapshots(group)
-                replays = [
-                    replay_tasks(peer, group, reviewed, log, recheck=recheck) for group in groups
-                ]
-                replays = [
-                    verify_change(peer, replay, log, verify=messages.verify)
-                    for replay in replays
-                    if replay.commits
-                ]
-                heads = _deliver_replays(peer, replays, messages, log)
-                deliveries.append(Delivery(replays, heads))
-                _record_batch(peer, groups, heads)
+        groups = group_by_branch(peer, landed, into, failures)
+        # A working tree goes first, because a commit would move the branch under it.
+        for group in sorted(groups, key=lambda group: not group[0][0].is_uncommitted):
+            branch = group[0][0]
+            members = [task for _, queued in group for task in queued]
+            with collect_failure(failures, members, f"{branch.name} in {branch.repository.path}"):
+                if reviewed is None:
+                    _require_review(peer, branch, members, landed, is_all=not ids)
+                _check_snapshots(group)
+                shown = reviewed or load_reviewed_commits(peer)
+                replay, head = replay_tasks(peer, group, shown, log, recheck=recheck), ""
+                if replay.commits:
+                    replay = verify_change(peer, replay, log, verify=verify)
+                    head = _deliver_replay(peer, replay, log, verify=verify)
+                    deliveries.append(Delivery(replay, head))
+                for view, queued in group:
+                    with suppress(OSError, SomaError):  # The next refresh records the merge.
+                        record_merge(peer, view, queued, head or view.head)
         _record_unchanged(peer, tasks)
         refresh_queues(peer)
     outcome = build_outcome(peer, deliveries, skipped, failures)
@@ -196,61 +180,24 @@ def merge_tasks(
     return outcome
 
 
-def list_mergeable_tasks(peer: LocalPeer, ids: Sequence[str], into: str = "") -> list[Task]:
-    """Return the selected tasks with commits whose merge would get as far as their acceptance."""
-    landed = [task for task in select_tasks(peer, ids, into)[0] if task.code.landed]
-    failures: list[QueueFailure] = []
-    batches = _list_batches(group_by_branch(peer, landed, into, failures))
-    for groups, members, target in _select_reviewed(peer, batches, failures, is_all=not ids):
-        with collect_failure(failures, members, target):
-            for group in groups:
-                _prepare_commits(peer, group, load_reviewed_commits(peer))
-    return [task for task in landed if not any(task.id in failure.tasks for failure in failures)]
-
-
-def _list_batches(groups: Sequence[BranchGroup]) -> list[_Batch]:
-    """Combine the group of each branch with that of its uncommitted changes."""
-    batches: dict[tuple[str, str], _Batch] = {}
-    for group in groups:
-        branch = group[0][0]
-        empty = _Batch([], [], f"{branch.name} in {branch.repository.path}")
-        batch = batches.setdefault((branch.queue.state.repository, branch.name), empty)
-        batch.groups.append(group)
-        batch.tasks.extend(task for _, tasks in group for task in tasks)
-    return list(batches.values())
-
-
-def _select_reviewed(
-    peer: LocalPeer, batches: Sequence[_Batch], failures: list[QueueFailure], *, is_all: bool
-) -> list[_Batch]:
-    """Return the batches that need no further diff, and add the others to `failures`."""
+def _require_review(
+    peer: LocalPeer,
+    branch: UserBranch,
+    tasks: Sequence[Task],
+    selected: Sequence[Task],
+    *,
+    is_all: bool,
+) -> None:
+    """Raise MergeError if a branch's share of the `selected` tasks needs another diff."""
     # A task that has left the reviewed diff matters only if it may belong to the same branch.
-    placed_ids = {task.id for batch in batches for task in batch.tasks}
-    for failure in failures:
-        if isinstance(failure.error, StrandedError):
-            placed_ids.update(failure.tasks)
-    selected = []
-    for batch in batches:
-        repository = batch.groups[0][0][0].queue.state.repository
-        elsewhere = placed_ids | {
-            task.id
-            for queue in list_user_queues(peer)
-            if queue.state.repository != repository
-            for task in list_unmerged_tasks(peer, queue)
-        }
-        with collect_failure(failures, batch.tasks, batch.target):
-            if problem := find_missing_review(
-                peer, batch.tasks, is_all=is_all, elsewhere=elsewhere
-            ):
-                raise build_review_error(problem)
-            selected.append(batch)
-    return selected
-
-
-def _record_batch(peer: LocalPeer, groups: Sequence[BranchGroup], heads: Sequence[str]) -> None:
-    for branch, tasks in (entry for group in groups for entry in group):
-        with suppress(OSError, SomaError):  # The merge is in effect; the next refresh records it.
-            record_merge(peer, branch, tasks, heads[-1] if heads else branch.head)
+    elsewhere = {task.id for task in selected} | {
+        task.id
+        for queue in list_user_queues(peer)
+        if queue.state.repository != branch.queue.state.repository
+        for task in list_unmerged_tasks(peer, queue)
+    }
+    if problem := find_missing_review(peer, tasks, is_all=is_all, elsewhere=elsewhere):
+        raise build_review_error(problem)
 
 
 def _record_unchanged(peer: LocalPeer, tasks: Sequence[Task]) -> None:
@@ -268,8 +215,8 @@ def build_outcome(
     failures: Sequence[QueueFailure],
 ) -> MergeOutcome:
     """Summarize the deliveries of one command, and the tasks that it has left out."""
-    replays = [replay for delivery in deliveries for replay in delivery.replays]
-    heads = [head for delivery in deliveries for head in delivery.heads]
+    replays = [delivery.replay for delivery in deliveries]
+    heads = [delivery.head for delivery in deliveries if delivery.head]
     targets = [replay.branch for replay in replays]
     moved = [branch for branch in targets if not (branch.is_remote or branch.is_uncommitted)]
     coordinators = {address for replay in replays for address in replay.checked_by}
@@ -316,50 +263,22 @@ def _check_snapshots(group: BranchGroup) -> None:
             )
 
 
-def _deliver_replays(
-    peer: LocalPeer, replays: Sequence[Replay], messages: MessageOptions, log: Log
-) -> list[str]:
-    """Change the user's branches and files, and return the new heads."""
-    committed = [replay for replay in replays if not replay.branch.is_uncommitted]
-    uncommitted = [replay for replay in replays if replay.branch.is_uncommitted]
-    heads = [
-        create_user_commits(peer, replay.branch, replay.commits, messages, log)
-        for replay in committed
-    ]
-    for replay in uncommitted:
-        _check_working_tree(replay, committed)
-    for branch, commits, *_ in replays:
-        if top := branch.worktree:
-            exclude_changed_programs(top, branch.mirror.git, branch.base, commits[-1].commit)
-    for replay, head in zip(committed, heads, strict=True):
-        _fast_forward(replay.branch, head)
-    for branch, commits, *_ in uncommitted:
-        update_working_tree(branch.repository, branch.mirror, branch.base, commits[-1].commit)
-    return heads
-
-
-def _check_working_tree(replay: Replay, committed: Sequence[Replay]) -> None:
-    """Raise MergeError unless files can be updated after the `committed` tasks were merged."""
-    branch = replay.branch
-    task, _, last = replay.commits[-1]
-    changed = set(branch.mirror.list_changed_files(branch.base, last))
-    for other in committed:
-        paths = other.branch.mirror.list_changed_files(other.branch.base, other.commits[-1].commit)
-        if other.branch.worktree == branch.worktree and (shared := changed.intersection(paths)):
-            ids = " ".join(dict.fromkeys(step.task.id[:8] for step in other.commits))
-            raise MergeError(
-                f"task {task.id[:8]} stays uncommitted, but others change {format_paths(shared)} "
-                f"too, so the branch is unchanged; run `peer task merge {ids}` first"
-            )
-    _require_unmoved(branch)
-    _check_overwrites(branch, last)  # An ignored file may have appeared during the checks.
-    try:
-        update_working_tree(branch.repository, branch.mirror, branch.base, last, dry_run=True)
-    except SomaError as error:
-        raise MergeError(
-            f"your files cannot be updated ({error}), so the branch is unchanged; check them, then "
-            "run `peer task merge` again"
-        ) from error
+def _deliver_replay(peer: LocalPeer, replay: Replay, log: Log, *, verify: bool) -> str:
+    """Change the user's branch and return its new head, or change only the files and return ""."""
+    branch, last, head = replay.branch, replay.commits[-1].commit, ""
+    if not branch.is_uncommitted:
+        changes = prepare_commits(peer, branch, replay.commits, log, verify=verify)
+        head = branch.repository.create_user_commits(branch.head, changes)
+    if branch.read_position() != (branch.head, branch.worktree):
+        raise MergeError(f"{branch.name} changed during the merge; run `peer task merge` again")
+    if branch.worktree:
+        exclude_changed_programs(branch.worktree, branch.mirror.git, branch.base, last)
+    if head:
+        _fast_forward(branch, head)
+    else:
+        _check_overwrites(branch, last)  # An ignored file may have appeared during the checks.
+        update_working_tree(branch.repository, branch.mirror, branch.base, last)
+    return head
 
 
 def select_tasks(
@@ -372,7 +291,6 @@ def select_tasks(
 ) -> tuple[list[Task], list[Task]]:
     """Return the tasks to merge, and the done tasks that have to wait for a predecessor.
 
-    A reverted task is selected only if `ids` names it. So is a merged one, for the branch `into`.
     Without `ids`, the candidates are `among`, or else the tasks that are not for a pull request.
     Those from `list_tasks_elsewhere` count only with `everywhere`. A handoff is never selected.
 
@@ -412,20 +330,9 @@ def select_tasks(
                 skipped.append(task)
             continue
         blocker = next((other for other in required if not is_ready(other)), None)
-        reverted = [
-            other.id[:8]
-            for other in required
-            if other not in requested and is_reverted(peer, other)
-        ]
-        if blocker is None and not reverted:
-            selected |= {other.id: other for other in (*required, *([task] if into else ()))}
-        elif ids and blocker is None:
-            option = f" --into {quote_argument(into)}" if into else ""
-            raise UsageError(
-                f"task {task.id[:8]} depends on {reverted[0]}, which was reverted",
-                f"to merge both, run `peer task merge {' '.join(reverted)} {task.id[:8]}{option}`",
-            )
-        elif ids and blocker:
+        if blocker is None:
+            selected |= {other.id: other for other in required}
+        elif ids:
             subject = "it" if blocker.id == task.id else task.id[:8]
             raise UsageError(
                 f"task {blocker.id[:8]} is not done, so {subject} cannot be merged; see "
@@ -434,18 +341,6 @@ def select_tasks(
         else:
             skipped.append(task)
     return sorted(selected.values(), key=lambda task: task.row_id), skipped
-
-
-def list_unaffected_tasks(
-    peer: LocalPeer, ids: Sequence[str], held: Collection[str], into: str = ""
-) -> list[Task]:
-    """Return the tasks with commits that `ids` selects and that need none of the `held` tasks."""
-    return [
-        task
-        for task in select_tasks(peer, ids, into)[0]
-        if task.code.landed and (into or not is_stranded(peer, task))
-        if not any(other.id in held for other in list_unmerged_predecessors(peer, task))
-    ]
 
 
 def list_unmerged_predecessors(peer: LocalPeer, task: Task) -> list[Task]:
@@ -457,13 +352,11 @@ def list_unmerged_predecessors(peer: LocalPeer, task: Task) -> list[Task]:
             if dependency.id not in visited:
                 visited[dependency.id] = recall_landing(dependency)
                 pending.append(dependency)
-    is_needed = not task.is_merged or is_reverted(peer, task)
     return [
         other
         for other in visited.values()
-        if is_needed and other.code.queue
+        if not task.is_merged and other.code.queue
         if not other.is_merged
-        or is_reverted(peer, other)
         or (
             other.code.queue == task.code.queue
             and get_target(peer, other) != get_target(peer, task)
@@ -476,37 +369,21 @@ def replay_tasks(
 ) -> Replay:
     """Apply the missing commits of some tasks to the user's commit, and check the result."""
     branch = group[0][0]
-    originals, commits = _prepare_commits(peer, group, reviewed)
+    originals = [step for view, tasks in group for step in view.list_missing_commits(tasks)]
+    commits = branch.replay_commits(originals)
+    _check_undone_changes(peer, branch, originals, commits)
     if not commits:
         return Replay(branch, commits)
+    if not branch.is_uncommitted:
+        branch.repository.require_identity()  # The checks can take minutes.
+    _check_reviewed(branch, commits[-1].commit, originals, reviewed)
+    check_paths(peer, branch, commits)
     tasks = list(dict.fromkeys(step.task for step in commits))
     is_derived = len(tasks) > 1 or commits != originals
     require_acceptance(peer, tasks, commits if is_derived else (), repository=branch.repository)
     replay = check_replay(peer, branch, commits, originals, log, recheck=recheck)
     require_acceptance(peer, replay.downgraded)
     return replay
-
-
-def _prepare_commits(
-    peer: LocalPeer, group: BranchGroup, reviewed: ReviewedCommits
-) -> tuple[list[TaskCommit], list[TaskCommit]]:
-    """Return the missing commits and their replays, or raise MergeError if they are refused."""
-    branch = group[0][0]
-    originals = [step for view, tasks in group for step in view.list_missing_commits(tasks)]
-    try:
-        commits = branch.replay_commits(originals)
-    except ReplayConflictError as error:
-        conflict = MergeError(_describe_conflict(branch, error.task, error.paths, len(group)))
-        conflict.can_rebase = not (error.task.options.uncommitted or error.task.is_merged)
-        raise conflict from error
-    _check_undone_changes(peer, branch, originals, commits)
-    if not commits:
-        return originals, commits
-    if not branch.is_uncommitted:
-        branch.repository.require_identity()  # The checks can take minutes.
-    _check_reviewed(branch, commits[-1].commit, originals, reviewed)
-    check_paths(peer, branch, commits)
-    return originals, commits
 
 
 def _check_undone_changes(
@@ -568,24 +445,6 @@ def _check_reviewed(
     raise build_review_error(problem, changed if branch.is_remote else ())
 
 
-def _describe_conflict(branch: UserBranch, task: Task, paths: Sequence[str], queues: int) -> str:
-    short_id = task.id[:8]
-    target = "your later changes" if task.options.uncommitted else branch.label
-    rebase = branch.format_rebase_command(task)
-    remedy = f"to have its agent resolve that, run `{rebase}`"
-    if task.is_merged:  # No rebuild includes it.
-        remedy = f"run `peer task fetch {short_id}`, and cherry-pick from that branch"
-    elif branch.is_remote and not branch.queue.state.pull_request:
-        remedy = (
-            f"push any commits that it builds on, or pull and run `peer task rebase {short_id}`"
-        )
-    elif queues > 1:  # A rebase does not show an agent the commits of another coordinator.
-        target += " or other tasks"
-        remedy = f"merge the others with `peer task merge ID...`, then run `{rebase}`"
-    problem = f"task {short_id} conflicts with {target} in {format_paths(paths)}"
-    return f"{problem}, so the branch is unchanged; {remedy}"
-
-
 def _check_overwrites(branch: UserBranch, tip: str) -> None:
     changed = branch.mirror.list_changed_files(branch.base, tip)
     endangered = branch.repository.list_endangered_paths(
@@ -614,13 +473,7 @@ def check_paths(peer: LocalPeer, branch: UserBranch, commits: Sequence[TaskCommi
                 ) from error
 
 
-def _require_unmoved(branch: UserBranch) -> None:
-    if branch.read_position() != (branch.head, branch.worktree):
-        raise MergeError(f"{branch.name} changed during the merge; run `peer task merge` again")
-
-
 def _fast_forward(branch: UserBranch, commit: str) -> None:
-    _require_unmoved(branch)
     repository = branch.repository
     if branch.worktree is None:
         # Unlike `update-ref`, a fetch refuses a branch that is being rebased or bisected.

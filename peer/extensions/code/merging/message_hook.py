@@ -51,13 +51,9 @@ _FAILURES = {
 class HookRejectedError(MergeError):
     """A hook has refused a change or a message."""
 
-    can_skip_hook = True
-
 
 class HookBlockedError(MergeBlockedError):
     """The `commit-msg` hook cannot run."""
-
-    can_skip_hook = True
 
     def __init__(self, reason: str) -> None:
         super().__init__(

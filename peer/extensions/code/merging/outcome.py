@@ -43,7 +43,7 @@ class MergeOutcome(JsonModel):
         branches: The user's branches that were moved, each as `NAME in DIRECTORY`.
         pull_requests: The pull requests that got the tasks instead.
         skipped: The IDs of the done tasks that were left out, because they depend on a task that
-            is being worked on again or was reverted.
+            is being worked on again.
         checked_by: The other coordinators whose reports of passed checks were not verified here.
         working_trees: The directories whose files were changed without a commit.
         is_failing: Whether a check fails in one of them, as it did without the tasks.

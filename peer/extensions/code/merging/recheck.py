@@ -66,45 +66,14 @@ def check_replay(
     except (MergeError, CheckBlockedError) as error:
         if not any(step.task.coordinator for step in originals):
             raise
-        raise _suggest_remote_checks(peer, branch, commits, originals, error) from error
-
-
-def _suggest_remote_checks(
-    peer: LocalPeer,
-    branch: UserBranch,
-    commits: Sequence[TaskCommit],
-    originals: Sequence[TaskCommit],
-    cause: MergeError | CheckBlockedError,
-) -> MergeError:
-    """Extend a check's error with the way to rely on another coordinator's checks instead."""
-    config = read_repository_config(branch.repository.git, branch.head)
-    required = {step.task.options.check: step.commit for step in commits if step.task.options.check}
-    if config.check:
-        required[""] = commits[-1].commit
-    passes = _collect_passes(peer, branch, config, originals)
-    is_reported = all(
-        (branch.mirror.git.resolve_tree(commit), task_check) in passes
-        for task_check, commit in required.items()
-    )
-    if is_reported:
-        advice = (
-            "The coordinator reports that the same files passed; if the checks cannot pass on this "
-            "machine, merge again with `--no-recheck`"
+        kind = MergeError if isinstance(error, MergeError) else MergeBlockedError
+        extended = kind(
+            f"{error}. If the checks cannot pass on this machine, run `peer task rebase`, and "
+            "merge all of the coordinator's tasks with `--no-recheck` once they are done"
         )
-    else:
-        advice = (
-            "No coordinator has checked exactly this result; if this machine cannot, run `peer "
-            "task rebase`, and merge all of a coordinator's tasks once they are done"
-        )
-    if isinstance(cause, MergeError):
-        error = MergeError(f"{cause}. {advice}")
-        error.check_output = cause.check_output
-        error.can_rebase = cause.can_rebase
-    else:
-        error = MergeBlockedError(f"the branch is unchanged: {cause}. {advice}")
-    error.can_rebase |= not is_reported
-    error.can_skip_recheck = is_reported
-    return error
+        if isinstance(error, MergeError):
+            extended.check_output, extended.hints = error.check_output, error.hints
+        raise extended from error
 
 
 def _check_results(
@@ -214,7 +183,6 @@ def _build_check_error(
         is_behind = bool(branch.mirror.list_changed_files(state.root, branch.base))
     target = "your working tree" if branch.is_uncommitted else branch.label
     rebase = branch.format_rebase_command(task) if task else "peer task rebase"
-    is_snapshot = bool(task and task.options.uncommitted) or branch.is_uncommitted
     if task is None:
         message = (
             f"the {step} fails on {target} even without the tasks, so the branch is unchanged; "
@@ -231,5 +199,4 @@ def _build_check_error(
     error = MergeError(message)
     error.hints = describe_refusals(peer, result.refusals, state.config)
     error.check_output = result.output
-    error.can_rebase = (task is None or is_behind) and not is_snapshot
     return error

@@ -1,13 +1,13 @@
 """Make the merge state of the user's tasks follow git (MORN-2, MORN-30, MORN-31).
 
 `refresh_queues` compares each task with its branch, stores the result for the views, and tells the
-coordinator if the branch has gained or lost the task. A reverted task stays merged for the
-coordinator, so that no rebuild applies it again. A queue is skipped while its tasks and the refs
-of its repository are unchanged, and so are the archived tasks that `merge_index` rules out.
+coordinator if the branch has gained or lost the task. A queue is skipped while its tasks and the
+refs of its repository are unchanged. Archived tasks are skipped while their branches only grow.
 """
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import cache
@@ -15,7 +15,6 @@ from functools import cache
 from peer.extensions.code.merging.errors import StrandedError
 from peer.extensions.code.merging.history import compare_tasks
 from peer.extensions.code.merging.hooks import MergeHooks
-from peer.extensions.code.merging.merge_index import MergeIndex
 from peer.extensions.code.merging.peer_branch import update_user_branch
 from peer.extensions.code.merging.stamps import compute_stamp, read_repository_refs
 from peer.extensions.code.merging.unmerged import (
@@ -32,7 +31,6 @@ from peer.extensions.tasks.lifecycle.merge_records import (
     MergeRecord,
     find_pull_request,
     get_target,
-    is_reverted,
     list_user_queues,
     load_merge_record,
     recall_landing,
@@ -47,7 +45,7 @@ from peer.extensions.tasks.repository.locations import (
     record_location,
 )
 from peer.extensions.tasks.repository.repo_config import read_repository_config
-from peer.extensions.tasks.state_keys import MERGE_STAMP
+from peer.extensions.tasks.state_keys import MERGE_STAMP, MERGED_HEADS
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -62,7 +60,6 @@ from soma_protocol.errors import HomeError, SomaError, UsageError
 from soma_protocol.records import replace
 
 _REFRESH_LOCK = "merge-refresh.lock"
-_MAX_SEARCHED_BRANCHES = 10
 
 
 def refresh_queues(peer: LocalPeer, *, may_move: bool = True) -> None:
@@ -87,10 +84,8 @@ def refresh_queues(peer: LocalPeer, *, may_move: bool = True) -> None:
                 with peer.home.transaction(durable=False):
                     peer.home.state.put(key, None)  # Retention must notice a failure.
                 located, repository = _follow_repository(peer, queue, worktree)
-                index = MergeIndex(peer, located, repository, read_refs(located.path))
-                is_complete = _compare_queue(peer, located, repository, index)
-                changed += _report_changes(peer, located, repository, index)
-                index.store()
+                is_complete = _compare_queue(peer, located, repository, changed)
+                _report_stranded_tasks(peer, located, repository)
                 is_complete &= update_user_branch(peer, located, repository)
                 with peer.home.transaction(durable=False):
                     peer.home.state.put(key, stamp if is_complete else None)
@@ -105,8 +100,7 @@ def record_merge(peer: LocalPeer, branch: UserBranch, tasks: Sequence[Task], hea
     with _lock_records(peer):
         before = compare_tasks(peer, branch.repository, branch.head, tasks)
         for task in tasks:
-            was_reverted = is_reverted(peer, task)
-            if task.is_merged and not was_reverted:
+            if task.is_merged:
                 continue  # This was a copy, and the task stays with its first branch.
             record = MergeRecord()
             if not branch.is_uncommitted:
@@ -115,11 +109,13 @@ def record_merge(peer: LocalPeer, branch: UserBranch, tasks: Sequence[Task], hea
                 copies = git.run("rev-list", f"--grep={task.id}$", revisions, "--").split()
                 arrivals = {commit: known.arrivals.get(commit, "") for commit in task.code.landed}
                 for commit in reversed(task.code.landed):
-                    if not arrivals[commit] or (was_reverted and commit in known.reverted):
+                    if not arrivals[commit]:
                         arrivals[commit] = copies.pop(0) if copies else head
-                record = MergeRecord(
-                    branch.name, head, arrivals, [] if was_reverted else known.reverted
-                )
+                record = MergeRecord(branch.name, head, arrivals)
+                # An earlier head stays, because the refresh has to notice if it was lost.
+                heads = _load_heads(peer, branch.queue)
+                if git.is_ancestor(heads.get(branch.name, head), head):
+                    _store_heads(peer, branch.queue, heads | {branch.name: head})
             store_merge_record(peer, task, record)
         is_same_worktree = branch.repository.path == branch.queue.path  # Each has its own HEAD.
         stage_merged(peer, branch.queue, tasks, branch.repository if is_same_worktree else None)
@@ -185,81 +181,59 @@ def _is_decided_by_forge(peer: LocalPeer, task: Task) -> bool:
     return request is not None and request.state in ("open", "merged")
 
 
+def _load_heads(peer: LocalPeer, queue: MergeQueue) -> dict[str, str]:
+    """Return, by branch, a commit whose history has the queue's merged tasks."""
+    return dict(json.loads(peer.home.state.get(MERGED_HEADS[queue.id]) or "{}"))
+
+
+def _store_heads(peer: LocalPeer, queue: MergeQueue, heads: dict[str, str]) -> None:
+    with peer.home.transaction(durable=False):
+        peer.home.state.put(MERGED_HEADS[queue.id], json.dumps(heads))
+
+
 def _compare_queue(
-    peer: LocalPeer, queue: MergeQueue, repository: UserRepository | None, index: MergeIndex
+    peer: LocalPeer, queue: MergeQueue, repository: UserRepository | None, changed: list[Task]
 ) -> bool:
-    """Store the records of a queue's done tasks, and return whether all could be compared."""
+    """Store the records of a queue's done tasks, and return whether all could be compared.
+
+    The tasks that a branch has gained or lost get a command, and are appended to `changed`.
+    """
+    if repository is None:
+        return False
+    heads = _load_heads(peer, queue)
+    has_grown = all(repository.git.is_ancestor(head, name) for name, head in heads.items())
+    members = peer.home[TaskStore].list_by_queue(queue.id, include_archived=not has_grown)
+    heads = heads if has_grown else {}
     is_complete = True
-    for tasks in split_by_target(peer, _select_done(peer, index.list_tasks_to_compare())):
-        records = {}
-        with suppress(SomaError):
-            records = _compare_with_branches(
-                peer, tasks, repository or locate_repository(peer, queue)
-            )
-        is_complete &= len(records) == len(tasks)
-        for task in tasks:
-            known = load_merge_record(peer, task)
-            record = records.get(task.id, known)
-            # A task that was merged into the working tree cannot be missed in any commit yet.
-            if task.is_merged and not (record.has_arrived or known.has_arrived):
-                continue
-            store_merge_record(
-                peer, task, record._replace(is_lost=known.has_arrived and not record.has_arrived)
-            )
-    return is_complete
-
-
-def _compare_with_branches(
-    peer: LocalPeer, tasks: Sequence[Task], repository: UserRepository
-) -> dict[str, MergeRecord]:
-    """Compare tasks with their branch, or with the user's other branches if they have none."""
-    try:
-        branch = open_task_branch(peer, tasks[0], repository=repository)
-    except StrandedError:
-        records = {task.id: MergeRecord(load_merge_record(peer, task).branch) for task in tasks}
-    else:
-        repository = branch.repository
-        head = branch.head
+    for tasks in split_by_target(peer, _select_done(peer, members)):
+        try:
+            branch = open_task_branch(peer, tasks[0], repository=repository)
+        except StrandedError:  # A task that was merged into a deleted branch stays merged.
+            continue
+        head = heads[branch.name] = branch.head
         for hooks in list_hooks(MergeHooks) if branch.is_remote else ():
             # On an unknown host, only the user's next fetch reveals the merge.
             if ref := hooks.find_base_ref(peer, tasks[0]):
                 head = repository.git.resolve_commit(ref) or head
-        records = compare_tasks(peer, repository, head, tasks)
-        if branch.name != "HEAD":
-            return records
-    branches = repository.list_branches()
-    names = sorted(
-        branches,
-        key=lambda name: (
-            name.startswith("refs/remotes/"),
-            not name.endswith(("/main", "/master")),
-        ),
-    )
-    for name in names[:_MAX_SEARCHED_BRANCHES]:
-        missing = [task for task in tasks if not records.get(task.id, MergeRecord()).has_arrived]
-        for task_id, record in compare_tasks(peer, repository, branches[name], missing).items():
-            if record.has_arrived:
-                local_name = name.partition("refs/heads/")[2]
-                records[task_id] = record._replace(branch=local_name or record.branch)
-    return records
-
-
-def _report_changes(
-    peer: LocalPeer, queue: MergeQueue, repository: UserRepository | None, index: MergeIndex
-) -> list[Task]:
-    """Pass a queue's records on to its coordinator and the user; return the tasks that changed."""
-    gained = []
-    lost = []
-    for task in _select_done(peer, index.list_tasks_to_compare()):
-        record = load_merge_record(peer, task)
-        if task.is_merged and record.is_lost:
-            lost.append(task)
-        elif not task.is_merged and record.has_arrived and (*record.arrivals,) == task.code.landed:
-            gained.append(task)
-    stage_merged(peer, queue, gained, repository)
-    stage_merged(peer, queue, lost, repository, is_merged=False)
-    _report_stranded_tasks(peer, queue, repository)
-    return gained + lost
+        records = compare_tasks(peer, branch.repository, head, tasks)
+        is_complete &= len(records) == len(tasks)
+        compared = [task for task in tasks if task.id in records]
+        gained = [task for task in compared if records[task.id].has_arrived and not task.is_merged]
+        # A task that was merged into the working tree cannot be missed in any commit yet.
+        lost = [
+            task
+            for task in compared
+            if task.is_merged and load_merge_record(peer, task).has_arrived
+            if not records[task.id].has_arrived
+        ]
+        stage_merged(peer, queue, gained, repository)
+        stage_merged(peer, queue, lost, repository, is_merged=False)
+        changed += gained + lost
+        for task in compared:
+            store_merge_record(peer, task, records[task.id])
+    if is_complete:
+        _store_heads(peer, queue, heads)
+    return is_complete
 
 
 def _report_stranded_tasks(

@@ -15,18 +15,23 @@ from contextlib import contextmanager, suppress
 from functools import cached_property
 from typing import NamedTuple
 
-from peer.extensions.code.merging.errors import QueueFailure, StrandedError, collect_failure
+from peer.extensions.code.merging.errors import (
+    MergeError,
+    QueueFailure,
+    StrandedError,
+    collect_failure,
+)
 from peer.extensions.code.merging.history import compare_tasks
 from peer.extensions.engines.git.command import GitCrashError, GitError
 from peer.extensions.tasks.git.merge_trees import merge_trees
 from peer.extensions.tasks.git.mirror import StagingRepository, TaskMirror, open_staging_repository
+from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.rules import read_rules
 from peer.extensions.tasks.git.user_repository import UserRepository, read_status
 from peer.extensions.tasks.git.working_tree import snapshot_working_tree
 from peer.extensions.tasks.lifecycle.merge_records import (
     MergeRecord,
     get_target,
-    is_reverted,
     list_user_queues,
     load_merge_record,
     recall_landing,
@@ -59,13 +64,8 @@ class TaskCommit(NamedTuple):
     commit: str
 
 
-class ReplayConflictError(SomaError):
-    """A commit of `task` cannot be applied to the user's branch because of the files in `paths`."""
-
-    def __init__(self, task: Task, paths: Sequence[str]) -> None:
-        super().__init__(f"task {task.id[:8]} conflicts with your branch; run `peer task rebase`")
-        self.task = task
-        self.paths = paths
+class ReplayConflictError(MergeError):
+    """A commit of a task cannot be applied to the user's branch."""
 
 
 class UserBranch:
@@ -118,8 +118,7 @@ class UserBranch:
             self.name = self._follow_snapshot()
         self.head, self.worktree = self.read_position()
         if not self.head:
-            self._follow_rename()
-            self.head, self.worktree = self.read_position()
+            raise self._build_stranded_error(f"the branch {self.name} no longer exists")
         if self.worktree and self.worktree != self.repository.path:
             self._enter_worktree(self.worktree)
 
@@ -136,40 +135,20 @@ class UserBranch:
                 return
         self.worktree = None  # Git's record of the worktree is out of date.
 
-    def _follow_rename(self) -> None:
-        """Take the branch's new name, or raise StrandedError."""
-        tasks = self._peer.home[TaskStore].list_by_queue(self.queue.id, include_archived=True)
-        since_s = max((task.added_at for task in tasks), default=0) // 1_000
-        if not (name := self.repository.find_renamed_branch(self.name, since_s)):
-            raise self._build_stranded_error(f"the branch {self.name} no longer exists")
-        self.name = name
-
     def _build_stranded_error(self, problem: str) -> StrandedError:
-        tasks = list_unmerged_tasks(self._peer, self.queue)
         ids = [
             task.id[:8]
-            for task in tasks
-            if is_ready(task) and task.code.landed and get_target(self._peer, task) == self.name
+            for task in list_unmerged_tasks(self._peer, self.queue)
+            if is_ready(task) and get_target(self._peer, task) == self.name
         ]
-        branches = [
-            name for name in self.repository.list_branches() if name.startswith("refs/heads/")
-        ]
-        current = self.repository.git.query("symbolic-ref", "HEAD")
-        other = current if current in branches else next(iter(branches), "BRANCH")
-        into = f"--into {quote_argument(other.removeprefix('refs/heads/'))}"
-        if not ids:
-            return StrandedError(problem, f"add `{into}`")
-        discard = f"peer task cancel {ids[0] if len(ids) == 1 else 'ID'}"
-        return StrandedError(
-            problem, f"run `peer task merge {' '.join(ids)} {into}`, or `{discard}`"
-        )
+        current = self.repository.git.query("symbolic-ref", "--short", "HEAD") or "BRANCH"
+        command = " ".join(["peer task merge", *ids, "--into", quote_argument(current)])
+        return StrandedError(problem, f"run `{command}`, or `peer task cancel ID`")
 
     def format_rebase_command(self, task: Task) -> str:
         """Return the command that rebuilds a task on this branch."""
-        if task.options.uncommitted:  # Such work is rebuilt only if it is named.
+        if task.options.uncommitted or self.name == get_target(self._peer, task):
             return f"peer task rebase {task.id[:8]}"
-        if self.name == get_target(self._peer, task):
-            return "peer task rebase"
         return f"peer task rebase {task.id[:8]} --into {quote_argument(self.name)}"
 
     def _follow_snapshot(self) -> str:
@@ -264,23 +243,18 @@ class UserBranch:
             for commit in task.code.landed
         }
         records = compare_tasks(self._peer, self.repository, self.head, tasks)
-        owners = {}
-        for task in tasks:
-            record = records.get(task.id, MergeRecord())
-            restored = record.reverted if is_reverted(self._peer, task) else ()
-            for commit in task.code.landed:
-                if commit in restored or not record.arrivals.get(commit):
-                    owners[commit] = task
-        if not owners:
-            return []
-        commits = {commit: steps[commit]._replace(task=task) for commit, task in owners.items()}
-        if len(commits) == 1:
+        commits = {
+            commit: step
+            for commit, step in steps.items()
+            if not records.get(step.task.id, MergeRecord()).arrivals.get(commit)
+        }
+        if len(commits) <= 1:
             return list(commits.values())
         # After a reset, the commits can be from before and after a rebuild of the queue.
         git = self.mirror.git
         starts = {step.parent for step in commits.values()} - commits.keys()
         bases = [f"^{base}" for base in git.query("merge-base", "--octopus", *starts).split()]
-        revisions = "".join(f"{commit}\n" for commit in (*owners, *bases))
+        revisions = "".join(f"{commit}\n" for commit in (*commits, *bases))
         order = git.run("rev-list", "--reverse", "--date-order", "--stdin", stdin=revisions)
         missing = [commits[commit] for commit in order.split() if commit in commits]
         missing.sort(
@@ -311,7 +285,12 @@ class UserBranch:
                 conflicts = set(mirror.list_changed_files(tip, merged.tree))
                 conflicts -= set(mirror.list_changed_files(parent, commit))
             if conflicts:
-                raise ReplayConflictError(task, sorted(conflicts))
+                raise ReplayConflictError(
+                    f"task {task.id[:8]} conflicts with {self.label} or other tasks in "
+                    f"{format_paths(conflicts)}, so the branch is unchanged",
+                    f"merge any other tasks by ID, then run `{self.format_rebase_command(task)}` "
+                    "to have its agent resolve that",
+                )
             if merged.tree != mirror.git.resolve_tree(tip):
                 replayed = commit
                 if parent != tip or task.is_replica:
@@ -320,23 +299,6 @@ class UserBranch:
                 self.originals.setdefault(replayed, commit)  # A later replay can repeat a hash.
                 tip = replayed
         return commits
-
-    def find_conflicts(self, task: Task) -> list[str]:
-        """Return the files in which a task's work conflicts with the user's newer commits."""
-        code = unpack_received(self._peer, task).code
-        commits = [*code.landed, code.saved] if code.saved else code.landed
-        root = self.queue.state.root
-        if not commits or (self.head == root and (code.first_revision or not code.landed)):
-            return []
-        # A comparison from the root also blames the task for earlier tasks' changes, and one from
-        # the parent mistakes their absence for the user's change. A real conflict shows in both.
-        since_root = merge_trees(self.mirror, root, self.base, commits[-1]).conflicts
-        since_parent = {
-            path
-            for commit in (commits if since_root else ())
-            for path in merge_trees(self.mirror, f"{commit}^", self.base, commit).conflicts
-        }
-        return [path for path in since_root if path in since_parent]
 
 
 BranchGroup = list[tuple[UserBranch, list[Task]]]  # The queues of one branch, with their tasks.
@@ -382,7 +344,7 @@ def group_by_branch(
     """
     groups: dict[tuple[str, str, str | None], BranchGroup] = {}
     # A predecessor that was merged into another branch goes where its queue's other tasks go.
-    elsewhere = [task for task in tasks if task.is_merged and not (into or is_reverted(peer, task))]
+    elsewhere = [task for task in tasks if task.is_merged and not into]
     for members in split_by_target(peer, [task for task in tasks if task not in elsewhere], into):
         members.extend(task for task in elsewhere if task.code.queue == members[0].code.queue)
         with collect_failure(failures, members, describe_target(peer, members[0], into)):
@@ -416,16 +378,7 @@ def read_commit(mirror: TaskMirror, task: Task, commit: str) -> TaskCommit:
         ) from error
     if len(parents) != 1:
         raise _build_invalid_commit_error(task)
-    mirror.git.facts.add("parent", commit, output=parents[0].encode())
     return TaskCommit(task, parents[0], commit)
-
-
-def recall_commit(mirror: TaskMirror, task: Task, commit: str) -> TaskCommit:
-    """Return the result of `read_commit`, without checking again that a known commit exists."""
-    parent = mirror.git.facts.get("parent", commit)
-    return (
-        TaskCommit(task, parent.decode(), commit) if parent else read_commit(mirror, task, commit)
-    )
 
 
 def _build_invalid_commit_error(task: Task) -> SomaError:
@@ -456,7 +409,7 @@ def select_queues(peer: LocalPeer, named: Sequence[Task], into: str) -> list[Mer
             "you have tasks in several repositories", "run this in one of them, or name the tasks"
         )
     for repository in repositories:
-        if f"refs/heads/{into}" not in repository.list_branches():
+        if into not in repository.list_branches():
             raise UsageError(
                 f"you have no branch {into} in {repository.path}",
                 f"choose another, or create it with `git branch {quote_argument(into)}`",

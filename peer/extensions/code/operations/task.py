@@ -6,7 +6,6 @@ The functions import their dependencies lazily, because every list of operations
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import suppress
 from typing import TYPE_CHECKING, Annotated
 
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
@@ -20,7 +19,6 @@ from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.extensions.code.merging.commit_message import MessageOptions
     from peer.extensions.code.merging.diff import TaskDiff
     from peer.extensions.code.merging.errors import QueueFailure
     from peer.extensions.code.merging.outcome import MergeOutcome
@@ -114,7 +112,7 @@ def merge_tasks(
     pull_request: bool = False,
     recheck: bool = True,
     reviewed: Mapping[str, Sequence[str]] | None = None,
-    messages: MessageOptions | None = None,
+    verify: bool = True,
     log: Callable[[str], None] = lambda line: None,
 ) -> MergeOutcome:
     """Replay done tasks onto the user's branch, as commits of the user, after checking them.
@@ -131,7 +129,7 @@ def merge_tasks(
         recheck: Repeat the checks that another coordinator reports as passed.
         reviewed: The commits that the user has reviewed, by task id, for every task to merge.
             By default, the latest `read_diff` of each task applies.
-        messages: Whether to edit the commit messages, sign them off and run the hook.
+        verify: Whether to run the `pre-commit` and `commit-msg` hooks.
         log: Receives progress messages.
 
     Raises:
@@ -141,7 +139,6 @@ def merge_tasks(
         UsageError: A task is not done, or its repository is unusable.
     """
     from peer.extensions.code.merging import merge
-    from peer.extensions.code.merging.commit_message import MessageOptions
 
     deliver = merge.get_publisher() if pull_request else merge.merge_tasks
     outcome = deliver(
@@ -150,7 +147,7 @@ def merge_tasks(
         into=into,
         recheck=recheck,
         reviewed=reviewed,
-        messages=messages or MessageOptions(),
+        verify=verify,
         log=log,
     )
     start_worker_for(peer, ())
@@ -173,17 +170,12 @@ def rebase_tasks(peer: LocalPeer, id: Id = "", *, into: Branch = "") -> Result[l
         of `rebase_tasks.run` has its `error`.
     """
     from peer.extensions.code.merging.rebase import rebase_queues
-    from peer.extensions.tasks.git.user_repository import UserRepository
-    from peer.extensions.tasks.submission.current_repository import describe_uncommitted_files
 
     notes: list[str] = []
     failures: list[QueueFailure] = []
     firsts = rebase_queues(peer, id, notes.append, into=into, failures=failures)
     idle = "no task was rebuilt" if notes or failures else "no task is behind your branch"
     queues = [peer.home[MergeQueueStore].get(task.code.queue) for task in firsts]
-    for path in sorted({queue.path for queue in queues if not queue.state.partition}):
-        with suppress(SomaError):
-            notes += filter(None, [describe_uncommitted_files(UserRepository(path))])
     base = "working tree" if any(task.options.uncommitted for task in firsts) else "latest commit"
     names = [peer.short_name(task.coordinator or peer.address) for task in firsts]
     lines = [

@@ -89,8 +89,6 @@ def describe_file_change(file: FileDiff) -> str:
     facts = []
     if file.status == "renamed":
         facts.append(f"renamed from {escape_path(file.old_path)}")
-    elif file.is_restored:
-        facts.append("added again after a recent commit deleted it")
     elif file.status != "modified":
         facts.append(file.status)
     if file.new_type:

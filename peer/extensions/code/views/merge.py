@@ -48,7 +48,7 @@ def format_merge(outcome: MergeOutcome, tasks: Sequence[Task]) -> Iterator[str]:
     for name in outcome.checked_by:
         yield f"the evidence comes from {sanitize_line(name)}; the checks were not repeated here"
     for task_id in outcome.skipped:
-        yield f"{task_id[:ID_CHARS]} was left out: it depends on an unfinished or reverted task"
+        yield f"{task_id[:ID_CHARS]} was left out: it depends on an unfinished task"
 
 
 def _format_publication(publication: Publication) -> Iterator[str]:

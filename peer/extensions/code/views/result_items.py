@@ -14,7 +14,7 @@ from peer.extensions.tasks.lifecycle.evidence import (
     list_changed_tests,
 )
 from peer.extensions.tasks.lifecycle.merge_records import is_for_pull_request, is_stranded
-from peer.extensions.tasks.policy.acceptance import STRANGER_DESCRIPTION, has_unaccepted_evidence
+from peer.extensions.tasks.policy.acceptance import has_unaccepted_evidence
 from peer.extensions.tasks.progress.assess import lacks_commits
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.views.questions import is_awaiting_user
@@ -54,21 +54,12 @@ def list_result_items(peer: LocalPeer, *, summarize: bool = True) -> Iterator[Ac
             tests = sorted({path for task in group for path in list_changed_tests(task)})
             # Only a check that has failed in some way is worth a notification at night.
             severity: Severity = "critical" if evidence in ("flaky", "tests_changed") else "warn"
-            cause = (
-                STRANGER_DESCRIPTION if evidence == "checked" else describe_result(evidence, tests)
-            )
+            cause = describe_result(evidence, tests)
             yield _make_item(peer, group, cause, severity)
     if gated := [task for task in tasks if list_gated_paths(peer, task)]:
         paths = sorted({path for task in gated for path in list_gated_paths(peer, task)})
         yield _make_item(peer, gated, f"files to accept by name: {format_paths(paths)}", "warn")
     holders = find_holders(peer, tasks)
-    reverted = {other.id[:8] for others in holders.values() for other in others if other.is_merged}
-    if orphans := [task for task in tasks if any(other.is_merged for other in holders[task.id])]:
-        text = f"{format_count(len(orphans), 'task depends', 'tasks depend')} on reverted work"
-        ids = " ".join([*sorted(reverted), *(task.id[:8] for task in orphans)])
-        short_id = orphans[0].id[:8]
-        remedy = f"restore it with `peer task merge {ids}`, or run `peer task cancel {short_id}`"
-        yield make_action_item(peer, "merge", short_id, text, remedy, orphans[0].since_ms, "warn")
     accepted = [task for task in tasks if not (needs_acceptance(peer, task) or holders[task.id])]
     for hooks in list_hooks(MergeHooks):
         yield from hooks.list_action_items(peer, accepted)

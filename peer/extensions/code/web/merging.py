@@ -15,16 +15,14 @@ from collections.abc import Sequence
 from threading import Thread
 from typing import NamedTuple
 
-from peer.extensions.code.merging.commit_message import MessageOptions
 from peer.extensions.code.merging.errors import MergeError, QueueFailure
-from peer.extensions.code.merging.merge import list_unaffected_tasks, select_tasks
+from peer.extensions.code.merging.merge import select_tasks
 from peer.extensions.code.merging.outcome import MergeOutcome
 from peer.extensions.code.operations.task import merge_tasks
 from peer.extensions.code.state_keys import WEB_MERGE
 from peer.extensions.code.web import decisions
 from peer.extensions.code.web.changes import build_changes
 from peer.extensions.engines.omissions import format_omissions
-from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.syncing import refresh_results
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import summarize_task
@@ -33,12 +31,10 @@ from peer.interfaces.web.models import Form, FormResult, Page, PageRequest
 from peer.interfaces.web.operation_forms import submit_form
 from peer.kernel.base.clock import SystemEntropy
 from peer.kernel.base.text import Row, format_count
-from peer.kernel.platform.shell import quote_argument
 from peer.kernel.storage.paths import Identity
 from soma_protocol.errors import SomaError, UsageError
 
 _SERVER_ID = SystemEntropy().random_bytes(8).hex()
-_OPTION_FIELDS = ("into", "signoff", "no_recheck", "no_verify")
 _OUTCOME_TITLES = {
     "merged": "The merge succeeded.",
     "partial": "Only some tasks were merged.",
@@ -56,16 +52,14 @@ class MergeRun(NamedTuple):
         selection: The tasks and their commits, as `select_mergeable_tasks` returns them.
         server_id: Identifies the process that ran it, with which an unfinished merge ends.
         started_ms: The Unix time of its start.
-        options: The form's fields that stand for options of `peer task merge`.
         state: `running`, `merged`, `failed`, or `partial` if only some branches failed.
         message: Its latest progress message or its outcome.
-        failures: The error of each branch that was not merged, with the ways forward.
+        failures: The error of each branch that was not merged.
     """
 
     selection: str
     server_id: str
     started_ms: int
-    options: Form
     state: str = "running"
     message: str = "replaying the commits onto your branch"
     failures: Sequence[Row] = ()
@@ -160,29 +154,25 @@ def _review_tasks(peer: Peer, ids: Sequence[str]) -> Row:
         return {"changes": changes}
     left_out = changes["diff"].failures
     held = {task_id for failure in left_out for task_id in failure.tasks}
-    offered = [task.id for task in list_unaffected_tasks(peer.local, task_ids, held)]
+    offered = [task_id for task_id in task_ids if task_id not in held]
     results = [
         decisions.describe_result(peer, task, changes) for task in tasks if task.id in offered
     ]
-    held.update(result["task"].id for result in results if result["needs_acceptance"])
     return {
         "results": results,
         "changes": changes,
         "left_out": left_out,
         "selection": _narrow_selection(selection, offered),
-        "clean_ids": [task.id for task in list_unaffected_tasks(peer.local, task_ids, held)],
     }
 
 
 def start_merge(peer: Peer, form: Form) -> FormResult:
     """Handle the form that merges the tasks in its field `selection`, like `peer task merge`.
 
-    It first stores the edited commit messages and accepts the ticked findings. The optional fields
-    `into`, `signoff`, `no_recheck` and `no_verify` have the effect of the command's options.
+    It first accepts the ticked findings.
 
     Raises:
-        UsageError: A merge is running, a message is invalid, or the tasks have changed since the
-            page was loaded.
+        UsageError: A merge is running, or the tasks have changed since the page was loaded.
         HumanNeededError: A finding is neither accepted nor ticked.
     """
     previous = load_merge_run(peer)
@@ -192,52 +182,36 @@ def start_merge(peer: Peer, form: Form) -> FormResult:
     task_ids = list(_decode_selection(selection))
     if not task_ids or select_mergeable_tasks(peer, task_ids)[1] != selection:
         raise UsageError("the tasks have changed since the page was loaded; review them again")
-    options = {name: form[name].strip() for name in _OPTION_FIELDS if form.get(name, "").strip()}
-    command = _format_command(task_ids, options)
+    command = " ".join(["peer task merge", *(task_id[:8] for task_id in task_ids)])
     findings = decisions.require_ticked_findings(peer, task_ids, form)
     if findings:
         flagged_ids = [finding.task for finding in findings]
         command = f"{decisions.accept_findings(peer, flagged_ids, findings)} && {command}"
-    run = MergeRun(selection, _SERVER_ID, peer.local.clock.wall_ms(), options)
+    run = MergeRun(selection, _SERVER_ID, peer.local.clock.wall_ms())
     _store_merge_run(peer, run)
     # The server need not wait for it, because an interrupted merge is safe.
     Thread(target=_run_merge, args=(peer.local.folder, peer.identity, run), daemon=True).start()
     return FormResult("/merge", "The merge was started.", command)
 
 
-def _format_command(task_ids: Sequence[str], options: Form) -> str:
-    flags = [
-        f"--into {quote_argument(value)}" if name == "into" else f"--{name.replace('_', '-')}"
-        for name, value in options.items()
-    ]
-    return " ".join(["peer task merge", *(task_id[:8] for task_id in task_ids), *flags])
-
-
 def _run_merge(folder: str, identity: Identity, run: MergeRun) -> None:
     reviewed = _decode_selection(run.selection)
-    options = run.options
     with Peer(folder, identity) as peer:
         ended = run._replace(state="failed", message=_INTERRUPTED)
         try:
             outcome = merge_tasks(
                 peer.local,
                 list(reviewed),
-                into=options.get("into", ""),
-                recheck="no_recheck" not in options,
                 reviewed=reviewed,
-                messages=MessageOptions(
-                    signoff=True if "signoff" in options else None,
-                    verify="no_verify" not in options,
-                ),
                 log=lambda message: _store_merge_run(peer, run._replace(message=message)),
             )
-            failures = [_describe_failure(run, failure) for failure in outcome.failures]
+            failures = [_describe_failure(failure) for failure in outcome.failures]
             ended = ended._replace(message="", failures=failures)
             if outcome.delivered or not failures:
                 state = "partial" if failures else "merged"
                 ended = ended._replace(state=state, message=_describe_outcome(outcome))
         except SomaError as error:
-            failure = _describe_failure(run, QueueFailure(tuple(reviewed), "", error))
+            failure = _describe_failure(QueueFailure(tuple(reviewed), "", error))
             ended = ended._replace(message="", failures=[failure])
         except OSError as error:
             ended = ended._replace(message=str(error))
@@ -245,18 +219,13 @@ def _run_merge(folder: str, identity: Identity, run: MergeRun) -> None:
             _store_merge_run(peer, ended)
 
 
-def _describe_failure(run: MergeRun, failure: QueueFailure) -> Row:
+def _describe_failure(failure: QueueFailure) -> Row:
     error = failure.error if isinstance(failure.error, MergeError) else MergeError("")
     return {
-        "task": failure.tasks[0],
         "target": failure.target,
         "message": str(failure.error),
-        "selection": _narrow_selection(run.selection, failure.tasks),
         "check_output": error.check_output,
-        "can_rebase": error.can_rebase,
-        "can_skip_recheck": error.can_skip_recheck,
         "hints": error.hints,
-        "can_skip_hook": error.can_skip_hook,
     }
 
 
@@ -271,17 +240,8 @@ def _describe_outcome(outcome: MergeOutcome) -> str:
 
 
 def start_rebase(peer: Peer, form: Form) -> FormResult:
-    """Handle the form of `peer task rebase`, and forget the failed merge that it resolves."""
-    store = peer.home[TaskStore]
-    id = store.get(form["id"]).id if form.get("id") else ""
-    result = submit_form(peer, {**form, "next": f"/tasks/{id}".rstrip("/")}, "task/rebase")
-    run = load_merge_run(peer)
-    if run and run.state == "failed":
-        queue = store.get(id).code.queue if id else None
-        others = [
-            other
-            for other in filter(store.exists, _decode_selection(run.selection))
-            if queue not in (None, store.get(other).code.queue)
-        ]
-        _store_merge_run(peer, run._replace(selection=_narrow_selection(run.selection, others)))
+    """Handle the form of `peer task rebase`, and forget a failed merge."""
+    result = submit_form(peer, {**form, "next": "/tasks"}, "task/rebase")
+    if (run := load_merge_run(peer)) and run.state == "failed":
+        _store_merge_run(peer, run._replace(selection=""))
     return result

@@ -27,7 +27,6 @@ PAGES = Pages(
     folder=os.path.dirname(__file__),
     pages={
         "/tasks/{id}": review.build_review_page,
-        "/changes/{id}": changes.build_lines_fragment,
         "/merge": merging.build_merge_page,
     },
     forms={
@@ -42,5 +41,4 @@ PAGES = Pages(
         "merge.html": lambda peer, page: page.with_values(name_task=partial(name_task, peer)),
         "tasks.html": lambda peer, page: page.with_values(run=merging.load_merge_run(peer)),
     },
-    text_fields=("comment-",),
 )

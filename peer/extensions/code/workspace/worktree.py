@@ -1,7 +1,7 @@
 """Give a task's agent a private checkout, and save the files that it leaves there.
 
 1. `prepare_workspace` brings the checkout to the attempt's base, with the task's saved work applied
-   as uncommitted changes. An existing checkout is moved in place, so it keeps its ignored files.
+   as uncommitted changes. An existing checkout is kept only if it has that base and those files.
 2. `save_setup_changes` and `mark_unsaved` follow once setup has run, just before the agent starts.
 3. `save_workspace` snapshots the working directory as one commit on that base. The agent's own
    commits are ignored, but the places with work that the snapshot lacks are recorded.
@@ -24,8 +24,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from peer.extensions.code.git.agent_commits import read_agent_messages
-from peer.extensions.code.git.snapshot import Confine, move_working_directory, take_snapshot
+from peer.extensions.code.git.snapshot import Confine, take_snapshot
 from peer.extensions.code.git.stray_work import find_stray_work
 from peer.extensions.code.workspace.checkout import (
     attach_git_directory,
@@ -40,7 +39,6 @@ from peer.extensions.code.workspace.setup import (
     refuse_copied_content,
 )
 from peer.extensions.tasks.git.clone.manifest import format_refs
-from peer.extensions.tasks.git.external_content import list_external_content
 from peer.extensions.tasks.git.merge_trees import MergeResult, list_leftover_markers
 from peer.extensions.tasks.git.mirror import open_staging_repository
 from peer.extensions.tasks.git.path_text import format_paths
@@ -62,7 +60,7 @@ from peer.extensions.tasks.workspace.in_use import register_workspace
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.deletion import delete_tree, is_real_directory, make_accessible
 from peer.kernel.storage.paths import make_private_folder, write_private
-from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.errors import UsageError
 from soma_protocol.records import field_names, record, replace
 
 _STATE_FILE = "workspace.json"
@@ -83,7 +81,6 @@ class WorkspaceState:
             that stays the same, no other attempt has superseded the work that was done here.
         base: The commit that is checked out.
         clone: The queue's `clone` when the git directory was created.
-        content: The `content_fingerprint` of the submodules and LFS files that were filled in.
         commit: A child of `base` with the files as they were last prepared or saved, or "".
         has_directory: Whether the working directory is complete.
         has_unsaved_work: Whether an agent may have changed files since `commit`.
@@ -95,7 +92,6 @@ class WorkspaceState:
         saved: The commit that `save_workspace` last returned, or "".
         changed_in_attempt: The last attempt in which an agent changed a file here, or 0.
         stray_work: A short list of the places, such as branches, with work that `commit` lacks.
-        agent_messages: The untrusted messages of the commits that the agent has made on `base`.
         is_for_forge: Whether the checkout was created after text from a forge reached the task.
     """
 
@@ -103,7 +99,6 @@ class WorkspaceState:
     source: str = ""
     base: str = ""
     clone: str | None = None
-    content: str = ""
     commit: str = ""
     has_directory: bool = False
     has_unsaved_work: bool = False
@@ -115,7 +110,6 @@ class WorkspaceState:
     saved: str = ""
     changed_in_attempt: int = 0
     stray_work: str = ""
-    agent_messages: str = ""
     is_for_forge: bool = False
 
 
@@ -270,7 +264,7 @@ class _Workspace:
         work = self.state.commit if is_latest else code.saved
         commit, result = self._apply_work(work)
         previous = self.state
-        if has_directory and not previous.has_unsaved_work and self._move_checkout(commit):
+        if has_directory and not previous.has_unsaved_work and self._is_up_to_date(commit):
             self._repair_checkout()
         else:
             self._create_checkout(commit)
@@ -281,7 +275,6 @@ class _Workspace:
             commit=commit,
             has_directory=True,
             clone=self._queue.state.clone,
-            content=load_clone(self._peer, self._queue).content_fingerprint,
         )
         return PreparedWorkspace(
             directory,
@@ -386,7 +379,6 @@ class _Workspace:
                     snapshot.tree, [state.base], author, _SAVED_MESSAGE
                 )
                 mirror.fetch_from_staging(staging, commit, owner_id=self._task.id)
-            messages = read_agent_messages(directory, state.base, mirror, staging, self._confine)
             places = []
             if uses_agent(self._peer, self._task.method) and not self._task.discards_changes:
                 queue = self._queue._replace(state=replace(self._queue.state, clone=state.clone))
@@ -407,7 +399,6 @@ class _Workspace:
         self._update(
             commit=commit,
             changed_in_attempt=self._task.attempt if has_changed else state.changed_in_attempt,
-            agent_messages=messages,
             stray_work=format_paths(places),
             has_unsaved_work=False,
             omitted_paths=(snapshot.reserved_paths + snapshot.ignored_paths)[:_MAX_OMITTED_PATHS],
@@ -435,34 +426,12 @@ class _Workspace:
         if has_work:  # Nothing has run in the new checkout yet.
             git.run("reset", "--quiet", self._base)
 
-    def _move_checkout(self, commit: str) -> bool:
-        """Change the files of the existing checkout to a commit's; return False if that fails."""
-        state = self.state
-        mirror = self._mirror
-        trees = mirror.git.query("rev-parse", f"{state.commit}^{{tree}}", f"{commit}^{{tree}}")
-        if not trees:
+    def _is_up_to_date(self, commit: str) -> bool:
+        """Return whether the existing checkout has the attempt's base and a commit's files."""
+        state, git = self.state, self._mirror.git
+        if (state.base, state.clone) != (self._base, self._queue.state.clone):
             return False
-        has_same_files = len(set(trees.split())) == 1
-        if has_same_files and (state.base, state.clone) == (self._base, self._queue.state.clone):
-            return True
-        if state.content != load_clone(self._peer, self._queue).content_fingerprint:
-            return False
-        content = list_external_content(mirror.git, commit)
-        if content != list_external_content(mirror.git, state.commit):
-            return False  # Submodules and LFS files can be expanded only in a new checkout.
-        self._update(has_directory=False)
-        if not has_same_files:
-            rules = mirror.read_rules()
-            directory = self._checkout.directory
-            with open_staging_repository(self._folder, rules, mirror) as staging:
-                try:
-                    move_working_directory(
-                        directory, state.commit, commit, mirror, staging, self._confine
-                    )
-                except SomaError:
-                    return False
-        replace_git_directory(self._peer, self._queue, mirror, self._base, self._checkout)
-        return True
+        return git.query("rev-parse", f"{state.commit}^{{tree}}") == git.resolve_tree(commit)
 
     def _repair_checkout(self) -> None:
         """Restore a git directory that is gone, and delete the locks of a killed git."""

@@ -66,7 +66,7 @@ ECOSYSTEMS = (
     Ecosystem(
         name="Poetry",
         language="Python",
-        markers=("poetry.lock",),
+        markers=("poetry.lock", "pyproject.toml"),
         plan=python.plan_poetry,
         manifests=("pyproject.toml", "poetry.toml"),
         locks=("poetry.lock",),

@@ -313,6 +313,10 @@ class Git:
         """Return the hash of a commit, or an empty string if there is no such commit."""
         return self.query("rev-parse", "--verify", "--quiet", f"{name}^{{commit}}")
 
+    def is_ancestor(self, commit: str, descendant: str) -> bool:
+        """Return whether the commit with this full hash exists in the history of another."""
+        return self.query("merge-base", commit, descendant) == commit
+
     def resolve_tree(self, commit: str) -> str:
         """Return the hash of a commit's tree."""
         return self.resolve_trees(commit)[0]
@@ -351,8 +355,6 @@ class Git:
         }
         options = [argument for parent in parents for argument in ("-p", parent)]
         commit = self.run("commit-tree", tree, *options, "-m", message, max_status=0, **identity)
-        if len(parents) == 1 and parents[0].isalnum() and len(parents[0]) == len(commit):
-            self.facts.add("parent", commit, output=parents[0].encode())
         if tree.isalnum():
             self.facts.add("tree", commit, output=tree.encode())
         return commit

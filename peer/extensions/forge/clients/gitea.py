@@ -79,7 +79,6 @@ class GiteaForge:
             default_branch=data["default_branch"],
             is_private=data["private"],
             can_push=data["permissions"]["push"],
-            parent=(data.get("parent") or {}).get("full_name", ""),
         )
 
     @reject_malformed
@@ -109,8 +108,6 @@ class GiteaForge:
     @reject_malformed
     def list_issues(self, label: str) -> list[Issue]:
         """Return the open issues with a label."""
-        if "," in label:
-            raise RefusedError("Gitea cannot search for a label with a comma; use another label")
         query = {"state": "open", "type": "issues", "labels": label}
         pages = self._read_pages(f"{self._root}/issues", **query)
         first_page = next(pages)
@@ -151,17 +148,10 @@ class GiteaForge:
             return None
         addition = max(additions, key=lambda event: event["id"])
         created_ms = parse_time_ms(addition["created_at"])
-        is_renamed = any(
-            event["type"] == "change_title" and event["id"] > addition["id"] for event in events
-        )
-        edit_times = self._read_edit_times(number)
-        is_edited = edit_times is None or any(time_ms >= created_ms for time_ms in edit_times)
         return LabelEvent(
             id=str(addition["id"]),
             actor=_parse_author(addition),
             created_ms=created_ms,
-            may_be_edited=is_renamed or is_edited,
-            has_history=edit_times is not None,
         )
 
     @reject_malformed
@@ -184,9 +174,9 @@ class GiteaForge:
         self._request("PATCH", f"{self._root}/issues/comments/{comment_id}", {"body": body})
 
     @reject_malformed
-    def find_pull_request(self, head_branch: str, head_owner: str = "") -> PullRequest | None:
+    def find_pull_request(self, head_branch: str) -> PullRequest | None:
         """Return the open pull request from a branch, or else the account's newest closed one."""
-        owner = (head_owner or self.location.owner).lower()
+        owner = self.location.owner.lower()
         # There is no filter by branch, and a project can have thousands of closed pull requests.
         for query in ({"state": "open"}, {"state": "all", "poster": self.get_account()}):
             matches = [
@@ -201,11 +191,10 @@ class GiteaForge:
 
     @reject_malformed
     def create_pull_request(
-        self, *, title: str, body: str, base_branch: str, head_branch: str, head_owner: str = ""
+        self, *, title: str, body: str, base_branch: str, head_branch: str
     ) -> PullRequest:
         """Open a pull request."""
-        head = f"{head_owner}:{head_branch}" if head_owner else head_branch
-        payload = {"title": title, "body": body, "base": base_branch, "head": head}
+        payload = {"title": title, "body": body, "base": base_branch, "head": head_branch}
         response = self._request("POST", f"{self._root}/pulls", payload)
         return _parse_pull_request(json.loads(response.text))
 
@@ -297,22 +286,6 @@ class GiteaForge:
             events |= {event["id"]: event for event in entries}
         raise RefusedError(f"issue #{number} has too many events to read; open a new issue")
 
-    def _read_edit_times(self, number: int) -> list[int] | None:
-        """Return the Unix milliseconds of each edit of an issue's body, or None if unknown.
-
-        The API has no edit history, but the web site shows that of a public repository. The issue's
-        `updated_at` is no substitute, because it hides an edit in the same second as the label.
-        """
-        url = f"{self.location.url}/issues/{number}/content-history/list?comment_id=0"
-        response = send("GET", url, {})
-        if response.status == HTTPStatus.OK:
-            with suppress(ValueError, LookupError, TypeError):
-                return [
-                    parse_time_ms(re.findall(r'datetime="([^"]+)"', edit["name"])[-1])
-                    for edit in json.loads(response.text)["results"] or ()
-                ]
-        return None
-
     def _parse_check(self, data: Any, commit: str) -> Check:
         state = _CHECK_STATES.get(data["status"], "not_run")
         return Check(
@@ -392,7 +365,6 @@ def _parse_pull_request(data: Any) -> PullRequest:
         base_commit=data["base"]["sha"],
         head_branch=data["head"]["label"],  # Unlike `ref`, this outlives the branch.
         head_commit=data["head"]["sha"],
-        is_mergeable=None if data.get("draft") else data["mergeable"],
     )
 
 

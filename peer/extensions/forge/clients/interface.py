@@ -50,10 +50,7 @@ class Forge(Protocol):
         """Return an open or closed issue. A pull request's number raises `NotFoundError`."""
 
     def find_label_event(self, number: int, label: str) -> LabelEvent | None:
-        """Return the latest addition of a label to an issue.
-
-        Read the issue's text first, so that `may_be_edited` covers the text that was read.
-        """
+        """Return the latest addition of a label to an issue."""
 
     def list_comments(self, number: int) -> list[Comment]:
         """Return the plain comments on an issue or a pull request, oldest first."""
@@ -67,16 +64,11 @@ class Forge(Protocol):
     def edit_comment(self, comment_id: str, body: str) -> None:
         """Replace a plain comment's text. A deleted comment raises `NotFoundError`."""
 
-    def find_pull_request(self, head_branch: str, head_owner: str = "") -> PullRequest | None:
-        """Return the newest pull request from a branch, in any state.
-
-        Args:
-            head_branch: The branch.
-            head_owner: The owner of the fork that has the branch, if it is in a fork.
-        """
+    def find_pull_request(self, head_branch: str) -> PullRequest | None:
+        """Return the newest pull request from a branch, in any state."""
 
     def create_pull_request(
-        self, *, title: str, body: str, base_branch: str, head_branch: str, head_owner: str = ""
+        self, *, title: str, body: str, base_branch: str, head_branch: str
     ) -> PullRequest:
         """Open a pull request. A duplicate of an open one raises `RefusedError`."""
 

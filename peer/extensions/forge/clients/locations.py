@@ -1,6 +1,6 @@
 """Find the forge that a git remote belongs to.
 
-Only the remote's URL, the stored tokens and the user's environment decide; no file of the
+Only the remote's URL and the stored tokens decide; no file of the
 repository does. An unfamiliar server is asked for its version, without a token.
 """
 

@@ -53,13 +53,11 @@ class Repository:
         default_branch: The usual base of pull requests.
         is_private: Whether only accounts that were given access can read it.
         can_push: Whether the token's account has write access.
-        parent: For a fork, the original as `OWNER/NAME`.
     """
 
     default_branch: str
     is_private: bool
     can_push: bool
-    parent: str = ""
 
 
 @record(kw_only=True)
@@ -88,15 +86,11 @@ class LabelEvent:
         id: Differs each time that the label is added.
         actor: The account that added it.
         created_ms: The time of the addition.
-        may_be_edited: False only if the issue's title and body are known not to have changed since.
-        has_history: Whether the forge shows the edits. If not, another label proves no more.
     """
 
     id: str
     actor: str
     created_ms: int
-    may_be_edited: bool
-    has_history: bool = True
 
 
 @record(kw_only=True)
@@ -112,8 +106,6 @@ class PullRequest:
         base_commit: A recent commit of that branch.
         head_branch: The branch to merge.
         head_commit: That branch's commit, which can lag behind a push by some seconds.
-        is_mergeable: None if unknown. Confirm False with git, because Gitea also reports it while
-            it is still checking.
         activity: An opaque value that changes when a comment or a review is added. Only
             `Forge.get_pull_request` is required to set it.
     """
@@ -126,7 +118,6 @@ class PullRequest:
     base_commit: str
     head_branch: str
     head_commit: str
-    is_mergeable: bool | None = None
     activity: str = ""
 
 

@@ -45,13 +45,6 @@ _LINK_DEFINITION = re.compile(
     rf"^[ \t>*+\d.)-]*+({_LABEL}):\s*+(<[^<>\n]*+>|\S++)(?:\s++{_TITLE})?[ \t]*+$",
     re.DOTALL | re.MULTILINE,
 )
-# In a block of HTML, a browser accepts tags that Markdown would show as text.
-_LOOSE_TAG = re.compile(r"""(</?[A-Za-z][\w-]*+)(?:=\s*+"[^"]*+"?|=\s*+'[^']*+'?|[^>])*+>?""")
-_UNRENDERED_ELEMENTS = (
-    "audio|canvas|details|frameset|iframe|math|noembed|noframes|noscript|nostyle|object|rp|script"
-    "|style|svg|template|title|video"
-)
-_DRAWING = re.compile(r"(?i)\s*(?:geojson|math|mermaid|stl|topojson)\b")
 _COMMAND_LINE = re.compile(r"(?im)^([ \t]*+)(/[a-z][\w-]*+|bors:?|atlantis)(?!\S)")
 _PLACEHOLDER = re.compile(r"\x00(\d+)\x01")
 _ENTITY = re.compile(r"&#?\w{1,32};")
@@ -59,19 +52,14 @@ _MENTION = re.compile(r"(?<![A-Za-z0-9])@(?=[\w\\<])")
 _FULLWIDTH_AT = "\uff20"
 
 
-def clean_incoming(text: str, *, by_stranger: bool = False) -> str:
+def clean_incoming(text: str) -> str:
     """Return the Markdown of an issue or a comment without the text that a browser hides.
 
     A removal can form new markup, so it is repeated. A text that keeps changing becomes empty.
-
-    Args:
-        text: The Markdown.
-        by_stranger: Whether to remove also collapsed sections, drawings and the content of elements
-            that are not rendered. A trusted author knows these parts, and may mean `List<Object>`.
     """
     text = text[:_MAX_TEXT_CHARS]
     for _ in range(_MAX_PASSES):
-        cleaned = _remove_hidden_markup(remove_invisible(text), by_stranger=by_stranger)
+        cleaned = _remove_hidden_markup(remove_invisible(text))
         if cleaned == text:
             return text.strip()
         text = cleaned
@@ -80,7 +68,7 @@ def clean_incoming(text: str, *, by_stranger: bool = False) -> str:
 
 def list_hidden_text(original: str, cleaned: str, place: str) -> list[Omission]:
     """Return an omission if cleaning has changed more than the white space of a text."""
-    reason = "such as HTML comments, image descriptions or a stranger's collapsed sections"
+    reason = "such as HTML comments or image descriptions"
     omission = Omission("hidden_text", f"hidden text in {place}", reason)
     return [] if original.split() == cleaned.split() else [omission]
 
@@ -92,12 +80,12 @@ def render_markdown(text: str) -> str:
     return re.sub(r"(?s)<!--.*?(?:-->|\Z)", "", MarkdownIt().render(text[:_MAX_TEXT_CHARS]))
 
 
-def _remove_hidden_markup(text: str, *, by_stranger: bool) -> str:
-    text, code = _extract_code(_remove_unrendered_blocks(text) if by_stranger else text)
+def _remove_hidden_markup(text: str) -> str:
+    text, code = _extract_code(text)
     text = _ENTITY.sub(lambda match: remove_invisible(html.unescape(match[0])) and match[0], text)
     for pattern, replacement in _HIDDEN_MARKUP:
         text = pattern.sub(replacement, text)
-    text = _remove_references(_remove_elements(text) if by_stranger else text)
+    text = _remove_references(text)
     return _PLACEHOLDER.sub(lambda match: code[int(match[1])], text)
 
 
@@ -113,41 +101,6 @@ def _remove_references(text: str) -> str:
         lambda match: "" if fold(match[0]) in labels else match[0],
         _LINK_DEFINITION.sub("", text),
     )
-
-
-def _remove_elements(text: str) -> str:
-    """Replace elements up to their last end tag, because an earlier one may have no effect."""
-    start_tag = re.compile(rf"<({_UNRENDERED_ELEMENTS})/?>", re.IGNORECASE | re.ASCII)
-    while start := start_tag.search(text):
-        name, rest = start[1].lower(), text[start.end() :]
-        parts = re.split(rf"(?ai)(?<!\\)</{name}>", rest)
-        is_closed = len(parts) > 1 + len(re.findall(rf"(?ai)<{name}/?>", rest))
-        text = f"{text[: start.start()]}({name} omitted) {parts[-1] if is_closed else ''}"
-    return re.sub(r"</?[A-Za-z](?:\w*+-[\w-]*+|\w{30,}+)/?>", "", text)  # A name can hold prose.
-
-
-def _remove_unrendered_blocks(text: str) -> str:
-    """Remove surplus table cells, the source of drawings, and the attributes in blocks of HTML."""
-    from markdown_it import MarkdownIt  # Deferred: idle polls load this module.
-
-    lines = [f"{line}\n" for line in text.split("\n")]
-    columns = 0
-    for token in MarkdownIt().enable("table").disable("inline").parse(text):
-        columns = 0 if token.type == "table_open" else columns + (token.type == "th_open")
-        start, end = token.map or (0, 0)
-        source = kept = "".join(lines[start:end])
-        if token.type == "html_block":
-            kept = _LOOSE_TAG.sub(r"\1>", source)
-        elif token.type == "fence" and _DRAWING.match(token.info):
-            kept = "(drawing omitted)"
-        elif token.type == "tr_open" and columns:
-            cells = re.split(r"(?<!\\)\|", source)
-            count = columns + (not cells[0].strip(" \t>"))
-            if "".join(cells[count:]).strip():
-                kept = "|".join([*cells[:count], ""])
-        if kept != source:
-            lines[start:end] = [kept.removesuffix("\n") + "\n", *[""] * (end - start - 1)]
-    return "".join(lines).removesuffix("\n")
 
 
 def _extract_code(text: str) -> tuple[str, list[str]]:

@@ -1,8 +1,7 @@
 """Find and store tokens, each of which is bound to one server.
 
-A stored token comes first, so that a shell and a scheduled poll act as the same account. Tokens are
-stored in the peer's home, which every sandbox hides. Without a stored token, the sources are the
-forge's usual variables and `gh auth token`.
+Only `peer forge login` provides a token, so a shell and a scheduled poll act as the same account.
+Tokens are stored in the peer's home, which every sandbox hides.
 
 In this module, `home` is the directory of the peer's identity.
 """
@@ -15,19 +14,15 @@ import json
 import os
 from collections.abc import Mapping
 from dataclasses import asdict, field
-from urllib.parse import urlsplit
 
 from peer.extensions.forge.clients.errors import BadTokenError
 from peer.extensions.forge.clients.records import ForgeKind, ForgeLocation
 from peer.kernel.base.secret_files import list_token_files
-from peer.kernel.base.subprocesses import run_command
-from peer.kernel.platform.programs import find_program
 from peer.kernel.storage.paths import make_private_folder, read_private, write_private
 from soma_protocol.records import record
 
 TOKEN_FILE_PREFIX = "key-forge-"  # `secret_files.list_stored_tokens` finds files with such names.
 GITHUB_URL = "https://github.com"
-_GH_TIMEOUT_S = 20
 
 
 @record
@@ -37,31 +32,23 @@ class StoredToken:
     Attributes:
         kind: The server's API.
         server_url: The only server that may receive the token.
-        is_copy: Whether it came from a variable or from `gh`, which may then replace it.
         token: The secret.
     """
 
     kind: ForgeKind
     server_url: str
-    is_copy: bool
     token: str = field(repr=False)
 
 
 def find_token(location: ForgeLocation, home: str) -> str:
-    """Return the token for a repository's server, or "" if there is none."""
-    stored = load_token(location, home)
-    return stored.token if stored else find_external_token(location)
-
-
-def load_token(location: ForgeLocation, home: str) -> StoredToken | None:
-    """Return the stored token for a repository's server.
+    """Return the token for a repository's server, or "" if there is none.
 
     Raises:
         BadTokenError: Its file is damaged.
         HomeError: Its file is unreadable, or other users can read it.
     """
     path = _locate_file(location.server_url, home)
-    return _read_file(path) if home and os.path.exists(path) else None
+    return _read_file(path).token if home and os.path.exists(path) else ""
 
 
 def store_token(stored: StoredToken, home: str) -> None:
@@ -71,34 +58,11 @@ def store_token(stored: StoredToken, home: str) -> None:
     write_private(path, json.dumps(asdict(stored)).encode())
 
 
-def find_external_token(location: ForgeLocation) -> str:
-    """Return the token that the environment or `gh` has for exactly this server, or ""."""
-    server_url = location.server_url
-    host = urlsplit(server_url).netloc
-    if _list_environment_servers().get(server_url) == location.kind:
-        names = ["GH_ENTERPRISE_TOKEN", "GITHUB_ENTERPRISE_TOKEN"]
-        if location.kind == "gitea":
-            names = ["GITEA_TOKEN"]
-        elif server_url == GITHUB_URL or host.endswith(".ghe.com"):
-            names = ["GH_TOKEN", "GITHUB_TOKEN"]
-        for name in names:
-            if token := os.environ.get(name, "").strip():
-                return token
-    if location.kind != "github" or server_url != f"https://{host}" or not find_program("gh"):
-        return ""
-    # Given an enterprise token in a variable, `gh` would print it for any host.
-    environment = {name: value for name, value in os.environ.items() if not name.endswith("_TOKEN")}
-    result = run_command(
-        ["gh", "auth", "token", "--hostname", host], _GH_TIMEOUT_S, None, environment
-    )
-    return "" if result.error else result.output.strip()
-
-
 def list_known_servers(home: str) -> dict[str, ForgeKind]:
     """Return the URL and the API of github.com and of each server that the user has named."""
     paths = list_token_files(home, TOKEN_FILE_PREFIX)
     servers = {stored.server_url: stored.kind for stored in map(_read_file, paths)}
-    return _list_environment_servers() | servers
+    return {GITHUB_URL: "github", **servers}
 
 
 def git_environment(
@@ -126,15 +90,6 @@ def git_environment(
     return extended
 
 
-def _list_environment_servers() -> dict[str, ForgeKind]:
-    servers: dict[str, ForgeKind] = {GITHUB_URL: "github"}
-    if host := os.environ.get("GH_HOST"):
-        servers[f"https://{host.lower()}"] = "github"
-    if url := os.environ.get("GITEA_SERVER_URL"):
-        servers[url.rstrip("/")] = "gitea"
-    return servers
-
-
 def _locate_file(server_url: str, home: str) -> str:
     digest = hashlib.sha256(server_url.encode()).hexdigest()[:32]
     return os.path.join(home, f"{TOKEN_FILE_PREFIX}{digest}.json")
@@ -142,6 +97,7 @@ def _locate_file(server_url: str, home: str) -> str:
 
 def _read_file(path: str) -> StoredToken:
     try:
-        return StoredToken(**json.loads(read_private(path)))
-    except (ValueError, TypeError):
+        fields = json.loads(read_private(path))
+        return StoredToken(fields["kind"], fields["server_url"], fields["token"])
+    except (ValueError, LookupError, TypeError):
         raise BadTokenError(f"{path} is damaged", "delete it and run `peer forge login`") from None

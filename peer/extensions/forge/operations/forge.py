@@ -25,8 +25,7 @@ from soma_protocol.errors import SomaError
 
 _CI_WARNING = (
     "each push runs an agent's code in your CI, outside the sandbox and before a person has read "
-    "it; give no secrets to CI on peer/* branches. Changes to CI files and results for strangers' "
-    "issues wait for your review."
+    "it; give no secrets to CI on peer/* branches. Changes to CI files wait for your review."
 )
 
 

@@ -7,10 +7,8 @@ import re
 from collections.abc import Sequence
 from contextlib import suppress
 
-from peer.extensions.forge.clients.errors import RefusedError
 from peer.extensions.forge.polling import repositories
 from peer.extensions.forge.polling.context import PollContext
-from peer.extensions.forge.polling.feedback import refuse_duplicate_work
 from peer.extensions.forge.polling.issues import prepare_issue
 from peer.extensions.forge.polling.poll import poll_now
 from peer.extensions.forge.pull_requests.state import has_unpublished_work
@@ -18,7 +16,6 @@ from peer.extensions.forge.storage.forge import ForgeIssueStore, ForgeRepository
 from peer.extensions.tasks.dispatch.assign import validate_remote_task
 from peer.extensions.tasks.dispatch.engine_offers import split_engine_option
 from peer.extensions.tasks.dispatch.launcher import start_worker
-from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import PreparedTasks, prepare_tasks
@@ -69,7 +66,6 @@ def watch_repository(
     if not all(map(_ACCOUNT.fullmatch, accounts)):
         raise UsageError("--trust takes one account's name", "repeat the option for several")
     context = repositories.connect_repository(peer, source)
-    _require_push_target(context)
     options, warnings = _check_options(context, options)
     url, path = context.repository.url, context.repository.path
     store = peer.home[ForgeRepositoryStore]
@@ -115,8 +111,7 @@ def prepare_named_issue(peer: LocalPeer, reference: str, request: NewTask) -> Pr
     """Return the task for an issue, given by its URL or by its number in the request's repository.
 
     Raises:
-        SomaError: The issue, the repository or the token is unusable, another peer works on the
-            issue, or the caller is an agent.
+        SomaError: The issue, the repository or the token is unusable, or the caller is an agent.
     """
     require_user(peer.caller, "submit an issue")
     match = _ISSUE.fullmatch(reference)
@@ -132,9 +127,7 @@ def prepare_named_issue(peer: LocalPeer, reference: str, request: NewTask) -> Pr
                 raise UsageError(f"{source} is not a clone of {url}", "remove --repo")
             source = url
     context = repositories.connect_repository(peer, source)
-    _require_push_target(context)
     issue = context.forge.get_issue(int(match[2]))
-    refuse_duplicate_work(context, issue.number)
     return prepare_issue(context, issue, request)
 
 
@@ -173,17 +166,6 @@ def _is_clone_of(peer: LocalPeer, path: str, url: str) -> bool:
     with suppress(SomaError):
         return repositories.locate_source(peer, path).url.lower() == url.lower()
     return False
-
-
-def _require_push_target(context: PollContext) -> None:
-    """Refuse work that could not be published. The publication itself examines any fork."""
-    if context.settings.can_push:
-        return
-    if len(UserRepository(context.repository.path).git.run("remote").split()) < 2:
-        raise RefusedError(
-            f"{context.account} cannot push to {context.repository.url}",
-            "give that account write access, or use a clone of a fork with the remote `upstream`",
-        )
 
 
 def _check_options(context: PollContext, options: TaskOptions) -> tuple[TaskOptions, list[str]]:

@@ -11,7 +11,7 @@ import json
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cached_property
-from typing import Any, NamedTuple
+from typing import Any
 
 from peer.extensions.engines.omissions import Omission
 from peer.extensions.forge.clients.errors import NotFoundError
@@ -44,24 +44,12 @@ class FeedbackState:
         has_waiting_comments: Whether that read found feedback that the agent has not got.
         status_id: The ID of the status comment.
         status: Its text.
-        status_key: The key in its marker, which names the label event and the task of an issue.
-        claimed_task: The latest task that was confirmed to be the only one for its label event.
         is_unfinished: Whether the status must be corrected if the task is cancelled.
-        question: The attempt whose question was posted last.
-        question_id: That comment's ID.
-        question_ms: Its time on the forge's clock.
         rounds: The number of automatic returns.
-        answers: The number of answers that were passed on.
         attempts_at_limit: The tasks' number of attempts when the user was asked, or 0.
         head: The pull request's head when it was last examined.
         pushed_head: Our latest push at that time.
         failing_since_ms: The local time at which a failure of that head was first seen, or 0.
-        comparison_key: Identifies the base commit and the runs that `base_failures` applies to.
-        base_failures: The names of the jobs that fail on the base.
-        base_pending: The names of the head's failed jobs that are still pending there.
-        is_base_next: Whether the next poll reads the checks of the base instead of the head.
-        conflict_key: Identifies the head and the base that git has last tried to merge.
-        has_conflict: Whether they conflict.
         omissions: The parts of the issue and of the comments that the agent has not got.
     """
 
@@ -70,32 +58,13 @@ class FeedbackState:
     has_waiting_comments: bool = False
     status_id: str = ""
     status: str = ""
-    status_key: str = "status"
-    claimed_task: str = ""
     is_unfinished: bool = False
-    question: str = ""
-    question_id: str = ""
-    question_ms: int = 0
     rounds: int = 0
-    answers: int = 0
     attempts_at_limit: int = 0
     head: str = ""
     pushed_head: str = ""
     failing_since_ms: int = 0
-    comparison_key: str = ""
-    base_failures: tuple[str, ...] = ()
-    base_pending: tuple[str, ...] = ()
-    is_base_next: bool = False
-    conflict_key: str = ""
-    has_conflict: bool = False
     omissions: tuple[Omission, ...] = ()
-
-
-class Claim(NamedTuple):
-    """The ID of the task that a watcher has started for an issue, and that watcher's account."""
-
-    task: str
-    account: str
 
 
 def parse_feedback(stored: str) -> FeedbackState:
@@ -108,26 +77,6 @@ def is_peer_comment(comment: Comment) -> bool:
     return any(line.startswith(_MARKER_PREFIX) for line in comment.body.splitlines())
 
 
-def list_status_comments(context: PollContext, number: int) -> list[Comment]:
-    """Return the status comments that any peer has written on an issue with a trusted account."""
-    return [
-        comment
-        for comment in context.forge.list_comments(number)
-        if comment.body.startswith(f"{_MARKER_PREFIX} status ")
-        if comment.author == context.account
-        or context.is_trusted(comment.author, is_bot=comment.is_bot)
-    ]
-
-
-def find_claim(context: PollContext, number: int, label_event: str) -> Claim | None:
-    """Return the claim in an issue's first trusted status comment for a label event."""
-    prefix = f"{_MARKER_PREFIX} status {label_event} "
-    for comment in list_status_comments(context, number):
-        if comment.body.startswith(prefix):
-            return Claim(comment.body.removeprefix(prefix).partition(" ")[0], comment.author)
-    return None
-
-
 class Conversation:
     """The comments on an issue or a pull request during one poll. Methods may raise `ForgeError`.
 
@@ -136,7 +85,6 @@ class Conversation:
         number: The number of the issue or pull request.
         stored: Its column `feedback`.
         store: Writes that column inside a transaction.
-        has_reviews: Whether it is a pull request.
     """
 
     def __init__(
@@ -145,14 +93,11 @@ class Conversation:
         number: int,
         stored: str,
         store: Callable[[str], None],
-        *,
-        has_reviews: bool = False,
     ) -> None:
         self.context = context
         self.state = parse_feedback(stored)
         self._number = number
         self._store = store
-        self._has_reviews = has_reviews
 
     def stage(self, **changes: Any) -> None:
         """Change fields of the state inside the caller's transaction."""
@@ -164,37 +109,6 @@ class Conversation:
         if replace(self.state, **changes) != self.state:
             with self.context.peer.home.transaction():
                 self.stage(**changes)
-
-    def read_requests(self) -> list[Comment]:
-        """Return the cleaned new comments of trusted accounts that ask for something."""
-        return self._import_comments(self._list_new_comments(), only_requests=True)
-
-    def read_replies(self, *, only_requests: bool) -> list[Comment]:
-        """Return the cleaned new comments of trusted people that follow the posted question."""
-        # Times have a resolution of one second, so the order of the list decides a tie.
-        ids = [comment.id for comment in self._comments]
-        question_id = self.state.question_id
-        earlier_ids = ids[: ids.index(question_id)] if question_id in ids else []
-        replies = [
-            comment
-            for comment in self._list_new_comments()
-            if comment.created_ms >= self.state.question_ms
-            and comment.id not in earlier_ids
-            and not comment.is_bot
-        ]
-        return self._import_comments(replies, only_requests=only_requests)
-
-    def post_question(self, attempt_id: str, text: str) -> None:
-        """Post the question of an attempt, unless that has been done."""
-        if self.state.question != attempt_id:
-            comment = self.post_once(f"question {attempt_id}", text)
-            self.save(
-                question=attempt_id,
-                question_id=comment.id,
-                question_ms=comment.created_ms,
-                handled=(*self.state.handled, comment.id),
-                activity=None,
-            )
 
     def post_once(self, key: str, text: str) -> Comment:
         """Post a comment, unless one with the same key exists, and return it."""
@@ -212,30 +126,16 @@ class Conversation:
         if text == self.state.status:
             return
         self.save(status="")  # The text is unknown until the forge has responded.
-        body = self._build_body(self.state.status_key, text)
+        body = self._build_body("status", text)
         if self.state.status_id:
             with suppress(NotFoundError):  # A deleted comment is replaced.
                 self._edit(self.state.status_id, body)
                 self.save(status=text)
                 return
-        comment = self.post_once(self.state.status_key, text)
+        comment = self.post_once("status", text)
         if comment.body != body:
             self._edit(comment.id, body)
         self.save(status=text, status_id=comment.id, handled=(*self.state.handled, comment.id))
-
-    def claim(self, label_event: str, task_id: str, status: str) -> Claim | None:
-        """Name a task in the status comment, and return any earlier claim of another watcher."""
-        if self.state.claimed_task == task_id:
-            return None
-        first = find_claim(self.context, self._number, label_event)
-        if first is None:
-            self.save(status_key=f"status {label_event} {task_id}", status="")
-            self.set_status(status)
-            first = find_claim(self.context, self._number, label_event)
-        if first and first.task != task_id:
-            return first
-        self.save(claimed_task=task_id)
-        return None
 
     def screen(self, text: str) -> str:
         """Return a text without secrets, mentions and closing keywords."""
@@ -254,19 +154,16 @@ class Conversation:
     def _comments(self) -> list[Comment]:
         return self.context.forge.list_comments(self._number)
 
-    def _list_new_comments(self) -> list[Comment]:
-        reviews = self.context.forge.list_reviews(self._number) if self._has_reviews else []
-        return [
-            comment
-            for comment in (*self._comments, *reviews)
-            if comment.id not in self.state.handled
-            and not (comment.is_resolved or is_peer_comment(comment))
-        ]
-
-    def _import_comments(self, comments: list[Comment], *, only_requests: bool) -> list[Comment]:
-        """Return the cleaned comments for the agent, and store the rest as omissions."""
+    def read_requests(self) -> list[Comment]:
+        """Return a pull request's new, cleaned requests, and store the rest as omissions."""
         imported, omissions = [], list(self.state.omissions)
-        for original in comments:
+        for original in (*self._comments, *self.context.forge.list_reviews(self._number)):
+            if (
+                original.id in self.state.handled
+                or original.is_resolved
+                or is_peer_comment(original)
+            ):
+                continue
             if not self.context.is_trusted(original.author, is_bot=original.is_bot):
                 omissions.append(rules.UNTRUSTED_COMMENTS)
                 continue
@@ -276,8 +173,10 @@ class Conversation:
             if list_files(self.context.forge.location, original):
                 subject = f"images and attachments in {place}"
                 omissions.append(Omission("file", subject, "feedback is only text; describe them"))
-            if comment.body and only_requests and not rules.is_request(comment):
-                reason = "taken as approval or a bot's command; request changes in a new comment"
+            if comment.body and not rules.is_request(comment):
+                reason = (
+                    f"not a request; request changes, or start a comment with `{rules.COMMAND}`"
+                )
                 omissions.append(Omission("comment", place, reason))
             elif comment.body:
                 imported.append(comment)

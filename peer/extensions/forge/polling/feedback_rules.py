@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import textwrap
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal
 
@@ -16,7 +15,6 @@ from peer.kernel.base.untrusted import quote_untrusted
 from soma_protocol.records import record
 
 MAX_ROUNDS = 3
-MAX_ANSWERS = 5  # Ends an exchange with a program that the forge does not mark as a bot.
 MAX_LOGS = 3
 MAX_CI_WAIT_MS = 10 * 60_000  # A job that needs an approval stays pending indefinitely.
 # A task's record carries the notes of all rounds in one message.
@@ -24,10 +22,7 @@ _MAX_COMMENTS_BYTES = 12_500
 _MAX_OMISSIONS_CHARS = 1_500
 _MAX_CHECKS_BYTES = 6_000
 
-_ACKNOWLEDGEMENT = re.compile(
-    r"(?i)\W*+(?:(?:lgtm|looks good(?: to me)?|thanks|thank you|nice|great|(?<=\+)1)\b\W*+)*+"
-)
-_BOT_COMMAND = re.compile(r"/[a-z-]+(?: \S+)?")
+COMMAND = "/peer"
 # Gitea's Actions append the triggering event, which differs between the head and the base.
 _EVENT_SUFFIX = re.compile(r" \((?:push|pull_request\w*)\)$")
 
@@ -46,14 +41,14 @@ class Feedback:
     Attributes:
         has_comments: Whether trusted accounts have asked for something.
         failures: The failed jobs of the head that the base does not explain.
-        has_conflict: Whether the head conflicts with the base.
+        is_base_failing: Whether the base explains other failed jobs.
         is_ci_running: Whether further jobs are pending.
         failing_for_ms: The time since the first failure was seen.
     """
 
     has_comments: bool = False
     failures: tuple[Check, ...] = ()
-    has_conflict: bool = False
+    is_base_failing: bool = False
     is_ci_running: bool = False
     failing_for_ms: int = 0
 
@@ -64,16 +59,15 @@ def decide_round(feedback: Feedback, rounds: int) -> Decision:
     A failure waits for the remaining jobs, so that one run of CI costs only one round.
     """
     is_ci_settled = not feedback.is_ci_running or feedback.failing_for_ms >= MAX_CI_WAIT_MS
-    if feedback.has_comments or feedback.has_conflict or (feedback.failures and is_ci_settled):
+    if feedback.has_comments or (feedback.failures and is_ci_settled):
         return "return" if rounds < MAX_ROUNDS else "ask_user"
     return "wait"
 
 
 def is_request(comment: Comment) -> bool:
-    """Return whether a comment is more than an approval, thanks or a command for a bot."""
-    if comment.verdict:
-        return comment.verdict == "changes_requested"
-    return not (_ACKNOWLEDGEMENT.fullmatch(comment.body) or _BOT_COMMAND.fullmatch(comment.body))
+    """Return whether a comment is on a line, requests changes or starts with `COMMAND`."""
+    is_command = comment.body.split()[:1] == [COMMAND]
+    return is_command or comment.kind == "line" or comment.verdict == "changes_requested"
 
 
 def is_too_long(comment: Comment) -> bool:
@@ -129,16 +123,14 @@ def format_note(feedback: Feedback, comments: Sequence[Comment], logs: Mapping[s
     """Return the note with which a task goes back to its agent.
 
     Args:
-        feedback: The failures and the conflict.
+        feedback: The failures.
         comments: The cleaned comments.
         logs: The raw logs of the first `MAX_LOGS` failures, by the ID of their check.
     """
     sections = [
         "Its pull request needs more work. Describe only this correction in the commit message."
-        " If you change nothing, explain why."
+        " If you change nothing, explain why. Your files lack any commits that people have added."
     ]
-    if feedback.has_conflict:
-        sections.append("It conflicts with the base branch. Resolve the conflicts.")
     if comments:
         sections.append(format_comments(comments))
     if failures := feedback.failures[:MAX_LOGS]:
@@ -149,16 +141,6 @@ def format_note(feedback: Feedback, comments: Sequence[Comment], logs: Mapping[s
         max_bytes = _MAX_CHECKS_BYTES // len(failures)
         sections += [_quote_failure(check, logs[check.id], max_bytes) for check in failures]
     return "\n\n".join(sections)
-
-
-def format_question(text: str, *, has_stopped: bool) -> str:
-    """Return the comment with an agent's screened question, or its reason for stopping."""
-    # Rendered Markdown could load an image from an address that the agent has chosen.
-    block = "\n".join(
-        f"    {part}" for line in text.splitlines() for part in textwrap.wrap(line, 88) or [""]
-    )
-    heading = "The agent has stopped:" if has_stopped else "The agent asks:"
-    return f"{heading}\n\n{block}\n\nA maintainer's next comment is passed on as the answer."
 
 
 def _quote_comment(comment: Comment) -> str:

@@ -1,7 +1,7 @@
 """Start a task for each newly labelled issue, and cancel it when the issue or its label goes.
 
 Each addition of the label is judged once. While nothing changes, a poll lists the labelled issues
-and reads at most `_MAX_UNLISTED_READS` of those that the user has submitted without a label.
+and reads those that the user has submitted without a label.
 """
 
 from __future__ import annotations
@@ -13,13 +13,15 @@ from typing import Literal
 from peer.extensions.forge.clients.errors import NotFoundError, RefusedError
 from peer.extensions.forge.clients.records import Issue, LabelEvent
 from peer.extensions.forge.polling.context import PollContext
-from peer.extensions.forge.polling.conversation import Claim, Conversation, find_claim
-from peer.extensions.forge.polling.issues import find_current_task, prepare_issue
+from peer.extensions.forge.polling.conversation import Conversation
+from peer.extensions.forge.polling.issues import (
+    UntrustedIssueError,
+    find_current_task,
+    prepare_issue,
+)
 from peer.extensions.forge.storage.forge import (
     ForgeIssue,
     ForgeIssueStore,
-    ForgeRepositoryStore,
-    IssueState,
 )
 from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.dispatch.assign import sync_tasks
@@ -29,24 +31,17 @@ from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import submit_tasks
 from soma_protocol.errors import SomaError
 
-Verdict = Literal["start", "keep", "untrusted", "edited", "no_history", "used"]
+Verdict = Literal["start", "keep", "untrusted", "used"]
 
-_MAX_UNLISTED_READS = 2
 _REFUSALS = {
     "untrusted": "no trusted account added the label",
-    "edited": "its author may have edited it after the label was added",
-    "no_history": "its author is not trusted, and the forge does not reveal edits",
     "used": "the label is left over from an earlier request",
 }
-_REMEDY = "read the issue, then remove the label and add it again"
-_OTHER_REMEDIES = {
-    "no_history": "copy it into an issue of your own, or run `peer do --issue NUMBER`",
-}
+_RETRY = "then remove the label and add it again"
 _CLOSED = "the issue was closed"
 
 
 def judge_label(
-    issue: Issue,
     event: LabelEvent | None,
     row: ForgeIssue | None,
     is_trusted: Callable[[str], bool],
@@ -64,8 +59,6 @@ def judge_label(
             return "used" if row.state == "ended" else "keep"
     if event is None or not is_trusted(event.actor):
         return "untrusted"
-    if event.may_be_edited and not is_trusted(issue.author):
-        return "edited" if event.has_history else "no_history"
     return "start"
 
 
@@ -76,37 +69,14 @@ def sync_issues(context: PollContext) -> None:
         context.issues[issue.number] = issue
         with context.isolate(f"issue {issue.number}"):
             _examine_labelled(context, issue)
-    unlisted = []
     for row in home[ForgeIssueStore].list_current(repository.url):
         if row.number in context.issues:
             continue
         if find_current_task(context.peer, row) is None:
             _end_request(context, row, "")
         else:
-            unlisted.append(row)
-    # The issues without a label take turns.
-    unlisted.sort(key=lambda row: row.number < repository.next_issue)
-    turn = [row for row in unlisted if not row.label_event][:_MAX_UNLISTED_READS]
-    for row in [*(row for row in unlisted if row.label_event), *turn]:
-        with context.isolate(f"issue {row.number}"):
-            _examine_unlisted(context, row)
-    if turn:
-        with home.transaction(durable=False):
-            home[ForgeRepositoryStore].update(repository.url, next_issue=turn[-1].number + 1)
-
-
-def cancel_duplicate(context: PollContext, row: ForgeIssue, claim: Claim) -> None:
-    """Cancel the task of an issue that another watcher has claimed at about the same time."""
-    _end_request(context, row, _explain_refusal(claim), "refused")
-
-
-def _explain_refusal(cause: Verdict | Claim) -> str:
-    if isinstance(cause, Claim):
-        return (
-            f"another watcher has started it, with the account {cause.account}; if that one has "
-            "stopped, remove the label and add it again"
-        )
-    return f"{_REFUSALS[cause]}; {_OTHER_REMEDIES.get(cause, _REMEDY)}"
+            with context.isolate(f"issue {row.number}"):
+                _examine_unlisted(context, row)
 
 
 def _examine_labelled(context: PollContext, issue: Issue) -> None:
@@ -116,11 +86,7 @@ def _examine_labelled(context: PollContext, issue: Issue) -> None:
     if row is not None and is_judged and row.updated_at == issue.updated_ms:
         return
     event = context.forge.find_label_event(issue.number, repository.label)
-    verdict = judge_label(issue, event, row, context.is_trusted)
-    if verdict == "start" and not context.is_trusted(issue.author):
-        current = context.forge.get_issue(issue.number)
-        if (current.title, current.body) != (issue.title, issue.body):
-            return  # The label may be newer than the listed text. The next poll decides.
+    verdict = judge_label(event, row, context.is_trusted)
     task = find_current_task(peer, row)
     if row is not None:
         is_submitted = not row.label_event and task is not None and task.state != "failed"
@@ -134,18 +100,24 @@ def _examine_labelled(context: PollContext, issue: Issue) -> None:
             return
         if task is not None:
             _end_request(context, row, "the label was removed and added again")
-    if event and verdict != "used" and (claim := find_claim(context, issue.number, event.id)):
-        _refuse(context, issue, event, claim)
-    elif verdict == "start" and event is not None:
+    if verdict == "start" and event is not None:
         _start_task(context, issue, event)
     else:
-        _refuse(context, issue, event, verdict)
+        _refuse(context, issue, event, f"{_REFUSALS[verdict]}; read the issue")
 
 
 def _start_task(context: PollContext, issue: Issue, event: LabelEvent) -> None:
     peer = context.peer
     request = NewTask("", options=context.repository.options)
-    prepared = prepare_issue(context, issue, request, event.id)
+    try:
+        prepared = prepare_issue(context, issue, request, event.id)
+    except UntrustedIssueError as error:
+        # Only a trusted person's label gets a reply, so that strangers cannot cause comments.
+        conversation = Conversation(context, issue.number, "{}", lambda state: None)
+        with suppress(RefusedError):  # The issue is locked. The status still has the reason.
+            conversation.post_once(f"label {event.id}", f"Not started: {error}, {_RETRY}.")
+        _refuse(context, issue, event, str(error))
+        return
     try:
         submit_tasks(peer, prepared)
     except SomaError:
@@ -157,9 +129,7 @@ def _start_task(context: PollContext, issue: Issue, event: LabelEvent) -> None:
         raise
 
 
-def _refuse(
-    context: PollContext, issue: Issue, event: LabelEvent | None, cause: Verdict | Claim
-) -> None:
+def _refuse(context: PollContext, issue: Issue, event: LabelEvent | None, reason: str) -> None:
     peer = context.peer
     row = ForgeIssue(
         context.repository.url,
@@ -167,17 +137,10 @@ def _refuse(
         issue.url,
         label_event=event.id if event else "",
         state="refused",
-        reason=_explain_refusal(cause),
+        reason=f"{reason}, {_RETRY}",
         # The timeline can lag behind the list, so the next poll looks for a missing event again.
         updated_at=issue.updated_ms if event else 0,
     )
-    # Only a trusted person's label gets a reply, so that strangers cannot cause comments.
-    if isinstance(cause, str) and cause in ("edited", "no_history"):
-        remedy = _OTHER_REMEDIES.get(cause, _REMEDY)
-        text = f"This issue was not started: {_REFUSALS[cause]}. Please {remedy}."
-        conversation = Conversation(context, issue.number, "{}", lambda state: None)
-        with suppress(RefusedError):  # The issue is locked. The status still has the reason.
-            conversation.post_once(f"label {row.label_event}", text)
     with peer.home.transaction():
         peer.home[ForgeIssueStore].put(row)
 
@@ -207,9 +170,7 @@ def _examine_unlisted(context: PollContext, row: ForgeIssue) -> None:
     _end_request(context, row, "the label was removed" if issue.is_open else _CLOSED)
 
 
-def _end_request(
-    context: PollContext, row: ForgeIssue, reason: str, state: IssueState = "ended"
-) -> None:
+def _end_request(context: PollContext, row: ForgeIssue, reason: str) -> None:
     peer = context.peer
     with peer.home.transaction():
         current = peer.home[ForgeIssueStore].find(row.repository, row.number)
@@ -217,6 +178,6 @@ def _end_request(
             return  # The user has just submitted the issue again.
         if task := find_current_task(peer, row):
             stage_command(peer, task, "cancel", reason)
-        peer.home[ForgeIssueStore].update(row, state=state, reason=reason)
+        peer.home[ForgeIssueStore].update(row, state="ended", reason=reason)
     if task:
         sync_tasks(peer, [task])

@@ -8,20 +8,18 @@ left out is listed in the task's text for the agent, and in the row for the stat
 from __future__ import annotations
 
 import json
-import re
 from functools import partial
 from itertools import filterfalse
 
 from peer.extensions.engines.omissions import Omission
-from peer.extensions.forge.clients.errors import ForgeError, RefusedError
+from peer.extensions.forge.clients.errors import ForgeError
 from peer.extensions.forge.clients.records import Comment, Issue
 from peer.extensions.forge.clients.text import (
-    IMAGE_TAG,
     clean_incoming,
     clean_log,
     list_hidden_text,
 )
-from peer.extensions.forge.clients.uploads import download_image, list_files
+from peer.extensions.forge.clients.uploads import list_files
 from peer.extensions.forge.polling import feedback_rules as rules
 from peer.extensions.forge.polling.context import PollContext
 from peer.extensions.forge.polling.conversation import is_peer_comment, parse_feedback
@@ -41,6 +39,13 @@ from soma_protocol.records import replace
 
 _MAX_TEXT_BYTES = limits.relayed_bytes_max // 4  # The task must fit into a message to a worker.
 _MAX_DOWNLOADS = 10
+_UNTRUSTED_ISSUE = replace(
+    rules.UNTRUSTED_COMMENTS, subject="the untrusted author's title and text"
+)
+
+
+class UntrustedIssueError(UsageError):
+    """No trusted account has written anything in an issue, so an agent would get no text."""
 
 
 def prepare_issue(
@@ -56,7 +61,7 @@ def prepare_issue(
             That request yields the issue's current task, if it has one.
 
     Raises:
-        UsageError: The issue is closed, or the options are invalid.
+        UsageError: The issue is closed or has no trusted text, or the options are invalid.
         ForgeError: A request failed.
     """
     peer, repository = context.peer, context.repository
@@ -69,7 +74,6 @@ def prepare_issue(
         repository=repository.url,
         issue=issue.number,
         is_private=context.settings.is_private,
-        by_stranger=not context.is_trusted(issue.author),
         daily_budget=repository.daily_budget if label_event else 0,
     )
     if previous and current:
@@ -90,7 +94,7 @@ def prepare_issue(
         peer,
         task,
         "internal" if label_event else "interactive",
-        key=current.key if current else _format_key(repository.url, issue.number, request_id),
+        key=current.key if current else f"{repository.url}#{issue.number}:{request_id}",
         origin=TaskOrigin(forge=origin),
         input_files=images,
     )
@@ -108,21 +112,27 @@ def _import_issue(
     context: PollContext, issue: Issue, request: NewTask
 ) -> tuple[str, dict[str, bytes], tuple[Omission, ...]]:
     """Return the text of an issue's task, its images by file name, and the omissions."""
-    title = clean_log(issue.title).strip()
-    body = clean_incoming(issue.body, by_stranger=not context.is_trusted(issue.author))
-    omissions = list_hidden_text(f"{issue.title} {issue.body}", f"{title} {body}", "the issue")
-    parts = [title or f"Issue {issue.number}", body]
-    files: dict[str, Issue | Comment] = dict.fromkeys(
-        list_files(context.forge.location, issue), issue
-    )
+    parts = []
+    files: dict[str, Issue | Comment] = {}
+    omissions = [_UNTRUSTED_ISSUE]
+    if context.is_trusted(issue.author):
+        title, body = clean_log(issue.title).strip(), clean_incoming(issue.body)
+        omissions = list_hidden_text(f"{issue.title} {issue.body}", f"{title} {body}", "the issue")
+        parts = [title or f"Issue {issue.number}", body]
+        files |= dict.fromkeys(list_files(context.forge.location, issue), issue)
     for comment in filterfalse(is_peer_comment, context.forge.list_comments(issue.number)):
         if not context.is_trusted(comment.author, is_bot=comment.is_bot):
             omissions.append(rules.UNTRUSTED_COMMENTS)
             continue
         if body := clean_incoming(comment.body):
-            parts.append(f"Comment by {comment.author}:\n{body}")
+            parts.append(f"Comment by {comment.author}:\n{body}" if parts else body)
         omissions += list_hidden_text(comment.body, body, "the comments")
         files |= dict.fromkeys(list_files(context.forge.location, comment), comment)
+    if not parts:
+        raise UntrustedIssueError(
+            f"no trusted account has written in issue {issue.number}",
+            "describe or quote the request in a comment",
+        )
     text = "\n\n".join(filter(None, parts))
     while len(canonical.encode([text])) > _MAX_TEXT_BYTES:
         text = text[: len(text) * 9 // 10]
@@ -137,7 +147,7 @@ def _import_issue(
         # The file's own address could hold instructions, and the status repeats the subject.
         subject = f"image or attachment {number}, from {post.url}"
         try:
-            extension, content = _download_image(context, post, url)
+            extension, content = context.forge.download_image(url)
         except ForgeError as error:
             omissions.append(Omission("file", subject, str(error)))
             continue
@@ -148,18 +158,6 @@ def _import_issue(
     return rules.append_omissions(text, distinct), images, distinct
 
 
-def _download_image(context: PollContext, post: Issue | Comment, url: str) -> tuple[str, bytes]:
-    """Download an image unless a stranger may have hidden it or added it after the label."""
-    if not context.is_trusted(post.author):
-        visible = clean_incoming(re.sub(IMAGE_TAG, r"![](\1)", post.body), by_stranger=True)
-        shown = replace(post, body=" ".join(re.findall(r"!\[\]\([^\s()]+\)", visible)), uploads=())
-        if url not in list_files(context.forge.location, shown):
-            raise RefusedError("the untrusted author's text does not show it as an image")
-        if not url.endswith(post.uploads):  # The token can read other repositories' uploads.
-            return download_image(context.forge.location, url, {})
-    return context.forge.download_image(url)
-
-
 def find_current_task(peer: LocalPeer, issue: ForgeIssue | None) -> Task | None:
     """Return an issue's task, unless it is merged, cancelled or done without a change."""
     if issue is None or not peer.home[TaskStore].exists(issue.task):
@@ -167,15 +165,6 @@ def find_current_task(peer: LocalPeer, issue: ForgeIssue | None) -> Task | None:
     task = peer.home[TaskStore].get(issue.task)
     is_open = task.state == "submitted" or is_allowed(task, "cancelled")
     return task if is_open and task.pending_action != "cancel" else None
-
-
-def is_started_by_label(task: Task, issue: ForgeIssue) -> bool:
-    """Return whether a watcher has submitted an issue's task, rather than the user."""
-    return task.key == _format_key(issue.repository, issue.number, issue.label_event)
-
-
-def _format_key(repository: str, number: int, request_id: str) -> str:
-    return f"{repository}#{number}:{request_id}"
 
 
 def _record_task(

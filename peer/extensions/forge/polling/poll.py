@@ -7,14 +7,11 @@ step derives its work from the forge and the home, so a poll may be killed at an
 
 from __future__ import annotations
 
-import json
 import traceback
-from collections.abc import Callable
 
 from peer.extensions.forge import schedule as forge_schedule
 from peer.extensions.forge.clients.errors import OutageError
 from peer.extensions.forge.polling import repositories
-from peer.extensions.forge.polling.context import PollContext
 from peer.extensions.forge.polling.failures import Failure, assess_failure
 from peer.extensions.forge.polling.feedback import follow_issues, follow_pull_requests
 from peer.extensions.forge.polling.intake import sync_issues
@@ -33,12 +30,6 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.safe_call import call_safely
 from peer.kernel.health.log import MAX_VALUE_CHARS, PeerLog
 from soma_protocol.errors import SomaError
-
-_STEPS: tuple[Callable[[PollContext], None], ...] = (
-    follow_pull_requests,
-    sync_issues,
-    follow_issues,
-)
 
 
 def poll_forges(peer: LocalPeer) -> None:
@@ -103,13 +94,10 @@ def _run_steps(peer: LocalPeer, repository: ForgeRepository) -> list[tuple[str, 
     """Poll a repository, and return the failures of single issues and pull requests."""
     if find_work_blocker(peer):
         return []
-    cache = json.loads(repository.cache)
-    context = repositories.open_context(peer, repository, cache)
-    for step in _STEPS:
-        step(context)
-    if (text := json.dumps(cache)) != repository.cache:
-        with peer.home.transaction(durable=False):
-            peer.home[ForgeRepositoryStore].update(repository.url, cache=text)
+    context = repositories.open_context(peer, repository)
+    follow_pull_requests(context)
+    sync_issues(context)
+    follow_issues(context)
     return context.failures
 
 

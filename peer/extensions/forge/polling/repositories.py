@@ -7,10 +7,9 @@ import os
 import shutil
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
-from typing import Any
 
 from peer.extensions.engines.git.command import Git
-from peer.extensions.forge.clients.connection import log_in, open_forge
+from peer.extensions.forge.clients.connection import open_forge, require_write_access
 from peer.extensions.forge.clients.locations import locate_forge, parse_remote
 from peer.extensions.forge.clients.records import ForgeLocation
 from peer.extensions.forge.clients.tokens import git_environment
@@ -26,14 +25,10 @@ from peer.kernel.storage.paths import make_private_folder
 _CLONES = "clones"  # In the identity's directory.
 
 
-def open_context(
-    peer: LocalPeer, repository: ForgeRepository, cache: dict[str, Any] | None = None
-) -> PollContext:
-    """Open a stored repository's forge with a cache as for `open_forge`, or raise ForgeError."""
+def open_context(peer: LocalPeer, repository: ForgeRepository) -> PollContext:
+    """Open a stored repository's forge, or raise ForgeError."""
     home = peer.folder or ""
-    return PollContext(
-        peer, open_forge(locate_forge(repository.url, home), home, cache), repository
-    )
+    return PollContext(peer, open_forge(locate_forge(repository.url, home), home), repository)
 
 
 def locate_source(peer: LocalPeer, source: str) -> ForgeLocation:
@@ -55,7 +50,7 @@ def find_stored(peer: LocalPeer, url: str) -> ForgeRepository | None:
 
 
 def connect_repository(peer: LocalPeer, source: str) -> PollContext:
-    """Verify and store the token for a clone or a URL, and store the repository.
+    """Verify the token for a clone or a URL, and store the repository.
 
     A URL without a known clone is cloned into the peer's directory.
 
@@ -63,7 +58,8 @@ def connect_repository(peer: LocalPeer, source: str) -> PollContext:
         SomaError: The repository, its forge or the token is unusable.
     """
     location = locate_source(peer, source)
-    account = log_in(location, peer.folder or "")
+    forge = open_forge(location, peer.folder or "")
+    require_write_access(forge)
     stored = find_stored(peer, location.url)
     url = stored.url if stored else location.url
     if parse_remote(source) is None:
@@ -71,7 +67,7 @@ def connect_repository(peer: LocalPeer, source: str) -> PollContext:
     elif stored and os.path.isdir(stored.path):
         path = stored.path
     else:
-        path = _clone(peer, location, account)
+        path = _clone(peer, location, forge.get_account())
     UserRepository(path).require_identity()
     with peer.home.transaction():
         peer.home[ForgeRepositoryStore].register(url, path)

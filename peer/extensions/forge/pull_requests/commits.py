@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from peer.extensions.code.merging.commit_message import MessageOptions, complete_messages
+from peer.extensions.code.merging.commit_message import prepare_commits
 from peer.extensions.code.merging.errors import MergeError
 from peer.extensions.code.merging.recheck import Replay
-from peer.extensions.code.merging.unmerged import Log, TaskCommit, UserBranch
+from peer.extensions.code.merging.unmerged import Log, TaskCommit
 from peer.extensions.forge.clients.text import screen_outgoing
 from peer.extensions.forge.storage.pull_requests import PullRequestRow
 from peer.extensions.tasks.git.merge_trees import merge_trees
@@ -35,7 +35,7 @@ def create_commits(
     row: PullRequestRow,
     head: str,
     *,
-    options: MessageOptions,
+    verify: bool,
     token: str,
     log: Log,
 ) -> str:
@@ -46,7 +46,7 @@ def create_commits(
         replay: All work of the tasks on the base branch. It has at least one commit.
         row: The pull request as of the last push.
         head: The current commit of its branch, or "" if the remote lacks that branch.
-        options: The user's choices for the messages.
+        verify: Whether to run the `commit-msg` hook.
         token: The forge's token, which no message may contain.
         log: Receives progress messages.
 
@@ -63,9 +63,7 @@ def create_commits(
     layout = ("--no-show-signature", "--encoding=UTF-8", "--format=%s")
     subjects = repository.git.run("log", *layout, f"{base.head}..{head}", "--") if head else ""
     screen = partial(_screen_message, peer, token, subjects.split("\n"))
-    texts = complete_messages(peer, base, steps, options, log, screen)
-    repository.git.fetch(base.mirror.path, steps[-1].commit)
-    changes = [(f"{step.commit}^{{tree}}", text) for step, text in zip(steps, texts, strict=True)]
+    changes = prepare_commits(peer, base, steps, log, verify=verify, screen=screen)
     return repository.create_user_commits(head or base.head, changes, base.head if is_merge else "")
 
 
@@ -85,46 +83,22 @@ def _screen_message(
 def _list_updates(
     replay: Replay, row: PullRequestRow, head: str, *, is_merge: bool
 ) -> list[TaskCommit]:
-    """Return a commit for each correction, or one for all if the earlier work was rebuilt."""
+    """Return one commit on `head` with all corrections, or none if nothing would change."""
     base = replay.branch
     git = base.mirror.git
     for commit in (head, row.work):
         if not git.resolve_commit(commit):
             base.mirror.fetch_from_user(base.repository, commit)
-    combined = _apply_steps(base, row, head, replay.commits[-1:])
-    if not is_merge and git.resolve_tree(combined[0].commit) == git.resolve_tree(head):
-        return []
-    trees = [git.resolve_tree(step.parent) for step in replay.commits]
-    included = git.resolve_tree(row.work)
-    if is_merge or included not in trees:
-        return combined
-    try:
-        return _apply_steps(base, row, head, replay.commits[trees.index(included) :])
-    except BranchConflictError:  # A later correction has removed the conflict.
-        return combined
-
-
-def _apply_steps(
-    base: UserBranch, row: PullRequestRow, head: str, steps: Sequence[TaskCommit]
-) -> list[TaskCommit]:
-    """Return a chain on `head` whose commits are those steps with people's changes added."""
-    mirror = base.mirror
-    chain = []
-    tip = head
-    for task, _, commit in steps:
-        merged = merge_trees(mirror, row.work, head, commit, attributes_from=base.head)
-        # Git follows renames, which could take a change to a file that the gate has not seen.
-        moved = set(mirror.list_changed_files(head, merged.tree))
-        moved -= set(mirror.list_changed_files(row.work, commit))
-        if paths := merged.conflicts or moved:
-            raise BranchConflictError(
-                f"task {task.id[:8]} conflicts with other commits on {row.branch} in "
-                f"{format_paths(paths)}, so nothing was pushed",
-                f"have its agent resolve that with `peer task reject {task.id[:8]} REASON`",
-            )
-        chain.append(
-            TaskCommit(task, tip, mirror.git.create_commit(merged.tree, [tip], "peer", "Update"))
+    task, _, work = replay.commits[-1]
+    merged = merge_trees(base.mirror, row.work, head, work, attributes_from=base.head)
+    # Git follows renames, which could take a change to a file that the gate has not seen.
+    changed = set(base.mirror.list_changed_files(head, merged.tree))
+    if paths := merged.conflicts or changed - {*base.mirror.list_changed_files(row.work, work)}:
+        raise BranchConflictError(
+            f"task {task.id[:8]} conflicts with other commits on {row.branch} in "
+            f"{format_paths(paths)}, so nothing was pushed",
+            f"get its work with `peer task fetch {task.id[:8]}`, and combine the two by hand",
         )
-        tip = chain[-1].commit
-        base.originals[tip] = base.originals[commit]
-    return chain
+    update = git.create_commit(merged.tree, [head], "peer", "Update")
+    base.originals[update] = base.originals[work]
+    return [TaskCommit(task, head, update)] if changed or is_merge else []

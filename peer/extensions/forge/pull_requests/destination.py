@@ -1,18 +1,18 @@
-"""Find the remotes and the forge of a pull request, and read and push its branch."""
+"""Find the remote and the forge of a pull request, and read and push its branch."""
 
 from __future__ import annotations
 
 from peer.extensions.engines.git.command import GitError
-from peer.extensions.forge.clients.connection import log_in, open_forge
-from peer.extensions.forge.clients.errors import RefusedError, UnknownForgeError
+from peer.extensions.forge.clients.connection import require_write_access
+from peer.extensions.forge.clients.errors import RefusedError
 from peer.extensions.forge.clients.interface import Forge
-from peer.extensions.forge.clients.locations import locate_forge
-from peer.extensions.forge.clients.records import ForgeLocation, PullRequest
+from peer.extensions.forge.clients.records import PullRequest
 from peer.extensions.forge.clients.tokens import find_token
 from peer.extensions.forge.pull_requests.remote_base import (
     choose_remote,
     fetch_base,
     fetch_branch,
+    find_forge,
     open_remote,
 )
 from peer.extensions.forge.storage.pull_requests import PullRequestRow
@@ -22,7 +22,6 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
-from peer.kernel.platform.shell import quote_argument
 from soma_protocol.errors import SomaError, UsageError
 
 _MAX_REASON_CHARS = 300
@@ -36,8 +35,6 @@ class Destination:
         forge: The repository that gets the request, or None on an unknown host.
         token: The forge's token, or "".
         base: The base branch, as just fetched.
-        push_remote: The remote that gets the request's branch.
-        fork_owner: The owner of that remote's repository if it is a fork, or "".
     """
 
     def __init__(
@@ -53,7 +50,7 @@ class Destination:
         Args:
             peer: The local peer.
             task: One of the request's tasks.
-            row: The request, if the task has one. Once it is open, it keeps its remotes and base.
+            row: The request, if the task has one. Once it is open, it keeps its remote and base.
             into: The base branch that the user has asked for, or "".
             forge: The forge, if the caller has opened it.
 
@@ -71,27 +68,24 @@ class Destination:
         is_fixed = queue.state.pull_request or (row and row.state != "pending")
         if is_fixed and into not in ("", base):
             raise UsageError(f"the pull request keeps its base branch {base}", "remove --into")
-        if row and row.state != "pending":
-            remote, self.push_remote = row.remote, row.push_remote
-        else:
-            remote = choose_remote(self.repository, local)
-            self.push_remote = self._choose_push_remote(local, remote)
-        self.forge = forge or self._open_forge(remote)
+        is_pushed = row and row.state != "pending"
+        remote = row.remote if row and is_pushed else choose_remote(self.repository, local)
+        url = self.repository.open_as_user().run("remote", "get-url", "--", remote)
+        self.forge = forge or find_forge(peer, url)
+        if self.forge:
+            require_write_access(self.forge)
         if row and row.number and (self.forge is None or self.forge.location.url != row.repository):
             raise UsageError(
                 f"{remote} no longer leads to the repository of {row.url}",
                 f"run `git remote set-url {remote} {row.repository}`",
             )
         self.token = find_token(self.forge.location, self._home) if self.forge else ""
-        self.fork_owner = self._check_push_remote(self.forge, remote) if self.forge else ""
-        if self.forge and not (base or into or self.fork_owner or remote == "upstream"):
-            _reject_fork(self.forge, remote)
         self.base = fetch_base(peer, self.repository.path, into or base, local=local, remote=remote)
 
     def create_row(self, branch: str) -> PullRequestRow:
         """Return the row of a branch that has no commits yet, without storing it."""
         remote, base, _ = self.base
-        return PullRequestRow(branch, "", self.repository.path, remote, self.push_remote, base, {})
+        return PullRequestRow(branch, "", self.repository.path, remote, base, {})
 
     def find_pull_request(self, row: PullRequestRow) -> PullRequest | None:
         """Ask the forge for a branch's request, whose number a crash may have kept from the row.
@@ -103,7 +97,7 @@ class Destination:
             return None
         if row.number:
             return self.forge.get_pull_request(row.number)
-        request = self.forge.find_pull_request(row.branch, self.fork_owner)
+        request = self.forge.find_pull_request(row.branch)
         if request is None or request.author == self.forge.get_account():
             return request
         if request.state == "merged" or (request.author and self.forge.can_write(request.author)):
@@ -122,14 +116,14 @@ class Destination:
             SomaError: The remote cannot be read, or someone else has created the branch.
         """
         ref = f"refs/heads/{row.branch}"
-        with open_remote(self._peer, self.repository, self.push_remote) as git:
-            if ref not in git.run("ls-remote", "--", self.push_remote, ref).split():
+        with open_remote(self._peer, self.repository, self.base.remote) as git:
+            if ref not in git.run("ls-remote", "--", self.base.remote, ref).split():
                 return ""
-        head = fetch_branch(self._peer, self.repository, self.push_remote, row.branch)
+        head = fetch_branch(self._peer, self.repository, self.base.remote, row.branch)
         is_ours = row.head and git.query("merge-base", row.head, head) == row.head
         if row.state == "pending" and not is_ours:  # Other peers can predict the name.
             raise SomaError(
-                f"{self.push_remote} already has a branch {row.branch} with other commits",
+                f"{self.base.remote} already has a branch {row.branch} with other commits",
                 "inspect and delete it",
             )
         return head
@@ -138,73 +132,17 @@ class Destination:
         """Create or fast-forward a request's branch, or raise SomaError."""
         options = ("--porcelain", "--no-follow-tags", "--recurse-submodules=no")
         refspec = f"{commit}:refs/heads/{row.branch}"
-        with open_remote(self._peer, self.repository, self.push_remote) as git:
+        with open_remote(self._peer, self.repository, self.base.remote) as git:
             try:
-                report = git.run("push", *options, "--", self.push_remote, refspec, max_status=1)
+                report = git.run("push", *options, "--", self.base.remote, refspec, max_status=1)
                 reason = _find_refusal(report, refspec)
             except GitError as error:
                 reason = str(error)
         if not reason:
             return
         raise SomaError(
-            f"cannot push {row.branch} to {self.push_remote}: {reason}",
+            f"cannot push {row.branch} to {self.base.remote}: {reason}",
             "check that you may push there, then run `peer task merge --pr`",
-        )
-
-    def _choose_push_remote(self, local: str, remote: str) -> str:
-        git = self.repository.git
-        settings = (f"branch.{local}.pushRemote", "remote.pushDefault")
-        configured = [git.query("config", setting) for setting in settings]
-        fork = "origin" if remote == "upstream" else remote
-        remotes = git.run("remote").split()
-        return next(name for name in (*configured, fork, remote) if name in remotes)
-
-    def _read_url(self, remote: str, *options: str) -> str:
-        return self.repository.open_as_user().run("remote", "get-url", *options, "--", remote)
-
-    def _locate(self, url: str) -> ForgeLocation | None:
-        try:
-            return locate_forge(url, self._home)
-        except UnknownForgeError:
-            return None
-
-    def _open_forge(self, remote: str) -> Forge | None:
-        location = self._locate(self._read_url(remote))
-        if location is None:
-            return None
-        log_in(location, self._home)
-        return open_forge(location, self._home)
-
-    def _check_push_remote(self, forge: Forge, remote: str) -> str:
-        """Return the owner of the fork, or "" for none, if a request can come from that remote."""
-        url = self._read_url(self.push_remote)
-        target = forge.location
-        source = target if url == self._read_url(remote) else self._locate(url)
-        pushed = self._locate(self._read_url(self.push_remote, "--push")) or source
-        remedy = "add your fork as a remote, and run `git config remote.pushDefault NAME`"
-        if source and pushed and pushed.full_name.lower() != source.full_name.lower():
-            raise UsageError(f"{self.push_remote} fetches and pushes two repositories", remedy)
-        if source and source.url.lower() == target.url.lower():
-            if not forge.get_repository().can_push:
-                raise RefusedError(f"the token's account cannot push to {target.url}", remedy)
-            return ""
-        is_same_server = source and source.server_url == target.server_url
-        if not (
-            source and is_same_server and open_forge(source, self._home).get_repository().parent
-        ):
-            raise UsageError(f"{self.push_remote} is not a fork of {target.url}", remedy)
-        return source.owner
-
-
-def _reject_fork(forge: Forge, remote: str) -> None:
-    """Raise UsageError if the request may be meant for the original. It cannot be moved later."""
-    settings = forge.get_repository()
-    if settings.parent:
-        url = quote_argument(f"{forge.location.server_url}/{settings.parent}")
-        raise UsageError(
-            f"{remote} is a fork of {settings.parent}, so nothing was pushed",
-            f"run `git remote add upstream {url}`, or add `--into BRANCH` for a pull request "
-            "within the fork",
         )
 
 

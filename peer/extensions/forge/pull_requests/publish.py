@@ -16,7 +16,6 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from peer.extensions.code.merging import merge
-from peer.extensions.code.merging.commit_message import DEFAULT_MESSAGE_OPTIONS, MessageOptions
 from peer.extensions.code.merging.errors import (
     MergeError,
     QueueFailure,
@@ -84,7 +83,7 @@ class _Options(NamedTuple):
     into: str
     recheck: bool
     reviewed: ReviewedCommits
-    messages: MessageOptions
+    verify: bool
     log: Log
     is_automatic: bool
 
@@ -97,7 +96,7 @@ def publish_tasks(
     into: str = "",
     recheck: bool = True,
     reviewed: ReviewedCommits | None = None,
-    messages: MessageOptions = DEFAULT_MESSAGE_OPTIONS,
+    verify: bool = True,
     log: Log = lambda line: None,
     is_automatic: bool = False,
 ) -> MergeOutcome:
@@ -112,7 +111,7 @@ def publish_tasks(
         into: The remote's branch that is the base of new pull requests, instead of the tasks' own.
         recheck: Whether to repeat the checks of other coordinators, if this machine can run them.
         reviewed: The commits that the caller has shown of every task, as for `merge_tasks`.
-        messages: The user's choices for the commit messages.
+        verify: Whether to run the `pre-commit` and `commit-msg` hooks.
         log: Receives progress messages.
         is_automatic: Whether a poll is the caller, and not a command of the user.
 
@@ -132,7 +131,7 @@ def publish_tasks(
         if reviewed is not None and reviewed.keys() != selected_ids:
             raise build_review_error("the tasks have changed since you reviewed them")
         commits = load_reviewed_commits(peer) if reviewed is None else reviewed
-        options = _Options(forge, into, recheck, commits, messages, log, is_automatic)
+        options = _Options(forge, into, recheck, commits, verify, log, is_automatic)
         for selection in selections:
             row, tasks = selection
             with collect_failure(failures, tasks, describe_target(peer, tasks[0], into)):
@@ -173,9 +172,9 @@ def _publish(peer: LocalPeer, selection: Selection, options: _Options) -> Delive
             f"task {tasks[0].id[:8]} changes nothing on {replay.branch.label}",
             f"pull that branch, or run `peer task cancel {tasks[0].id[:8]}`",
         )
-    replay = verify_change(peer, replay, options.log, verify=options.messages.verify)
+    replay = verify_change(peer, replay, options.log, verify=options.verify)
     commit = create_commits(
-        peer, replay, row, head, options=options.messages, token=destination.token, log=options.log
+        peer, replay, row, head, verify=options.verify, token=destination.token, log=options.log
     )
     _require_unchanged(peer, tasks)
     _require_not_halted(peer)
@@ -194,14 +193,14 @@ def _publish(peer: LocalPeer, selection: Selection, options: _Options) -> Delive
     publication = Publication(
         tasks=tuple(dict.fromkeys(step.task.id for step in replay.commits)),
         url=request.url if request else None,
-        remote=destination.push_remote,
+        remote=destination.base.remote,
         branch=row.branch,
         base=replay.branch.label,
         is_new=is_new,
         is_changed=commit != head,
         omitted_commits=0 if head else _count_omitted(peer, tasks[0], replay.branch),
     )
-    return Delivery([replay], [commit], publication)
+    return Delivery(replay, commit, publication)
 
 
 def _require_not_halted(peer: LocalPeer) -> None:
@@ -296,7 +295,6 @@ def _record_push(
             repository=location.url if location else "",
             path=destination.repository.path,
             remote=destination.base.remote,
-            push_remote=destination.push_remote,
             base=destination.base.branch,
             tasks={task.id: task.code.landed for task in tasks},
             head=commit,
@@ -354,5 +352,4 @@ def _open_request(
         body="\n\n".join([*links, source, escape_markup(body)[:_MAX_BODY_CHARS].strip()]),
         base_branch=destination.base.branch,
         head_branch=row.branch,
-        head_owner=destination.fork_owner,
     )

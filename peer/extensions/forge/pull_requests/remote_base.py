@@ -8,8 +8,9 @@ from contextlib import contextmanager, suppress
 from functools import partial
 
 from peer.extensions.engines.git.command import Git, GitError
-from peer.extensions.forge.clients.connection import log_in, open_forge
+from peer.extensions.forge.clients.connection import open_forge
 from peer.extensions.forge.clients.errors import UnknownForgeError
+from peer.extensions.forge.clients.interface import Forge
 from peer.extensions.forge.clients.locations import locate_forge
 from peer.extensions.forge.clients.tokens import git_environment
 from peer.extensions.tasks.git.user_repository import UserRepository
@@ -50,7 +51,7 @@ def fetch_base(
 
 
 def choose_remote(repository: UserRepository, local: str) -> str:
-    """Return `upstream` if there is one, as in a fork, or else the remote that a branch tracks.
+    """Return the remote that a branch tracks, or else `origin`.
 
     Raises:
         UsageError: The repository has no remote.
@@ -61,7 +62,7 @@ def choose_remote(repository: UserRepository, local: str) -> str:
             f"{repository.path} has no remote", "add one with `git remote add origin URL`"
         )
     tracked = repository.git.query("config", f"branch.{local}.remote")
-    return next(name for name in ("upstream", tracked, "origin", *remotes) if name in remotes)
+    return next(name for name in (tracked, "origin", *remotes) if name in remotes)
 
 
 def read_base_url(path: str) -> str:
@@ -72,23 +73,16 @@ def read_base_url(path: str) -> str:
     return repository.open_as_user().run("remote", "get-url", "--", remote)
 
 
-def require_login(peer: LocalPeer, path: str) -> list[str]:
-    """Verify and store the token for a later publication from a clone, or raise SomaError.
+def find_forge(peer: LocalPeer, url: str) -> Forge | None:
+    """Return a remote's forge, or None on an unknown host, where git uses its own credentials.
 
-    Returns:
-        A warning if the pull request would stay within a fork.
+    Raises:
+        ForgeError: There is no token for its server.
     """
-    home = peer.folder or ""
-    with suppress(UnknownForgeError):  # The branch is then pushed with git's own credentials.
-        location = locate_forge(read_base_url(path), home)
-        log_in(location, home)
-        has_upstream = "upstream" in UserRepository(path).git.run("remote").split()
-        if not has_upstream and (parent := open_forge(location, home).get_repository().parent):
-            return [
-                f"the pull request stays in the fork {location.full_name}; to contribute to "
-                f"{parent}, add that as the remote `upstream` and submit again"
-            ]
-    return []
+    try:
+        return open_forge(locate_forge(url, peer.folder or ""), peer.folder or "")
+    except UnknownForgeError:
+        return None
 
 
 def fetch_branch(peer: LocalPeer, repository: UserRepository, remote: str, branch: str) -> str:

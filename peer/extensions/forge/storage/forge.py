@@ -24,8 +24,6 @@ class ForgeRepository(NamedTuple):
         options: The options of those tasks.
         trusted: The accounts that may start and steer work, in addition to those that can write.
         daily_budget: The limit on the cost of its issues per day, in millionths of a dollar.
-        cache: A JSON object with the forge's answers that later polls may reuse.
-        next_issue: The number from which the next poll reads the issues that have no label.
         polled_at: The wall-clock time of the last successful poll, or 0.
         next_poll_at: The wall-clock time at which a poll is due.
         failure_count: The number of failed polls since the last successful one.
@@ -39,8 +37,6 @@ class ForgeRepository(NamedTuple):
     options: TaskOptions
     trusted: tuple[str, ...]
     daily_budget: int
-    cache: str
-    next_issue: int
     polled_at: int
     next_poll_at: int
     failure_count: int

@@ -18,8 +18,7 @@ class PullRequestRow(NamedTuple):
         branch: The name of the branch, which identifies the row and never changes.
         repository: The web URL of the repository that gets the request, or "" on an unknown host.
         path: The user's clone.
-        remote: The clone's remote that has the base branch.
-        push_remote: The remote that has `branch`, which differs for a fork.
+        remote: The clone's remote that has both branches.
         base: The name of the base branch.
         tasks: The landed commits whose changes the branch has, by task ID.
         head: The latest commit that this peer has pushed, or "".
@@ -35,7 +34,6 @@ class PullRequestRow(NamedTuple):
     repository: str
     path: str
     remote: str
-    push_remote: str
     base: str
     tasks: Mapping[str, Sequence[str]]
     head: str = ""
@@ -57,7 +55,6 @@ class PullRequestChanges(TypedDict, total=False):
     repository: str
     path: str
     remote: str
-    push_remote: str
     base: str
     tasks: Mapping[str, Sequence[str]]
     head: str

@@ -23,15 +23,12 @@ from peer.kernel.platform.terminal import is_terminal
 from soma_protocol.records import replace
 
 
-@group.command("back", examples=["peer handoff back", "peer handoff back k3va --worktree ../other"])
+@group.command("back", examples=["peer handoff back", "peer handoff back k3va --markers"])
 @click.argument("id", default="")
-@click.option("--worktree", default="", metavar="DIR", help="Put the work in a new git worktree")
 @click.option("--markers", is_flag=True, help="Write conflicts into your files, as git merge does")
 @click.option("--no-wait", is_flag=True, help="Take the last work that has arrived")
 @YES_OPTION
-def back(
-    invocation: Invocation, id: str, *, worktree: str, markers: bool, no_wait: bool, yes: bool
-) -> None:
+def back(invocation: Invocation, id: str, *, markers: bool, no_wait: bool, yes: bool) -> None:
     """Take back the files and the turns of a handoff.
 
     Its agent is stopped, and its work is merged with your later edits as uncommitted changes. You
@@ -43,7 +40,6 @@ def back(
             peer,
             id,
             confirm=lambda plan: _confirm_plan(plan, yes=yes),
-            worktree=worktree,
             markers=markers,
             wait=not no_wait,
             log=output.print_note,
@@ -56,7 +52,7 @@ def back(
         document = {"task": error.findings[0].task, "findings": error.findings}
         output.print_result(invocation, document, list)
         raise
-    output.print_committed(invocation, result, lambda: _format_return(result, worktree))
+    output.print_committed(invocation, result, lambda: _format_return(result))
 
 
 def _confirm_plan(plan: take_back.ReturnPlan, *, yes: bool) -> list[str]:
@@ -81,10 +77,10 @@ def _confirm_plan(plan: take_back.ReturnPlan, *, yes: bool) -> list[str]:
     return [finding.path for finding in gated]
 
 
-def _format_return(result: take_back.ReturnOutcome, worktree: str) -> Iterator[str]:
+def _format_return(result: take_back.ReturnOutcome) -> Iterator[str]:
     short_id = result.task[: output.ID_CHARS]
     summary = "it has no changes that your files lack"
-    if result.files or worktree:
+    if result.files:
         summary = f"changed {format_count(len(result.files), 'file')} in {result.directory}"
     yield f"{output.bold(short_id)}  taken back: {shorten_paths(summary)}"
     for path in result.conflicts:

@@ -14,7 +14,6 @@ from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence, describe_evidence
 from peer.extensions.tasks.operations.task import accept_plan, reject_task
-from peer.extensions.tasks.policy.acceptance import STRANGER_DESCRIPTION
 from peer.extensions.tasks.policy.user_review import list_shown_commits
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
@@ -98,7 +97,6 @@ class ResultApprovals(_TaskApprovals):
             return None
         evidence = derive_evidence(task)
         facts = [describe_evidence(evidence)] if evidence else []
-        facts += [STRANGER_DESCRIPTION] if task.origin.is_from_stranger else []
         show = f"peer task {'diff' if list_shown_commits(task) else 'show'} {task.id[:8]}"
         request = build_request(
             self.peer,

@@ -117,7 +117,6 @@ def _describe_remaining_step(task: TaskSummary, reason: str) -> str:
     return {
         "handoff": ", but not taken back yet",
         "taken_back": " and taken back",
-        "reverted": f", but was reverted (`peer task merge {task.id[:ID_CHARS]}` restores it)",
         "stranded": ", but cannot be merged (see `peer status attention`)",
         "unaccepted": f", but not accepted yet{reason}",
         "held": f", but held by the earlier task {''.join(task.held_by)[:ID_CHARS]}",
@@ -366,8 +365,6 @@ def _format_result(task: TaskSummary) -> Iterator[str]:
     yield from _format_result_metadata(details)
     for hint in task.hints:
         yield from wrap_advice(f"  hint       {sanitize_line(hint)}", _COLUMNS)
-    if conflicts := details.get("conflicts"):
-        yield f"  conflicts  with your branch in {sanitize_line(', '.join(conflicts))}"
         yield "             `peer task rebase` lets the agent resolve them"
     yield from _format_next_actions(task)
 

@@ -97,22 +97,10 @@ class UserRepository:
         """Return the commit of a branch, or an empty string if the branch does not exist."""
         return self.git.resolve_commit(f"refs/heads/{branch}")
 
-    def list_branches(self) -> dict[str, str]:
-        """Return the commits of the user's local and remote branches by full name, latest first."""
-        options = ("--sort=-committerdate", "--format=%(refname) %(objectname)")
-        listing = self.git.run("for-each-ref", *options, "refs/heads", "refs/remotes")
-        task_branch = re.compile(f"refs/(heads|remotes/[^/]+)/{_BRANCH_PREFIX}")
-        return dict(
-            line.split(" ") for line in listing.split("\n") if line and not task_branch.match(line)
-        )
-
-    def find_renamed_branch(self, branch: str, since_s: int) -> str:
-        """Return the current name of a branch that was renamed since a Unix time, or ""."""
-        pattern = f"--grep-reflog=Branch: renamed refs/heads/{branch} to "
-        layout = ("--no-show-signature", "--date=unix", "--format=%gD")
-        entry = self.git.query("log", "-1", "--walk-reflogs", "--branches", "-F", pattern, *layout)
-        match = re.fullmatch(r"(?:refs/heads/)?(.+)@\{(\d+)\}", entry)
-        return match[1] if match and int(match[2]) >= since_s else ""
+    def list_branches(self) -> list[str]:
+        """Return the names of the user's own local branches."""
+        names = self.git.run("for-each-ref", "--format=%(refname:lstrip=2)", "refs/heads").split()
+        return [name for name in names if not name.startswith(_BRANCH_PREFIX)]
 
     def read_branch(self, branch: str) -> tuple[str, str | None]:
         """Return a branch's commit or "", and the top of the worktree that has it checked out."""

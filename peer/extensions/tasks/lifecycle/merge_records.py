@@ -7,7 +7,7 @@ date.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import NamedTuple
 
 from peer.extensions.tasks.hooks import TaskHooks
@@ -27,21 +27,17 @@ class MergeRecord(NamedTuple):
         branch: The branch to which the task has moved, or "" for the target of its merge queue.
         head: The user's commit with which it was compared.
         arrivals: For each landed commit, the user's commit that brought its change, or "".
-        reverted: The landed commits whose change was undone after its arrival.
-        is_lost: Whether the branch had all of them at the comparison before, and no longer has.
         is_stranded: Whether it cannot be merged, because its branch or repository is unusable.
     """
 
     branch: str = ""
     head: str = ""
     arrivals: Mapping[str, str] = {}
-    reverted: Sequence[str] = []
-    is_lost: bool = False
     is_stranded: bool = False
 
     @property
     def has_arrived(self) -> bool:
-        """Whether the branch's history has all the task's commits, reverted or not."""
+        """Whether the branch's history has all the task's commits."""
         return bool(self.arrivals) and all(self.arrivals.values())
 
 
@@ -75,11 +71,6 @@ def recall_landing(task: Task) -> Task:
     if not is_rebuilding or code.formerly_landed[-1:] != (code.saved,) or task.discards_changes:
         return task
     return task._replace(state="done", code=replace(code, landed=code.formerly_landed, saved=None))
-
-
-def is_reverted(peer: LocalPeer, task: Task) -> bool:
-    """Return whether the user has merged a task and then undone a commit of it."""
-    return task.is_merged and bool(task.code.landed and load_merge_record(peer, task).reverted)
 
 
 def is_stranded(peer: LocalPeer, task: Task) -> bool:

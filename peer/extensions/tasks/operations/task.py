@@ -13,7 +13,6 @@ from itertools import chain
 from typing import TYPE_CHECKING, Annotated
 
 from peer.extensions.tasks.formatting.tasks import format_task_details, format_task_list
-from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.policy.hooks import ResultHooks
 from peer.extensions.tasks.progress.freshness import find_record_lag, format_lag
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
@@ -87,8 +86,7 @@ def get_task(peer: LocalPeer, id: str, *, for_review: bool = False) -> TaskSumma
     Args:
         peer: The local peer.
         id: The task's ID.
-        for_review: Whether to compare its code with the user's branch, which may run git.
-            `details["conflicts"]` then lists the files in which they conflict.
+        for_review: Whether to add the commit `messages` to its details, which runs git.
     """
     from peer.extensions.tasks.views.results import is_unmerged
     from peer.extensions.tasks.views.task_details import get_task_details
@@ -219,9 +217,7 @@ def reject_task(
     if stored.method == PLAN:
         stored = reject_draft(peer, id, text)
     else:
-        returned = (hooks.reject_result(peer, stored, text) for hooks in list_hooks(TaskHooks))
-        published = next(filter(None, returned), None)
-        stored = published or _submit(peer, id, "reject", text, chat_message=chat_message)
+        stored = _submit(peer, id, "reject", text, chat_message=chat_message)
     [task] = start_worker_for(peer, [stored])
     return Result(task, [format_change(task, "was returned to its agent for more work")])
 

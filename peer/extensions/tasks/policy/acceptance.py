@@ -34,7 +34,6 @@ from peer.trust.approvals.store import Approval, ApprovalStore
 from soma_protocol import wire
 from soma_protocol.records import record, replace
 
-STRANGER_DESCRIPTION = "an untrusted person wrote the issue"
 FileReason = Literal[
     "hook",
     "ci",
@@ -82,7 +81,7 @@ class Finding(JsonModel):
 
     task: str
     path: str
-    reason: Evidence | FileReason | Literal["stranger"]
+    reason: Evidence | FileReason
     description: str
     digest: str
     is_accepted: bool = False
@@ -124,7 +123,7 @@ def has_unaccepted_evidence(peer: LocalPeer, task: Task) -> bool:
     gate has inspected the new commits. No evidence suffices for a stranger's issue.
     """
     evidence = derive_evidence(task)
-    is_sufficient = evidence == "checked" and not task.origin.is_from_stranger
+    is_sufficient = evidence == "checked"
     if evidence is None or is_sufficient or task.is_foreign:
         return False
     if evidence == "no_change" or not list_shown_commits(task):

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from peer.extensions.tasks.wire.task_messages import SharedOptions, SharedOrigin
 from peer.extensions.tasks.wire.tasks import Event
-from peer.trust.policy import Action, Party, Verdict, decide, is_allowed
+from peer.trust.policy import Action, Party, Verdict, decide
 from soma_protocol.records import record
 
 
@@ -121,7 +121,7 @@ class TaskOrigin(SharedOrigin):
         """The parties that wrote the task, apart from other peers. Any agent counts as own."""
         parties = {Party.OWN_AGENT if self.by_agent or self.is_handoff else Party.OWNER}
         if self.forge:
-            parties.add(Party.STRANGER if self.forge.by_stranger else Party.FORGE)
+            parties.add(Party.FORGE)
         return parties
 
     def forbids(self, action: Action) -> bool:
@@ -137,11 +137,6 @@ class TaskOrigin(SharedOrigin):
     def is_from_issue(self) -> bool:
         """Whether the task's text comes from an issue on a forge."""
         return bool(self.forge and self.forge.issue)
-
-    @property
-    def is_from_stranger(self) -> bool:
-        """Whether a person has to accept even a checked result, because of the issue's author."""
-        return not is_allowed(Action.MERGE, self.parties)
 
     @property
     def is_public(self) -> bool:

@@ -42,7 +42,6 @@ _PHASES = {
     "published": _Phase("published", "", "reject cancel"),
     "handoff": _Phase("to take back", "not taken back yet", "merge cancel"),
     "taken_back": _Phase("taken back"),
-    "reverted": _Phase("reverted", "", "merge"),
     "merged": _Phase("done", "merged"),
     "no_change": _Phase("no change"),
     "moved": _Phase("moved", "with another coordinator"),
@@ -76,8 +75,8 @@ class TaskSummary(JsonModel):
         not_checked: The changed parts and the CI steps that its check left out.
         changed_tests: The existing tests and other files of the check that it edited or deleted.
         needs_acceptance: Whether it is done, and the user has yet to accept its evidence or a file.
-        held_by: The ids of the predecessors that prevent its merge, because they need acceptance,
-            were reverted or are being worked on again.
+        held_by: The ids of the predecessors that prevent its merge, because they need acceptance
+            or are being worked on again.
         submitter: The peer that wrote the task.
         submitted_by: The same, as `PEER/AGENT` if an agent did.
         coordinator: The peer that owns its state.
@@ -85,7 +84,6 @@ class TaskSummary(JsonModel):
         after: The ids of its dependencies.
         commit: Its latest commit on the integration branch, or None if it has changed nothing.
         merged: Whether the user's branch has that commit.
-        reverted: Whether the user has merged it and then undone its change.
         stranded: Whether it cannot be merged, because its branch, repository or commit is gone.
         handoff: For a handoff of the user, whether its work is still to be taken back.
         pull_request: Its pull request, or None if the user has not asked for one.
@@ -129,7 +127,6 @@ class TaskSummary(JsonModel):
     after: tuple[str, ...]
     commit: str | None
     merged: bool
-    reverted: bool
     stranded: bool
     pending_action: str | None
     agent: str | None
@@ -173,7 +170,6 @@ class TaskSummary(JsonModel):
         conditions = {
             "handoff": self.handoff == "open" and self.state in ("done", "cancelled"),
             "taken_back": self.handoff == "taken_back" and self.state in ("done", "cancelled"),
-            "reverted": self.reverted,
             "stranded": self.stranded,
             "unaccepted": self.needs_acceptance,
             "held": self.held_by,
@@ -253,9 +249,7 @@ class TaskSummary(JsonModel):
     @property
     def is_unmerged(self) -> bool:
         """Whether the task is done and has a commit that is waiting to be merged."""
-        return (
-            self.state == "done" and self.commit is not None and not (self.merged or self.reverted)
-        )
+        return self.state == "done" and self.commit is not None and not self.merged
 
     def to_json(self) -> Row:
         """Return the task's JSON fields, with the `details` at the top level."""

@@ -20,7 +20,6 @@ from peer.extensions.tasks.lifecycle.evidence import (
 )
 from peer.extensions.tasks.lifecycle.merge_records import (
     is_for_pull_request,
-    is_reverted,
     is_stranded,
 )
 from peer.extensions.tasks.lifecycle.review_records import find_reviewed_task, list_reviews
@@ -77,8 +76,8 @@ class WorkReport(JsonModel):
         outdated: The reason why the report is not up to date, or None.
         action_items: The open problems, questions and requests, each with a suggested command.
         ready: The tasks to merge, however old. Each has an `id`, `text`, `cost`, the
-            exit status of its `check`, its numbers of `files` and of `added` and `removed` lines,
-            and the files in which it `conflicts` with the user's branch. Unknown values are None.
+            exit status of its `check`, its numbers of `files` and of `added` and `removed` lines.
+            Unknown values are None.
             `evidence`, `changed_tests`, `needs_acceptance` and `held_by` are as in a task.
             `gated_paths` are the files that the user has yet to accept, and `omitted` names those
             that the agent wrote but that no commit may have.
@@ -197,8 +196,6 @@ class WorkReport(JsonModel):
                 labels.append(task["state"])
             if task["evidence"]:
                 labels.append(describe_evidence(task["evidence"]))
-            if task.get("reverted"):
-                labels.append("reverted")
             if task.get("stranded"):
                 labels.append("cannot be merged")
             if task["pending_action"] not in (None, "merged"):
@@ -241,8 +238,6 @@ def _describe_ready_task(task: Row) -> Entry:
         facts.append(f"accepted by {task['reviewer']}{', its author' * task['is_self_reviewed']}")
     if task["cost"]:
         facts.append(format_task_cost(task["cost"], task["has_daily_budget"]))
-    if task["conflicts"]:
-        facts.append(f"conflicts with your branch in {one_line(', '.join(task['conflicts']), 100)}")
     return Entry(f"{task['id'][:8]}  {one_line(task['text'], 66)}", " · ".join(facts))
 
 
@@ -264,7 +259,7 @@ def _list_unmerged_rows(peer: LocalPeer, with_changes: bool) -> Iterator[Row]:
         )
         review = task.result_metadata.review
         is_accepted = review is not None and review.verdict == "accept"
-        row = dict.fromkeys(("files", "added", "removed", "conflicts")) | changes.get(task.id, {})
+        row = dict.fromkeys(("files", "added", "removed")) | changes.get(task.id, {})
         if lacks_commits(peer, task):  # It has an action item too.
             continue
         yield row | {
@@ -375,6 +370,5 @@ def _list_task_rows(peer: LocalPeer, since_ms: int) -> Iterator[Row]:
                 "agent": describe_agent(peer, task),
                 "result": one_line((state == "done" and task.result) or reason, _MAX_QUOTE_CHARS),
                 "pending_action": task.pending_action,
-                "reverted": is_reverted(peer, task),
                 "stranded": is_stranded(peer, task),
             }

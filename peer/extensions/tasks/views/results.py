@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Literal
 
-from peer.extensions.tasks.lifecycle.merge_records import is_reverted
 from peer.extensions.tasks.lifecycle.merge_state import is_left_behind
 from peer.extensions.tasks.policy.acceptance import has_unaccepted_evidence, list_unaccepted_paths
 from peer.extensions.tasks.policy.hooks import ResultHooks
@@ -62,7 +61,7 @@ def list_gated_paths(peer: LocalPeer, task: Task) -> list[str]:
 def find_holders(peer: LocalPeer, tasks: Sequence[Task]) -> dict[str, list[Task]]:
     """Return the predecessors that prevent the merge of each task, oldest first, by task ID.
 
-    Such a predecessor needs acceptance, was reverted or is being worked on again.
+    Such a predecessor needs acceptance or is being worked on again.
     """
     unmerged = {task.id: task for task in tasks if task.is_own and is_unmerged(task)}
     visited = dict(unmerged)
@@ -87,7 +86,7 @@ def find_holders(peer: LocalPeer, tasks: Sequence[Task]) -> dict[str, list[Task]
 
 def _holds_dependants(peer: LocalPeer, task: Task) -> bool:
     if task.is_merged or task.code.queue is None:
-        return is_reverted(peer, task)
+        return False
     is_settled = task.state == "done" and task.pending_action not in ("reject", "cancel")
     return not is_settled or (is_unmerged(task) and needs_acceptance(peer, task))
 

@@ -14,7 +14,6 @@ from peer.extensions.tasks.lifecycle.evidence import (
 )
 from peer.extensions.tasks.lifecycle.merge_records import (
     find_pull_request,
-    is_reverted,
     is_stranded,
 )
 from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
@@ -94,8 +93,7 @@ def summarize_task(peer: LocalPeer, task: Task, details: Row | None = None) -> T
         worker=name_peer(peer, attempts[-1].worker) if attempts else None,
         after=tuple(dependency.id for dependency in dependencies),
         commit=task.code.landed[-1] if task.code.landed else None,
-        merged=task.is_merged and bool(task.code.landed) and not is_reverted(peer, task),
-        reverted=is_reverted(peer, task),
+        merged=task.is_merged and bool(task.code.landed),
         stranded=is_stranded(peer, task),
         handoff=get_handoff_state(task),
         pull_request=find_pull_request(peer, task),

@@ -107,7 +107,6 @@ class ForgeOrigin:
         repository: Its URL.
         issue: The number of the issue that the task's text comes from, or 0 if only notes do.
         is_private: Whether the repository is known to be closed to the public.
-        by_stranger: Whether the issue's author is not trusted, so that the user reviews the result.
         daily_budget: The amount that the repository's tasks may cost together in 24 hours, in
             millionths of a dollar, or 0 for no limit.
     """
@@ -115,7 +114,6 @@ class ForgeOrigin:
     repository: Line
     issue: Count = 0
     is_private: bool = False
-    by_stranger: bool = False
     daily_budget: Count = 0
 
 

@@ -112,24 +112,6 @@ def test_changed_tag_reaches_the_workspace_and_voids_earlier_passes(shop: Reposi
     run_script(shop, running, "git describe --tags; test -e build.log")
 
 
-def test_cached_history_serves_later_commits_but_not_other_branches(
-    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """REPO-10."""
-    monkeypatch.setattr("peer.extensions.tasks.git.clone.objects.MIN_CACHED_INDEX_BYTES", 0)
-    run_git(shop.repo, "switch", "-qc", "private")
-    for number in range(2):
-        shop.commit_files({"plan": f"private plan {number}"})
-        run_script(
-            shop,
-            shop.add_task(),
-            "git fsck; for f in .git/objects/pack/*; do chmod +w $f; : > $f; done",
-        )
-    assert len(list(shop.list_mirrors()[0].glob("checkout-packs/*"))) == 1
-    run_git(shop.repo, "switch", "-q", "main")
-    assert b"private plan" not in read_objects(run_script(shop, shop.add_task(), "git fsck"))
-
-
 def test_lost_mirror_gets_the_current_tags(shop: RepositoryPeer) -> None:
     task = shop.add_task()
     run_git(shop.repo, "tag", "v1")

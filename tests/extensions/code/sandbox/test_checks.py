@@ -74,7 +74,7 @@ def test_check_gets_a_forge_token_from_neither_a_file_nor_an_allowed_variable(
     from peer.extensions.forge.clients.tokens import StoredToken, store_token  # noqa: PLC0415
 
     peer, token = project.peer, "0123456789" * 4
-    store_token(StoredToken("gitea", "https://forge.example", False, token), peer.folder or "")
+    store_token(StoredToken("gitea", "https://forge.example", token), peer.folder or "")
     monkeypatch.setenv("BUILD_URL", f"https://{token}@forge.example")
     monkeypatch.setenv("BUILD_MODE", "fast")
     peer.settings = peer.settings.override({"work.env": "BUILD_*"})

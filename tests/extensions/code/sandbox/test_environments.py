@@ -93,7 +93,7 @@ def test_old_damaged_and_surplus_caches_are_deleted(
     project: CheckedRepository, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(store, "MAX_CACHES", 1)
-    for spoil in (lambda path: os.utime(path, (0, 0)), lambda path: (path / "pack").unlink()):
+    for spoil in (lambda path: os.utime(path, (0, 0)), lambda path: (path / "size").unlink()):
         package = download(project)
         spoil(*list_caches(project))
         assert download(project) != package

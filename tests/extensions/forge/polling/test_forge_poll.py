@@ -28,7 +28,7 @@ from peer.trust.membership.join import leave_network
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError, UsageError
 from tests.support.daemon_loop import LoopHarness
-from tests.support.forge.fake import BOT, MAINTAINER, STRANGER, FakeForge
+from tests.support.forge.fake import STRANGER, FakeForge
 from tests.support.forge.watcher import LABEL, Watcher
 from tests.support.homes import tasks as homes
 from tests.support.network import sign_halt
@@ -46,8 +46,8 @@ def test_each_labelled_issue_gets_one_task_on_the_default_branch(watcher: Watche
     watcher.forge.open_issue("Unlabelled")
     watcher.poll(3)
     origins = [task.origin.forge for task in watcher.tasks if task.origin.forge]
-    assert [(origin.issue, origin.daily_budget, origin.by_stranger) for origin in origins] == [
-        (number, 5_000_000, False) for number in numbers
+    assert [(origin.issue, origin.daily_budget) for origin in origins] == [
+        (number, 5_000_000) for number in numbers
     ]
     assert len({task.code.queue for task in watcher.tasks}) == 2
     assert homes.get_merge_queue(watcher.peer, watcher.tasks[0]).state.target == "main"
@@ -81,20 +81,20 @@ def test_text_omits_hidden_parts_strangers_comments_and_later_edits(watcher: Wat
     assert "price.txt" in task.text
     assert "EVIL" not in task.text
     assert (watcher.cancelled, homes.list_task_notes(watcher.peer, task)) == ([False], [])
-    assert task.origin.forge is not None
-    assert task.origin.forge.by_stranger
+    assert "Wrong." not in task.text
+    assert "Fix the price" not in task.text
 
 
-def test_strangers_edit_after_the_label_needs_a_new_label(watcher: Watcher) -> None:
+def test_issue_of_a_stranger_needs_a_trusted_comment(watcher: Watcher) -> None:
     """FORGE-31."""
     number = watcher.label(author=STRANGER)
-    watcher.forge.edit_issue(number, "Something else")
     watcher.forge.lost_responses.add("create_comment")
     watcher.poll(4)
     assert (len(watcher.tasks), len(watcher.forge.comments[number])) == (0, 1)
+    watcher.forge.comment(number, "Round it.")
     watcher.relabel(number)
     watcher.poll()
-    assert [task.text for task in watcher.tasks] == ["Fix the price\n\nSomething else"]
+    assert [task.text.splitlines()[0] for task in watcher.tasks] == ["Round it."]
 
 
 def test_trusted_authors_edit_and_a_title_like_a_method_start_an_agent(watcher: Watcher) -> None:
@@ -103,29 +103,6 @@ def test_trusted_authors_edit_and_a_title_like_a_method_start_an_agent(watcher: 
     watcher.forge.edit_issue(number, "")
     watcher.poll()
     assert [task.method for task in watcher.tasks] == ["agent"]
-
-
-def test_only_a_trusted_authors_collapsed_section_reaches_the_agent(watcher: Watcher) -> None:
-    """FORGE-60."""
-    for author in (STRANGER, MAINTAINER):
-        watcher.label("<details><details></details>\n\n```\nLOG\n```\n</details>End", author=author)
-    watcher.poll()
-    assert ["LOG" in task.text for task in watcher.tasks] == [False, True]
-    assert all("End\n" in f"{task.text}\n" for task in watcher.tasks)
-
-
-def test_new_label_does_not_approve_the_text_of_an_older_list(watcher: Watcher) -> None:
-    """FORGE-61."""
-    number = watcher.label(author=STRANGER)
-    watcher.forge.edit_issue(number, "EVIL")
-    listed = watcher.forge.list_issues(LABEL)
-    watcher.forge.edit_issue(number, "Harmless")
-    watcher.relabel(number)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(watcher.forge, "list_issues", lambda label: listed)
-        watcher.poll()
-    watcher.poll()
-    assert [task.text for task in watcher.tasks] == ["Fix the price\n\nHarmless"]
 
 
 def test_long_issue_is_cut_to_fit_into_a_message(watcher: Watcher) -> None:
@@ -228,23 +205,6 @@ def test_submission_that_races_with_a_poll_adds_no_second_task(watcher: Watcher)
     assert watcher.cancelled == [False]
 
 
-def test_issue_is_refused_while_another_peer_has_a_task_or_a_pull_request(watcher: Watcher) -> None:
-    forge = watcher.forge
-    started = watcher.label()
-    watcher.poll(2)
-    working = forge.comments[started][0].body
-    first, second, third = (forge.open_issue("Fix it", "", by=MAINTAINER) for _ in range(3))
-    request = forge.create_pull_request(title="", body="", base_branch="main", head_branch="fix")
-    forge.comment(first, working)
-    forge.comment(second, f"<!-- peer status -->\nThe work is in pull request #{request.number}.")
-    forge.comment(third, working, by=STRANGER)
-    for number in (first, second):
-        with pytest.raises(UsageError):
-            watcher.submit(number)
-    forge.close(request.number)
-    assert watcher.submit(second).id != watcher.submit(third).id
-
-
 def test_unusable_requests_are_refused_at_once(watcher: Watcher) -> None:
     watcher.forge.close(watcher.label())
     with pytest.raises(UsageError):
@@ -274,13 +234,13 @@ def test_unwatching_keeps_tasks_and_watching_again_repeats_none(watcher: Watcher
     assert (watcher.cancelled, is_poll_due(watcher.peer)) == ([True, True], False)
 
 
-def test_idle_poll_makes_three_requests_and_still_reads_every_issue(watcher: Watcher) -> None:
+def test_idle_poll_reads_only_the_list_and_the_unlabelled_issues(watcher: Watcher) -> None:
     """FORGE-36."""
     for _ in range(5):
         watcher.label()
         watcher.forge.edit_issue(watcher.label(author=STRANGER), "Edited")
         watcher.submit(last := watcher.forge.open_issue("Unlabelled"))
-    assert len(watcher.poll(3)) == 3
+    assert len(watcher.poll(3)) == 1 + 5
     watcher.forge.close(last)
     watcher.poll(3)
     assert watcher.cancelled.count(True) == 1
@@ -407,40 +367,3 @@ def test_crash_at_any_write_loses_and_duplicates_nothing(monkeypatch: pytest.Mon
         if not has_crashed:
             break
     assert step > 10
-
-
-def test_second_watcher_starts_only_a_new_label(
-    watcher: Watcher, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """FORGE-71."""
-    number = watcher.label()
-    watcher.poll()
-    second = Watcher(monkeypatch)
-    second.forge = watcher.forge
-    assert second.poll(2) == ["list_issues"]
-    assert (second.cancelled, second.status["issues"][0]["state"]) == ([], "refused")
-    assert BOT in second.status["issues"][0]["reason"]
-    watcher.relabel(number)
-    second.poll(2)
-    watcher.poll(2)
-    assert (watcher.cancelled, second.cancelled) == ([True], [False])
-    watcher.submit(number)  # The user's own request overrides a claim.
-    watcher.poll(2)
-    assert watcher.cancelled == [True, False]
-
-
-@pytest.mark.parametrize("author", [BOT, MAINTAINER, STRANGER])
-def test_first_trusted_claim_wins_a_race(
-    watcher: Watcher, monkeypatch: pytest.MonkeyPatch, author: str
-) -> None:
-    """FORGE-71."""
-    create_comment = watcher.forge.create_comment
-
-    def lose_race(number: int, body: str) -> object:
-        watcher.forge.comment(number, body.replace(watcher.tasks[0].id, "other"), by=author)
-        return create_comment(number, body)
-
-    monkeypatch.setattr(watcher.forge, "create_comment", lose_race)
-    watcher.label()
-    assert watcher.poll(3) == ["list_issues"]
-    assert watcher.cancelled == [author != STRANGER]

@@ -1,18 +1,17 @@
 """The `Forge` interface on GitHub.
 
-An idle poll takes one conditional request for the issues, and two queries for each pull request.
+An idle poll takes one request for the issues, and two queries for each pull request.
 """
 
 from __future__ import annotations
 
 import re
-from dataclasses import asdict
 from http import HTTPStatus
 from urllib.parse import quote
 
 from peer.extensions.forge.clients.errors import NotFoundError, RefusedError
 from peer.extensions.forge.clients.github import parsing, queries
-from peer.extensions.forge.clients.github.client import GitHubClient, Json
+from peer.extensions.forge.clients.github.client import GitHubClient
 from peer.extensions.forge.clients.interface import MAX_LOG_CHARS
 from peer.extensions.forge.clients.records import (
     Check,
@@ -35,16 +34,13 @@ class GitHubForge:
     Args:
         location: The repository.
         token: The access token.
-        cache: A JSON object, updated in place, that the caller keeps between polls. With it, an
-            unchanged list of issues does not count towards the rate limit.
     """
 
-    def __init__(self, location: ForgeLocation, token: str, cache: Json | None = None) -> None:
+    def __init__(self, location: ForgeLocation, token: str) -> None:
         self.location = location
         self._client = GitHubClient(location, token)
         self._credentials = {"Authorization": f"Bearer {token}"}
         self._path = f"/repos/{quote(location.full_name)}"
-        self._cache = {} if cache is None else cache
 
     @reject_malformed
     def get_account(self) -> str:
@@ -59,7 +55,6 @@ class GitHubForge:
             default_branch=repository["default_branch"],
             is_private=repository["private"] and repository.get("visibility") != "internal",
             can_push=repository.get("permissions", {}).get("push", False),
-            parent=repository.get("parent", {}).get("full_name", ""),
         )
 
     @reject_malformed
@@ -78,24 +73,13 @@ class GitHubForge:
     @reject_malformed
     def list_issues(self, label: str) -> list[Issue]:
         """Return the open issues with a label, in order of number."""
-        filters = {"state": "open", "sort": "created", "direction": "asc"}
-        if "," not in label:  # The filter would split the label in two.
-            filters["labels"] = label
-        cached = self._cache.get("labelled_issues", {})
-        etag = cached["etag"] if cached.get("label") == label else ""
-        items, etag = self._client.list_if_changed(f"{self._path}/issues", filters, etag)
-        if items is None:
-            return [
-                Issue(**row | {"labels": tuple(row["labels"]), "uploads": ()})
-                for row in cached["issues"]
-            ]
+        items = self._client.list_all(
+            f"{self._path}/issues", state="open", labels=label, direction="asc"
+        )
         # An issue appears twice if the list grows between two pages.
         unique = {item["number"]: item for item in items if "pull_request" not in item}
         issues = [parsing.parse_issue(unique[number]) for number in sorted(unique)]
-        issues = [item for item in issues if label.casefold() in map(str.casefold, item.labels)]
-        rows = [asdict(issue) for issue in issues] if etag else []
-        self._cache["labelled_issues"] = {"label": label, "etag": etag, "issues": rows}
-        return issues
+        return [item for item in issues if label.casefold() in map(str.casefold, item.labels)]
 
     @reject_malformed
     def get_issue(self, number: int) -> Issue:
@@ -112,8 +96,8 @@ class GitHubForge:
     @reject_malformed
     def find_label_event(self, number: int, label: str) -> LabelEvent | None:
         """Return the latest addition of a label to an issue."""
-        issue, events = self._client.query_all(queries.LABEL_EVENTS, "timelineItems", number=number)
-        return parsing.parse_label_event(issue, events, label)
+        _, events = self._client.query_all(queries.LABEL_EVENTS, "timelineItems", number=number)
+        return parsing.parse_label_event(events, label)
 
     @reject_malformed
     def list_comments(self, number: int) -> list[Comment]:
@@ -138,9 +122,9 @@ class GitHubForge:
         self._client.call("PATCH", path, {"body": body})
 
     @reject_malformed
-    def find_pull_request(self, head_branch: str, head_owner: str = "") -> PullRequest | None:
+    def find_pull_request(self, head_branch: str) -> PullRequest | None:
         """Return the newest pull request from a branch, in any state."""
-        owner = head_owner or self.location.owner
+        owner = self.location.owner
         head = f"{owner}:{head_branch}"
         # The result is checked, because the server ignores a filter that it cannot resolve.
         matches = [
@@ -153,11 +137,10 @@ class GitHubForge:
 
     @reject_malformed
     def create_pull_request(
-        self, *, title: str, body: str, base_branch: str, head_branch: str, head_owner: str = ""
+        self, *, title: str, body: str, base_branch: str, head_branch: str
     ) -> PullRequest:
         """Open a pull request."""
-        head = f"{head_owner}:{head_branch}" if head_owner else head_branch
-        payload = {"title": title, "body": body, "base": base_branch, "head": head}
+        payload = {"title": title, "body": body, "base": base_branch, "head": head_branch}
         return parsing.parse_pull_request(self._client.call("POST", f"{self._path}/pulls", payload))
 
     @reject_malformed

@@ -7,7 +7,6 @@ exists, and the redirect to a log is followed without the token.
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
 from email.utils import parsedate_to_datetime
 from http import HTTPStatus
 from typing import Any
@@ -58,12 +57,9 @@ class GitHubClient:
             "X-GitHub-Api-Version": _API_VERSION,
         }
 
-    def send(
-        self, method: str, path: str, payload: Json | None = None, etag: str = ""
-    ) -> HttpResponse:
-        """Send a request, conditionally if `etag` is given, and return any response."""
-        headers = self._headers | ({"If-None-Match": etag} if etag else {})
-        return rest.send(method, self._rest_url + path, headers, payload)
+    def send(self, method: str, path: str, payload: Json | None = None) -> HttpResponse:
+        """Send a request and return any response."""
+        return rest.send(method, self._rest_url + path, self._headers, payload)
 
     def decode(self, response: HttpResponse) -> Any:
         """Return the body of a successful response, or raise the error for its status."""
@@ -77,30 +73,16 @@ class GitHubClient:
 
     def list_all(self, path: str, **filters: str) -> list[Json]:
         """Return the items on every page of a list."""
-        items, _ = self.list_if_changed(path, filters, "")
-        return items or []
-
-    def list_if_changed(
-        self, path: str, filters: Mapping[str, str], etag: str
-    ) -> tuple[list[Json] | None, str]:
-        """Return a list's items, or None if it still matches `etag`, and its current ETag.
-
-        A list that fills a page gets no ETag, because an addition leaves that page unchanged.
-        """
         items: list[Json] = []
         for page in range(1, rest.MAX_PAGES + 1):
             query = urlencode({**filters, "per_page": PAGE_SIZE, "page": page})
-            condition = etag if page == 1 else ""
-            response = self.send("GET", f"{path}?{query}", etag=condition)
-            if condition and response.status == HTTPStatus.NOT_MODIFIED:
-                return None, etag
+            response = self.send("GET", f"{path}?{query}")
             page_items = self.decode(response)
             if not isinstance(page_items, list):
                 raise TypeError("the response is not a list")
             items += page_items
             if 'rel="next"' not in response.header("Link"):
-                is_short = page == 1 and len(items) < PAGE_SIZE
-                return items, response.header("ETag") if is_short else ""
+                return items
         raise self._build_too_long()
 
     def query(self, query: str, **variables: object) -> Any:

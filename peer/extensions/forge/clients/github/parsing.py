@@ -65,25 +65,13 @@ def parse_issue(issue: Json) -> Issue:
     )
 
 
-def parse_label_event(issue: Json, events: list[Json], label: str) -> LabelEvent | None:
-    """Return a label's latest addition, given the result of `queries.LABEL_EVENTS`."""
-    addition = None
-    edit_times = [issue["lastEditedAt"]] if issue["lastEditedAt"] else []
-    for event in events:
-        if event["__typename"] == "RenamedTitleEvent":
-            edit_times.append(event["createdAt"])
-        elif event["label"]["name"].casefold() == label.casefold():
-            addition = event
-    if addition is None:
-        return None
-    created_ms = parse_time_ms(addition["createdAt"])
-    return LabelEvent(
-        id=addition["id"],
-        actor=parse_account(addition["actor"]),
-        created_ms=created_ms,
-        # The order of two events in the same second is unknown.
-        may_be_edited=any(parse_time_ms(time) >= created_ms for time in edit_times),
-    )
+def parse_label_event(events: list[Json], label: str) -> LabelEvent | None:
+    """Return a label's latest addition, given the nodes of `queries.LABEL_EVENTS`."""
+    for event in reversed(events):
+        if event["label"]["name"].casefold() == label.casefold():
+            actor, created_ms = parse_account(event["actor"]), parse_time_ms(event["createdAt"])
+            return LabelEvent(id=event["id"], actor=actor, created_ms=created_ms)
+    return None
 
 
 def parse_pull_request(pull: Json) -> PullRequest:
@@ -98,8 +86,6 @@ def parse_pull_request(pull: Json) -> PullRequest:
         base_commit=pull["base"]["sha"],
         head_branch=pull["head"]["ref"],
         head_commit=pull["head"]["sha"],
-        is_mergeable=pull.get("mergeable"),
-        # Before the merge, this field names a trial merge.
     )
 
 
@@ -116,7 +102,6 @@ def parse_pull_request_node(node: Json) -> PullRequest:
         base_commit=node["baseRef"]["target"]["oid"] if node["baseRef"] else node["baseRefOid"],
         head_branch=node["headRefName"],
         head_commit=node["headRefOid"],
-        is_mergeable={"MERGEABLE": True, "CONFLICTING": False}.get(node["mergeable"]),
         activity=f"{node['updatedAt']}/{comments}/{reviews}",
     )
 

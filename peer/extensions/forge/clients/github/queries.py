@@ -3,18 +3,15 @@
 Each query gives its result the alias `subject`, and has at most one connection to page through.
 """
 
-# REST has no time of an issue's last edit. A new title is an event, and does not count as an edit.
+# REST cannot limit an issue's events to those of labels.
 LABEL_EVENTS = """
 query LabelEvents($owner: String!, $name: String!, $number: Int!, $cursor: String) {
   repository(owner: $owner, name: $name) {
     subject: issue(number: $number) {
-      lastEditedAt
-      timelineItems(first: 100, after: $cursor, itemTypes: [LABELED_EVENT, RENAMED_TITLE_EVENT]) {
+      timelineItems(first: 100, after: $cursor, itemTypes: [LABELED_EVENT]) {
         pageInfo { hasNextPage endCursor }
         nodes {
-          __typename
           ... on LabeledEvent { id createdAt label { name } actor { __typename login } }
-          ... on RenamedTitleEvent { createdAt }
         }
       }
     }
@@ -27,7 +24,7 @@ PULL_REQUEST = """
 query PullRequest($owner: String!, $name: String!, $number: Int!) {
   repository(owner: $owner, name: $name) {
     subject: pullRequest(number: $number) {
-      number url state updatedAt mergeable baseRefName baseRefOid headRefName headRefOid
+      number url state updatedAt baseRefName baseRefOid headRefName headRefOid
       author { __typename login }
       baseRef { target { oid } }
       comments { totalCount }

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 import re
+import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -27,7 +28,6 @@ from peer.extensions.tasks.git.external_content import (
 from peer.extensions.tasks.git.mirror import TaskMirror, read_shallow_commits
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.rules import GitRules, append_settings, install_rules
-from peer.kernel.platform.cloning import copy_file
 from peer.kernel.platform.deletion import delete_tree
 from soma_protocol.errors import SomaError
 
@@ -172,9 +172,7 @@ class CloneBuilder:
                     )
                 path = os.path.join(directory, file.entry.path)
                 if _is_free_of_links(path) and os.path.isfile(path):
-                    mode = os.stat(path).st_mode
-                    copy_file(str(stored), path)
-                    os.chmod(path, mode)
+                    shutil.copyfile(stored, path)
         hide_lfs_files(git, files)
 
     def _reserve(self, directory: str, size_bytes: int) -> None:
