@@ -18,4 +18,3 @@ class Extension(Manifest):
         "task-event": "worker_items:is_report",
         "task-commits": "worker_items:is_transfer",
     }
-    pages = {"pools": "pages:PAGES"}

@@ -112,14 +112,11 @@ CREATE TABLE IF NOT EXISTS task_note (
 CREATE INDEX IF NOT EXISTS task_note_task ON task_note (task_row_id, delivered);
 
 -- `worker` is a full address, or '' for the local peer. `outcome` is NULL while undecided.
--- The times are those of the work, without the check that follows it, or NULL if unknown.
 CREATE TABLE IF NOT EXISTS task_attempt (
     task_row_id INTEGER NOT NULL,
     attempt     INTEGER NOT NULL,
     worker      TEXT NOT NULL,
     outcome     TEXT,
-    started_at  INTEGER,
-    ended_at    INTEGER,
     PRIMARY KEY (task_row_id, attempt)
 ) WITHOUT ROWID;
 

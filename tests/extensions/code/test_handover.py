@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 import os
 import shutil
@@ -118,7 +117,6 @@ def test_another_peer_finishes_the_task_of_a_dead_worker(
     assert metadata["by"] == f"{other.name}@lab"
     assert metadata["check"]["status"] == 0
     assert core.list_tasks()[0]["result"] == "in euros"
-    assert metadata["message"] in core.cli("task", "show", task["id"]).stdout
     assert task["id"] in run_git(repo, "log", "-1", "fixed"), "the commit names the task"
     assert not core.list_tasks()[0]["merged"]
     run_git(repo, "merge", "-q", "fixed")
@@ -170,4 +168,3 @@ def test_long_remote_result_arrives_complete_checked_and_with_metadata(tmp_path:
     assert content.decode().split() == [str(number + 1) for number in range(9_000)]
     metadata = core.cli("task", "show", task, "--json").json["result_metadata"]
     assert (metadata["command"], metadata["status"]) == ("count", "0")
-    assert metadata["sha256"] == [hashlib.sha256(content).hexdigest()]

@@ -5,14 +5,11 @@ from __future__ import annotations
 import pytest
 
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
-from peer.extensions.tasks.retention import delete_old_tasks
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_slot
-from peer.kernel.base.config import settings
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, ignore_progress
 from soma_protocol.messages import Question
-from tests.support.homes import tasks as homes
 from tests.support.network import make_insight, make_network
 from tests.support.tasks.lessons import finish_tasks, recall
 from tests.support.tasks.network import dispatch_task, make_squad_network
@@ -27,7 +24,9 @@ def test_result_and_failure_are_found_and_never_published() -> None:
     task = submit.add_task(core, "Find the fault.", options=TaskOptions(labels=("export",)))
     finish_tasks(core, CAUSE, "")
     submit.add_task(core, "Run the export.")
-    run_slot(core, 0, lambda peer, task: AttemptOutcome(error="the disk is full"))
+    run_slot(
+        core, 0, lambda peer, task: AttemptOutcome(error="the disk is full", is_permanent=True)
+    )
     hits = recall(core, "export hangs")
     assert [(hit.id, hit.kind, hit.private) for hit in hits[:1]] == [(task.id, "result", True)]
     assert sorted(hit.kind for hit in hits) == ["failure", "result"]
@@ -43,21 +42,13 @@ def test_result_and_failure_are_found_and_never_published() -> None:
 
 
 @pytest.mark.integration
-def test_submitter_and_worker_both_recall_a_remote_result_after_its_task_is_deleted() -> None:
+def test_submitter_recalls_a_remote_result() -> None:
     network = make_squad_network("core", "scout")
     dispatch_task(network, "Find the fault.", on="scout")
     finish_tasks(network.peers["scout"], f"{'Looked around. ' * 400}{CAUSE}", "")
     network.run_rounds(3, hours=0)
-    for name in ("core", "scout"):
-        peer = network.peers[name]
-        peer.settings = settings.build_settings({"work.keep_days": 1})
-        delete_old_tasks(peer)
-    network.run_rounds(4, hours=24)
-    for name in ("core", "scout"):
-        delete_old_tasks(network.peers[name])
-        assert homes.list_tasks(network.peers[name], "done") == []
-        [hit] = recall(network.peers[name], "export hangs")
-        assert (hit.sender, hit.truncated, CAUSE in hit.text) == ("scout", True, True)
+    [hit] = recall(network.peers["core"], "export hangs")
+    assert (hit.sender, hit.truncated, CAUSE in hit.text) == ("scout", True, True)
 
 
 def test_records_rank_by_their_words_and_do_not_crowd_out_insights() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import random
 import shutil
 from pathlib import Path
@@ -306,26 +305,16 @@ def test_copied_files_reach_other_peers_only_on_request_and_encrypted(
     assert any(received) == send_copies
 
 
-@pytest.mark.parametrize("send_copies", [False, True])
-def test_revoke_lists_the_repository_and_copied_files_that_a_member_received(
-    squad: RemoteSquad, send_copies: bool
+@pytest.mark.integration
+def test_coordinator_fetches_the_result_of_a_lost_submitter(
+    squad: RemoteSquad, tmp_path: Path
 ) -> None:
-    squad.shop.commit_files({".peer.toml": 'copy = ["key.log"]\n'})
-    (squad.shop.repo / "key.log").write_text("copper")
-    squad.run_night(squad.submit("echo 1 > size", send_copies=send_copies))
-    # The submitter knows of the worker only through the coordinator.
-    for name in ("librarian", "scout"):
-        report = json.loads(squad.shop.cli("member", "revoke", name, "--json").stdout)
-        files = report["received"]["repositories"][str(squad.shop.repo)]
-        assert files == (["key.log"] if send_copies else [])
-        assert "core" not in report["unconfirmed"], "it shares the steward's home"
-        assert name not in report["unconfirmed"]
-    squad.step(squad.submitter)
-    repeated = json.loads(squad.shop.cli("member", "revoke", "scout", "--json").stdout)
-    assert repeated["received"] == report["received"]
-    assert "core" not in repeated["unconfirmed"]
-    text = squad.shop.cli("member", "revoke", "scout").stdout
-    assert ("key.log" in text) == send_copies
+    run_git(tmp_path, "clone", "-q", str(squad.shop.repo), "fresh")
+    task = squad.submit("echo 12 >price", check="test -e price")
+    squad.run_night(task)
+    destination = ("--into", str(tmp_path / "fresh"), "--branch", "saved")
+    squad.shop.cli("task", "fetch", task.id, *destination, "--as", squad.coordinator.name)
+    assert run_git(tmp_path / "fresh", "show", "saved:price").strip() == "12"
 
 
 def test_check_during_a_merge_gives_another_peers_code_no_copied_files(squad: RemoteSquad) -> None:

@@ -131,17 +131,6 @@ def test_worker_offers_only_usable_engines_and_hides_its_token(
     assert pool.list_shared_files() == files
 
 
-@pytest.mark.parametrize(
-    ("program", "hint"), [("echo", "PEER_WORK_NORMAL=own"), ("absent-agent", "absent-agent")]
-)
-def test_worker_says_why_its_own_engine_is_unusable(pool: Pool, program: str, hint: str) -> None:
-    config = pool.token.with_name("settings.toml")
-    config.write_text(f'[engines]\nown = "{program}"\n')
-    result = pool.node.run(["run", f"--token-file={pool.token}", f"--config={config}"])
-    assert result.exit_code == 6
-    assert hint in result.stderr
-
-
 @pytest.mark.posix
 @pytest.mark.parametrize("mode", [0o600, 0o644])
 def test_world_readable_token_file_is_detected(tmp_path: Path, mode: int) -> None:

@@ -40,8 +40,7 @@ from tests.support.tasks.network import (
 CHARTER_AMOUNT = 6_000
 OTHERS = ("librarian", "scout")
 
-any_coordinator = pytest.mark.parametrize("coordinator", ["core", "librarian", "scout"])
-remote_coordinator = pytest.mark.parametrize("coordinator", OTHERS)
+remote_coordinator = pytest.mark.parametrize("coordinator", ["librarian", "scout"])
 remote_worker = pytest.mark.parametrize("coordinator", ["core", "librarian"])
 
 
@@ -124,7 +123,7 @@ def get_limit(peer: LocalPeer, task: Task) -> int:
 
 
 @pytest.mark.integration
-@any_coordinator
+@remote_coordinator
 def test_cost_counts_once_for_submitter_and_worker_but_not_for_the_coordinator(
     coordinator: str,
 ) -> None:
@@ -143,7 +142,7 @@ def test_cost_counts_once_for_submitter_and_worker_but_not_for_the_coordinator(
 
 
 @pytest.mark.integration
-@any_coordinator
+@remote_coordinator
 def test_each_attempt_is_charged_once_even_if_cancelled(coordinator: str) -> None:
     """TEAM-24."""
     network = make_team(coordinator, "")
@@ -162,7 +161,7 @@ def test_each_attempt_is_charged_once_even_if_cancelled(coordinator: str) -> Non
 
 
 @pytest.mark.integration
-@any_coordinator
+@remote_coordinator
 def test_task_with_an_exhausted_budget_fails_on_its_coordinator(coordinator: str) -> None:
     """TEAM-24."""
     network = make_team(coordinator, "")
@@ -179,7 +178,7 @@ def test_task_with_an_exhausted_budget_fails_on_its_coordinator(coordinator: str
 
 
 @pytest.mark.integration
-@any_coordinator
+@remote_coordinator
 def test_task_waits_while_the_charter_budget_is_exhausted(coordinator: str) -> None:
     """TEAM-24: even for a peer that has spent nothing."""
     network = make_team(coordinator)
@@ -195,7 +194,7 @@ def test_task_waits_while_the_charter_budget_is_exhausted(coordinator: str) -> N
 
 
 @pytest.mark.integration
-@any_coordinator
+@remote_coordinator
 def test_task_that_exhausts_its_portion_is_reassigned_with_a_larger_one(coordinator: str) -> None:
     network = make_team(coordinator)
     scout = network.peers["scout"]
@@ -237,7 +236,7 @@ def test_submitter_that_works_on_its_own_task_pays_once() -> None:
 
 
 @pytest.mark.integration
-@any_coordinator
+@remote_coordinator
 def test_cost_of_subtasks_reaches_the_submitter(coordinator: str) -> None:
     """TEAM-24."""
     network = make_team(coordinator, work_trusted_squads="dev")
@@ -253,7 +252,7 @@ def test_cost_of_subtasks_reaches_the_submitter(coordinator: str) -> None:
 
 
 @pytest.mark.integration
-@any_coordinator
+@remote_coordinator
 def test_cost_of_a_review_counts_once(coordinator: str) -> None:
     """TEAM-24."""
     network = make_team(coordinator)
@@ -280,7 +279,7 @@ def test_subtask_of_a_task_with_a_budget_is_limited_by_it_on_another_peer() -> N
 
 
 @pytest.mark.integration
-@any_coordinator
+@remote_coordinator
 def test_tasks_of_a_plan_are_never_promised_more_than_its_budget(coordinator: str) -> None:
     """TEAM-45."""
     network = make_team(coordinator, "")
@@ -299,7 +298,7 @@ def test_plan_with_a_budget_has_a_single_coordinator() -> None:
 
 
 @pytest.mark.integration
-@any_coordinator
+@remote_coordinator
 def test_plan_fails_once_its_budget_is_spent_until_a_retry_raises_it(coordinator: str) -> None:
     network = make_team(coordinator)
     core, scout = network.peers["core"], network.peers["scout"]

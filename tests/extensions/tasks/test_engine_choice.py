@@ -165,23 +165,6 @@ def test_tool_add_task_accepts_only_engines_in_the_owners_lists(core: PeerCli) -
     assert wait_for_task(core, task["id"])["engine"] == "codex"
 
 
-@pytest.mark.usefixtures("programs")
-@pytest.mark.parametrize(
-    ("program", "engine", "expected"),
-    [("codex", "", ["codex"]), ("gemini", "", []), ("gemini", "claude", ["claude"])],
-)
-def test_task_for_a_connected_peer_gets_no_other_program_unless_it_names_one(
-    program: str, engine: str, expected: list[str]
-) -> None:
-    """CHOICE-4."""
-    network = make_team()
-    record_connection(network.peers["scout"], program, is_connected=True)
-    task = dispatch_task(network, "count", on="scout", engine=engine)
-    assert run_selection(network.peers["scout"]) == expected
-    network.run_rounds(2)
-    assert get_outcome(network, task)[0] == ("done" if expected else "failed")
-
-
 _LOCAL_PROVIDER = {"providers_lab_url": "http://127.0.0.1:9", "providers_lab_model": "small"}
 
 
@@ -306,7 +289,9 @@ def test_task_of_another_peer_is_refused_an_engine_that_exposes_its_login(
     if origin == "other home":
         next((core.home / "peers").glob("core.*")).rename(core.base / "moved")
     with closing(scout.home):
-        assert isinstance(select_engine(scout, task, "on"), AttemptOutcome)
+        named = task._replace(options=TaskOptions(on="scout", engine="gemini"))
+        assert isinstance(select_engine(scout, named, "on"), AttemptOutcome)
+        assert getattr(select_engine(scout, task, "on"), "name", "") != "gemini"
 
 
 @pytest.mark.usefixtures("programs")

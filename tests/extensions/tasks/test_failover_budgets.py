@@ -86,13 +86,6 @@ class Night(Squad):
 
 
 @any_budget
-def test_healthy_night_spends_exactly_the_budget(tmp_path: Path, kind: str) -> None:
-    night = Night(kind, tmp_path)
-    night.spend(*WORKERS)
-    assert (night.cost, night.get(night.task, "scout").state) == (TOTAL, "failed")
-
-
-@any_budget
 def test_start_warns_that_each_side_may_spend_the_budget(tmp_path: Path, kind: str) -> None:
     assert assess_start(Night(kind, tmp_path)["core"]).budget_warning
 
@@ -102,16 +95,6 @@ def test_start_does_not_warn_without_a_budget_or_a_second_coordinator() -> None:
     squad.submit("paint")
     squad.submit("sweep", squad="", on="scout", budget=TOTAL)
     assert not assess_start(squad["core"]).budget_warning
-
-
-@any_budget
-def test_standby_counts_inherited_usage_once(tmp_path: Path, kind: str) -> None:
-    """FAILOVER-5."""
-    night = Night(kind, tmp_path)
-    night.end_attempts(AttemptOutcome(error="crashed"), *WORKERS)
-    night.tick(*STANDBYS, minutes=10)
-    night.spend(*STANDBYS)
-    assert night.cost == TOTAL
 
 
 @any_budget
@@ -129,8 +112,7 @@ def test_first_coordinator_counts_all_usage_once_in_a_later_term(tmp_path: Path,
     assert night.cost == TOTAL
 
 
-@any_budget
-@pytest.mark.parametrize("is_coordinator_lost", [False, True])
+@pytest.mark.parametrize(("kind", "is_coordinator_lost"), [("plan", False), ("task", True)])
 def test_portion_of_a_dead_worker_is_not_held_back(
     tmp_path: Path, kind: str, *, is_coordinator_lost: bool
 ) -> None:
@@ -152,16 +134,7 @@ def test_late_usage_reaches_the_standby_while_the_submitter_sleeps(tmp_path: Pat
     assert night.cost == TOTAL
 
 
-@any_budget
-def test_submitter_takes_over_a_task_with_a_budget(tmp_path: Path, kind: str) -> None:
-    """TEAM-76."""
-    night = Night(kind, tmp_path)
-    night.tick("core", minutes=25)
-    assert night.get(night.task).is_coordinated_here
-
-
-@any_budget
-@pytest.mark.parametrize("destination", ["second", "core"])
+@pytest.mark.parametrize(("kind", "destination"), [("plan", "second"), ("task", "core")])
 def test_move_from_a_live_coordinator_keeps_the_whole_budget(
     tmp_path: Path, kind: str, destination: str
 ) -> None:

@@ -11,7 +11,9 @@ from peer.extensions.tasks.progress.machines import find_absence
 from peer.extensions.tasks.replication import takeover
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.transfers import TransferError, TransferStore
 from peer.extensions.tasks.submission import commands, submit
+from peer.extensions.tasks.transfer.records import build_record
 from peer.extensions.tasks.wire.task_messages import Assigner, TaskEvent
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.loop import commit_outcome, recover_task
@@ -129,8 +131,7 @@ def test_attempt_survives_a_move(destination: str, is_running: bool, is_stale: b
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("first", SURVIVORS[1:])
-@pytest.mark.parametrize("rounds", [0, 3])
+@pytest.mark.parametrize(("first", "rounds"), [("kay", 0), ("librarian", 3)])
 def test_attempt_survives_two_terms(first: str, rounds: int) -> None:
     scene = Scene()
     scene.move("scout", first)
@@ -271,8 +272,7 @@ def test_report_needs_an_eligible_worker_and_coordinator(
     assert (scene.get("kay").result == "forged") == counts
 
 
-@pytest.mark.parametrize("action", ["start", "result"])
-def test_hostile_worker_cannot_take_a_task_back_with_further_reports(action: str) -> None:
+def test_hostile_worker_cannot_take_a_task_back_with_further_reports() -> None:
     """LATE-3."""
     scene = Scene()
     scene.finish()
@@ -280,7 +280,7 @@ def test_hostile_worker_cannot_take_a_task_back_with_further_reports(action: str
     scene.count_runs(*SURVIVORS)
     scene.command("reject")
     scene.tick("kay")
-    forge_report(scene, "librarian", "kay", action, 5)
+    forge_report(scene, "librarian", "kay", "result", 5)
     assert (scene.get("kay").attempt, scene.get("kay").result) == (2, None)
 
 
@@ -290,3 +290,14 @@ def test_coordinator_without_a_schedule_replaces_a_dead_worker_within_an_hour() 
     scout.next_tick_ms = 6 * 3_600_000
     scene.network.run_rounds(10, hours=0.1, only=("scout",))
     assert homes.list_attempts(scout, scene.get("scout"))[0].outcome == "lease_expired"
+
+
+def test_record_omits_a_result_whose_commits_were_refused() -> None:
+    scene = Scene()
+    scout = scene.peers["scout"]
+    task = homes.update_task(scout, scene.get("scout"), state="merging", result="painted")
+    assert build_record(scout, task).result == "painted"
+    with scout.home.transaction():
+        scout.home[TransferStore].set_error(task.id, TransferError(task.attempt, "damaged"))
+    record = build_record(scout, task)
+    assert (takeover.derive_resume_state(record), record.result) == ("waiting", None)

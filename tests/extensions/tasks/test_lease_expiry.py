@@ -6,6 +6,7 @@ import pytest
 
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle import transitions
+from peer.extensions.tasks.lifecycle.incidents import list_incidents
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
@@ -57,7 +58,7 @@ def squad() -> Squad:
     return Squad()
 
 
-def test_task_with_expired_lease_is_reassigned_and_a_warning_is_shown_for_a_day(
+def test_task_with_expired_lease_is_reassigned(
     squad: Squad,
 ) -> None:
     """TEAM-34: exactly one other peer gets the task."""
@@ -79,13 +80,7 @@ def test_task_with_expired_lease_is_reassigned_and_a_warning_is_shown_for_a_day(
         (core.full_address(first), "lease_expired"),
         (core.full_address(other), None),
     ]
-    (item,) = list_task_items(core)
-    assert item.text == (
-        f"the lease of {first} on task {task.id[:8]} expired, and {other} is running it: "
-        f"{TASK_TEXT}"
-    )
-    squad.clock.advance(2 * DAY_MS)
-    assert list_task_items(core) == [], "the warning expires"
+    assert [event.kind for event in list_incidents(core, task)] == ["silence"]
 
 
 def test_task_lease_does_not_expire_while_the_assigning_peer_is_asleep(squad: Squad) -> None:

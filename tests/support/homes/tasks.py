@@ -26,7 +26,6 @@ from peer.extensions.tasks.storage.rows import (
 from peer.extensions.tasks.storage.session_tasks import SessionTaskStore
 from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.extensions.tasks.wire.tasks import Event, Outcome, State
 from soma_protocol.records import replace
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_rows
@@ -322,15 +321,6 @@ def end_backoff(owner: HomeOwner, task: Task, now_ms: int) -> None:
         home[TaskStore].promote_due(now_ms)
 
 
-def forget_task(owner: HomeOwner, task: Task) -> None:
-    """Delete a task with its merge queue and transfers, as restoring an older backup does."""
-    home = _get_home(owner)
-    with home.db.atomic(durable=False):
-        home[TaskStore].delete([task])
-        home[MergeQueueStore].delete(task.code.queue or "")
-        home[TransferStore].prune()
-
-
 def list_awaiting_dispatch(owner: HomeOwner) -> list[Task]:
     """Return the tasks that the next dispatch examines."""
     return _get_home(owner)[TaskStore].list_awaiting_dispatch()
@@ -343,8 +333,3 @@ def mark_finished_tasks_seen(owner: HomeOwner) -> int:
         finished = home[SessionTaskStore].list_finished_tasks()
         home[SessionTaskStore].mark_tasks_seen(finished)
     return len(finished)
-
-
-def get_attempt_times(owner: HomeOwner, task: Task) -> dict[int, tuple[int | None, int | None]]:
-    """Return the start and the end of each attempt, as its worker has reported them."""
-    return _get_home(owner)[TaskStore].get_attempt_times(get_task(owner, task.id))

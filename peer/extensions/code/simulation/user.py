@@ -21,7 +21,6 @@ from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.lifecycle.merge_records import list_user_queues
 from peer.extensions.tasks.lifecycle.states import is_ready
 from peer.extensions.tasks.policy.blockers import find_work_blocker
-from peer.extensions.tasks.progress.assess import assess_progress
 from peer.extensions.tasks.replication import takeover
 from peer.extensions.tasks.repository.repositories import name_queue
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
@@ -303,12 +302,6 @@ def _resolve_lost_machines(world: World, peer: LocalPeer) -> None:
         if worker and not (worker.is_member or task.is_finished or task.pending_action):
             world[TaskLedger].cancelled_tasks.add(task.id)
             commands.submit_command(peer, task, "cancel")
-    # A submitter does not take over a budget by itself. The status suggests this move.
-    for task in _list_tasks(peer) if world[TaskLedger].budget else ():
-        is_lost = not world.instances[peer.short_name(task.coordinator or peer.address)].is_member
-        if is_lost and not task.standbys and assess_progress(peer, task).state == "stalled":
-            takeover.move_tasks(peer, task.coordinator, peer.name)
-            return
 
 
 def _finish_tasks(world: World, peer: LocalPeer, rng: SeededRng) -> None:

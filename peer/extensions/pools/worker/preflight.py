@@ -10,8 +10,7 @@ from peer.extensions.engines.sandbox.probe import find_sandbox_problem
 from peer.extensions.engines.selection.billing import list_withheld_keys
 from peer.extensions.engines.selection.engines import get_engine, lacks_login
 from peer.extensions.engines.selection.ranking import list_offered_engines
-from peer.extensions.engines.selection.status import list_engine_programs, list_installed_engines
-from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, PROVIDERS, WORK
+from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.wire import LEVELS
 from peer.extensions.tasks.settings import CUSTOM_METHODS
 from peer.kernel.base.config.settings import environment_name
@@ -59,24 +58,9 @@ def check_engines(peer: LocalPeer) -> dict[str, str]:
             f"tasks could read the login of {private[0]}, and there is no other agent",
             f"to accept that, set PEER_WORK_EXPOSE_LOGIN={private[0]}",
         )
-    raise _explain_missing_engine(peer)
-
-
-def _explain_missing_engine(peer: LocalPeer) -> HumanNeededError:
-    programs = list_engine_programs(peer)
-    configured = [*peer.settings[CUSTOM_ENGINES], *peer.settings[ACP_AGENTS]]
-    if unlisted := list_installed_engines(peer, [*configured, *peer.settings[PROVIDERS]]):
-        return HumanNeededError(
-            f"work.normal does not list the engine {unlisted[0]}",
-            f"add it there, or set PEER_WORK_NORMAL={unlisted[0]}",
-        )
-    if configured:
-        return HumanNeededError(
-            f"cannot find {programs[configured[0]]}, the program of the engine {configured[0]}",
-            "install it, or correct its path",
-        )
-    return HumanNeededError(
-        "no agent is installed", "install Claude Code or Codex, or define an engine with --config"
+    raise HumanNeededError(
+        "no engine of the setting work.normal is installed",
+        "install Claude Code or Codex, or define and list an engine with --config",
     )
 
 

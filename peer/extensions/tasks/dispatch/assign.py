@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.budgets.limits import (
     find_exhausted_budget,
     is_charter_exhausted,
@@ -55,7 +54,6 @@ from peer.kernel.base.caller import get_agent_name
 from peer.kernel.base.clock import read_clock
 from peer.kernel.base.departure import DEPARTURE_REASON
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.validation import DIMENSIONS, select_dimension, validate_topics
 from peer.kernel.health.liveness import evaluate_liveness
 from peer.kernel.mail.recipients import resolve_recipient
 from peer.kernel.storage.neighbours import Neighbour
@@ -291,8 +289,8 @@ def select_assignee(peer: LocalPeer, task: Task) -> str | None:
     """Choose the peer that should run a task next.
 
     A task that reopens waits for its last worker while that peer is alive. Otherwise, squad members
-    are ranked by fewest failed attempts at it, then by the task's pillar and department among their
-    labels, and then as `peer.extensions.tasks.dispatch.routing` describes. Another peer's task goes
+    are ranked by fewest failed attempts at it, and then as `routing` describes.
+    Another peer's task goes
     back to its submitter, which may be asleep, only if its options ask for that. The task's
     reviewer gets it only if no other member could, even after waiting.
 
@@ -351,10 +349,7 @@ def _find_available_members(peer: LocalPeer, task: Task) -> dict[str, int]:
             available[name] = free_slots
     if options.reviewer and len(capable_names) > 1:
         available.pop(peer.short_name(options.reviewer), None)
-    ranks = {
-        name: (failed_workers.count(name), -_count_declared_dimensions(peer, name, task))
-        for name in available
-    }
+    ranks = {name: failed_workers.count(name) for name in available}
     return {name: free for name, free in available.items() if ranks[name] == min(ranks.values())}
 
 
@@ -395,17 +390,6 @@ def _is_alive(peer: LocalPeer, neighbour: Neighbour) -> bool:
 
 def _supports_method(capacity: Capacity, method: str) -> bool:
     return method in BUILTIN_METHODS or method in capacity.methods
-
-
-def _count_declared_dimensions(peer: LocalPeer, name: str, task: Task) -> int:
-    """Count the task's `pillar` and `department` labels that a peer lists in `work.labels`."""
-    declared = (
-        validate_topics(peer.settings[WORK].labels.split())
-        if name == peer.name
-        else get_advertised_capacity(peer.home.neighbours.all().get(name)).labels
-    )
-    shared = set(declared).intersection(task.options.labels)
-    return sum(bool(select_dimension(shared, dimension)) for dimension in DIMENSIONS)
 
 
 def _count_free_slots(
@@ -463,7 +447,7 @@ def assign_task(peer: LocalPeer, task: Task, worker: str) -> bool:
     queue = peer.home[MergeQueueStore].find(task.code.queue)
     config = queue.state.config if queue else None
     needs_access = config and (config.hosts or config.ports)
-    if needs_access and not updates.is_routine_start(peer, task, worker):
+    if needs_access:
         store.update(task.row_id, reason_code="start_unconfirmed")
     if uses_agent(peer, task.method):
         reserve_portion(peer, task)

@@ -8,8 +8,6 @@ from collections.abc import Sequence
 from peer.extensions.engines.catalog import get_program, list_programs
 from peer.extensions.engines.selection.candidate import Candidate
 from peer.extensions.engines.selection.ranking import (
-    has_default_engines,
-    list_connected_engines,
     list_entries,
     list_level_candidates,
     parse_candidates,
@@ -18,13 +16,6 @@ from peer.extensions.engines.selection.status import list_installed_engines
 from peer.extensions.engines.wire import escalate_level
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.kernel.base.local_peer import LocalPeer
-
-
-def list_required_engines(peer: LocalPeer, options: TaskOptions) -> list[str]:
-    """Return the connected engines if a task was sent to this peer for them, else an empty list."""
-    is_default = has_default_engines(peer, options.level)
-    is_requested = options.on and is_default and not (options.engine or options.model)
-    return list_connected_engines(peer) if is_requested else []
 
 
 def list_candidates(

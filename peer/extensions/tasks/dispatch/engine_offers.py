@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-
 from peer.extensions.engines.providers import list_providers
 from peer.extensions.engines.selection import ranking
 from peer.extensions.engines.selection.status import list_engine_programs
@@ -51,15 +49,6 @@ def offers_engine(peer: LocalPeer, name: str, options: TaskOptions, submitter: s
     return select_model_engine(options.model, engines) is not None
 
 
-def list_offering_peers(peer: LocalPeer, options: TaskOptions) -> list[str]:
-    """Return the other peers that offer the engine or model that a task names, if it names one."""
-    if not (options.engine or options.model):
-        return []
-    options = split_engine_option(options)
-    names = sorted(name for name in peer.home.neighbours.all() if accepts_tasks(peer, name))
-    return [name for name in names if offers_engine(peer, name, options, "")]
-
-
 def describe_missing_engine(peer: LocalPeer, options: TaskOptions, submitter: str = "") -> str:
     """Explain that no possible worker of a remote task offers its engine, or return "".
 
@@ -74,9 +63,8 @@ def describe_missing_engine(peer: LocalPeer, options: TaskOptions, submitter: st
     names = _list_eligible_workers(peer, options, submitter)
     if any(offers_engine(peer, name, options, submitter) for name in names):
         return ""
-    offers = [_describe_offer(name, list_peer_engines(peer, name)) for name in names[:5]]
     need = f"the engine {options.engine}" if options.engine else f"an engine for {options.model}"
-    return f"no eligible peer offers {need} now ({'; '.join(offers) or 'there is none'})"
+    return f"no eligible peer offers {need} now; see `peer member list`"
 
 
 def _list_eligible_workers(peer: LocalPeer, options: TaskOptions, submitter: str) -> list[str]:
@@ -86,12 +74,6 @@ def _list_eligible_workers(peer: LocalPeer, options: TaskOptions, submitter: str
         if options.on or options.on_submitter or peer.full_address(name) != submitter
         if options.on or accepts_tasks(peer, name, submitter)
     ]
-
-
-def _describe_offer(name: str, engines: Sequence[str] | None) -> str:
-    if engines is None:
-        return f"{name} has announced no engine"
-    return f"{name} offers {', '.join(engines) or 'none'}"
 
 
 def split_engine_option(options: TaskOptions) -> TaskOptions:
@@ -123,9 +105,7 @@ def validate_remote_engine(peer: LocalPeer, options: TaskOptions) -> None:
     # The engines of a pool are unknown until one of its workers has started.
     awaits_pool = list_squad_pools(peer, options.squad) and not any(map(is_pool_worker, names))
     if engine and engine not in known and None not in offers and (options.on or not awaits_pool):
-        remedy = "add it to the setting work.normal there"
-        if offered:
-            remedy = f"choose from {', '.join(offered)}, or {remedy}"
+        remedy = "see `peer member list`, or add it to the setting work.normal there"
         raise UsageError(f"{options.on or options.squad} offers no engine named {engine}; {remedy}")
 
 

@@ -151,12 +151,9 @@ def _claim_attempt(peer: LocalPeer, task: Task, worker: str, number: int) -> Tas
     store = peer.home[TaskStore]
     now_ms = peer.clock.wall_ms()
     assignee = LOCAL_WORKERS if worker == peer.address else worker
-    started_at = store.get_attempt_times(task).get(number, (None, None))[0]
     store.apply_event(task, "claimed", now_ms, attempt=number, assignee=assignee, reason="")
     task = store.get_by_row_id(task.row_id)
-    store.record_attempt(
-        task, TaskAttempt(number, assignee or LOCAL_PEER, None), started_at or now_ms
-    )
+    store.record_attempt(task, TaskAttempt(number, assignee or LOCAL_PEER, None))
     if assignee:
         run_id = store.start_run(task, worker, "", leases.find_epoch(peer, worker), now_ms)
         if is_pool_worker(worker):
@@ -229,7 +226,7 @@ def store_report(peer: LocalPeer, item: Item, report: TaskEvent) -> str | None:
         peer.short_name(worker) in list_squad_workers(peer, squad)
         for squad in list_own_squads(peer)
     )
-    is_valid = report.action in ("start", "result", "usage") or (
+    is_valid = report.action in ("result", "usage") or (
         report.action == "question" and report.text.strip()
     )
     if not (is_expected and is_valid) or count >= _MAX_REPORTS:
@@ -315,19 +312,19 @@ def _report_work(peer: LocalPeer, task: Task) -> bool:
     report = updates.build_report(peer, task, "usage", "", NO_METADATA)
     report = replace(report, assigner=Assigner(peer.address, task.term), engine=None)
     files: tuple[Attachment, ...] = ()
-    if work is not None and (task.revision < 0 or task.state in _UNDECIDED_STATES):
+    if work and work.action != "start" and (task.revision < 0 or task.state in _UNDECIDED_STATES):
         attempt = task._replace(
             term=work.assigner.term, attempt=work.attempt, result_metadata=work.metadata
         )
         report = updates.build_report(peer, attempt, work.action, work.text, work.metadata)
         data = {"commit": work.metadata.saved_commit} if work.metadata.saved_commit else {}
         report = replace(report, term=task.term, assigner=work.assigner, data=data)
-        if work.action != "start" and task.is_coordinated_here:
+        if task.is_coordinated_here:
             local = replace(report, text=work.text)
             _apply_result(
                 peer, task, local, work.metadata, partial(_build_bundle, peer, task, work)
             )
-        elif work.action != "start" and peer.folder is not None:
+        elif peer.folder is not None:
             try:
                 files = artifacts.pack_late_result(peer, attempt, _build_bundle(peer, task, work))
             except SomaError as error:  # The coordinator records that the commits are missing.
@@ -366,7 +363,7 @@ def _receive_report(peer: LocalPeer, task: Task, item: Item) -> None:
     report, worker = item.body, item.head.author
     assert isinstance(report, TaskEvent)
     if report.action in ("result", "question"):
-        metadata = extract_metadata(peer, task, item, report)
+        metadata = extract_metadata(task, item, report)
         _apply_result(peer, task, report, metadata, partial(_read_bundle, peer, item), item)
     with peer.home.transaction():
         task = peer.home[TaskStore].get_by_row_id(task.row_id)
@@ -376,17 +373,7 @@ def _receive_report(peer: LocalPeer, task: Task, item: Item) -> None:
         if task.is_replica or not _may_report(peer, task, worker):
             return
         is_known = worker in peer.home[TaskSyncStore].list_subscribers(task.row_id)
-        is_first = (task.attempt, worker, "declined") not in peer.home[TaskStore].list_attempts(
-            task
-        )
-        if (
-            report.action == "start"
-            and is_first
-            and _is_wanted(peer, task, worker, report)
-            and _may_continue(peer, task, worker, report.attempt)
-        ):
-            _continue_remote_attempt(peer, task, worker, report.attempt)
-        elif task.term > 1:  # The record stops an attempt that is not wanted.
+        if task.term > 1:  # The record stops an attempt that is not wanted.
             peer.home[TaskSyncStore].subscribe(task.row_id, worker)
         if task.term > 1 or is_known:
             usage.charge_worker(peer, task, worker, report)
@@ -490,9 +477,8 @@ def _finish_attempt(
         transitions.finish_attempt(peer, task, report.text, metadata)
 
 
-def extract_metadata(peer: LocalPeer, task: Task, item: Item, event: TaskEvent) -> ResultMetadata:
-    """Return a result's metadata, with the author and ID of its signed message."""
-    hashes = artifacts.hash_files(peer, item, task.id)
+def extract_metadata(task: Task, item: Item, event: TaskEvent) -> ResultMetadata:
+    """Return a result's metadata, with the author and the files of its signed message."""
     return project(
         ResultMetadata,
         updates.select_worker_metadata(event.result_metadata),
@@ -500,9 +486,7 @@ def extract_metadata(peer: LocalPeer, task: Task, item: Item, event: TaskEvent) 
         refusals=tuple(
             replace(refusal, machine=item.head.author) for refusal in event.result_metadata.refusals
         ),
-        message=item.id,
-        files=tuple(hashes),
-        sha256=tuple(hashes.values()),
+        files=tuple(artifacts.select_files(item.head.attachments, task.id)),
     )
 
 

@@ -7,7 +7,7 @@ the next level. An interrupted session is resumed with the same engine.
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from peer.extensions.engines.acp.engine import AcpEngine
 from peer.extensions.engines.base.engine import Engine
@@ -24,8 +24,7 @@ from peer.extensions.engines.selection.status import (
     list_installed_engines,
 )
 from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES
-from peer.extensions.tasks.dispatch.candidates import list_candidates, list_required_engines
-from peer.extensions.tasks.dispatch.engine_offers import list_offering_peers
+from peer.extensions.tasks.dispatch.candidates import list_candidates
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.policy.confinement import describe_missing_sandbox, is_own_task
 from peer.extensions.tasks.storage.options import TaskOptions
@@ -98,7 +97,10 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
         if is_engine_installed(peer, candidate.engine)
     }
     permitted = [candidate for candidate, obstacle in obstacles.items() if not obstacle]
-    if refusal := _find_refusal(peer, task, candidates, obstacles):
+    is_chosen = task.is_foreign and candidates and (task.options.engine or task.options.model)
+    if is_chosen and (
+        refusal := find_choice_refusal(peer, candidates[0]) or obstacles.get(candidates[0])
+    ):
         # No other peer can take a task that was sent to this one.
         if task.options.on and task.result is None:
             return AttemptOutcome(error=refusal, is_permanent=True)
@@ -123,47 +125,17 @@ def select_engine(peer: LocalPeer, task: Task, mode: SandboxMode) -> EngineChoic
         )
     if obstacles:
         return reject_task(peer, task, next(iter(obstacles.values())))
-    if task.is_replica or task.options.squad:  # Another peer may have a suitable engine.
-        return reject_task(peer, task, "no suitable agent is installed")
+    return reject_task(peer, task, _describe_missing_engines(candidates))
+
+
+def _describe_missing_engines(candidates: Sequence[Candidate]) -> str:
     names = ", ".join(dict.fromkeys(name for name, _ in candidates))
-    return AttemptOutcome(
-        error=f"no suitable agent is installed ({names}); see `peer agent engines` for the fix",
-        is_permanent=True,
-    )
+    return f"no suitable agent is installed ({names}); see `peer agent engines` for the fix"
 
 
 def _is_resumable(run: AgentRun) -> bool:
     """Return whether an agent's session has an id and has not ended with an error."""
     return bool(run.session_id) and (run.ended_at is None or not run.reason)
-
-
-def _find_refusal(
-    peer: LocalPeer, task: Task, candidates: Sequence[Candidate], obstacles: Mapping[Candidate, str]
-) -> str:
-    """Return why this peer does not run another peer's task as it was requested, or "".
-
-    Args:
-        peer: The local peer.
-        task: The task to run.
-        candidates: Its candidates, of which the first has the engine and model that it names.
-        obstacles: For each installed candidate, the reason why it must not run the task, or "".
-    """
-    options = task.options
-    if task.is_own or not candidates:
-        return ""
-    if options.engine or options.model:
-        refusal = find_choice_refusal(peer, candidates[0])
-        return refusal or obstacles.get(candidates[0], "")
-    required = list_required_engines(peer, options)
-    usable = [candidate.engine for candidate, obstacle in obstacles.items() if not obstacle]
-    if not required or not usable or not set(required).isdisjoint(usable):
-        return ""
-    problems = (text for candidate, text in obstacles.items() if candidate.engine == required[0])
-    problem = next(problems, "it is not installed")
-    return (
-        f"{peer.name} was connected for {required[0]}, but {problem}; for another program, "
-        f"add --engine {usable[0]}"
-    )
 
 
 def reject_task(peer: LocalPeer, task: Task, reason: str) -> AttemptOutcome:
@@ -195,11 +167,6 @@ def predict_engine(peer: LocalPeer, options: TaskOptions) -> str:
     for name in candidates if options.engine else ():
         if name in (*list_engine_programs(peer), *providers):
             continue
-        if name in peer.home.neighbours.all():
-            raise UsageError(
-                f"no engine named {name}; --engine selects a program, so to use that peer, pass "
-                f"--on {name}"
-            )
         raise UsageError(
             f"unknown engine {name[:40]!r}; choose from {', '.join(list_engine_programs(peer))}, "
             "or add one with `peer config set engines.NAME COMMAND`"
@@ -209,15 +176,7 @@ def predict_engine(peer: LocalPeer, options: TaskOptions) -> str:
         if remedy := describe_disabled_provider(peer.settings, providers[name]):
             raise HumanNeededError(f"the {name} engine is disabled; {remedy}")
     if not installed:
-        remedy = "see `peer agent engines` for the fix"
-        unused = [name for name in peer.settings[CUSTOM_ENGINES] if is_engine_installed(peer, name)]
-        if unused and not options.engine:
-            remedy = f"to use {unused[0]}, run `peer config set work.{options.level} {unused[0]}`"
-        elif workers := list_offering_peers(peer, options):
-            remedy = f"to run the task on {workers[0]}, which offers it, pass --on {workers[0]}"
-        raise HumanNeededError(
-            f"no suitable agent is installed ({', '.join(dict.fromkeys(candidates))}); {remedy}"
-        )
+        raise HumanNeededError(f"{_describe_missing_engines(entries)}, or use --on MACHINE")
     available = (name for name, model in entries if is_engine_available(peer, name, model))
     return next(available, installed[0])
 

@@ -512,8 +512,6 @@ def _format_attempt(attempt: Row) -> str:
         parts = [f"{attempt['engine']} {attempt['model']}".rstrip()]
         if attempt["remote"]:
             parts[0] += f" on {attempt['worker']}"
-    if attempt["started_at"]:
-        parts.append(f"{format_minute(attempt['started_at'])} UTC")
     if attempt["engine"] and attempt["tokens"]:  # A command reports no usage.
         parts.append(format_count(attempt["tokens"], "token"))
     if attempt["cost"]:

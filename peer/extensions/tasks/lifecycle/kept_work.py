@@ -38,7 +38,7 @@ class KeptWork:
     """The local peer's latest attempt at a task.
 
     Attributes:
-        action: The action that reports it, which is `start` while it runs.
+        action: The action that reports it, or `start` while it runs.
         text: The result or the question.
         code: The merge queue and the base with which a carried attempt began.
     """

@@ -5,7 +5,6 @@ from __future__ import annotations
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.wire.tasks import State
 
-PENDING_STATES: tuple[State, ...] = ("scheduled", "waiting", "open")
 # In these states, a task needs a machine rather than its user.
 ACTIVE_STATES: tuple[State, ...] = (
     "submitted",

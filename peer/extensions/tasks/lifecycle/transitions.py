@@ -31,7 +31,7 @@ from peer.extensions.tasks.storage.rows import (
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_secrets import open_detector
 from peer.extensions.tasks.wire import tasks
-from peer.extensions.tasks.wire.tasks import Event, ReasonCode, State
+from peer.extensions.tasks.wire.tasks import Event, ReasonCode
 from peer.kernel.base.departure import DEPARTURE_REASON
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.schedule import Schedule, parse_schedule
@@ -47,21 +47,6 @@ _MAX_DECLINE_DELAY_MS = 60 * 60_000
 _MAX_COOLDOWN_MS = 7 * DAY_MS  # An engine that reports a later reset time is retried anyway.
 _TEMPORARY_REASONS: tuple[ReasonCode, ...] = ("engines_paused",)
 MAX_INTERRUPTIONS = 20  # A task fails permanently after this many interrupted attempts.
-# The two halves of the error for an action that does not apply to a task's state.
-_STATE_DESCRIPTIONS: dict[State, str] = {
-    "submitted": "has not been accepted by its coordinator yet",
-    "merging": "is in the merge queue",
-    "waiting": "is waiting",
-    "open": "has not started",
-    "running": "is running",
-    "done": "is done",
-    "needs_input": "is waiting for an answer",
-    "reviewing": "is awaiting its reviewer",
-    "review": "is awaiting your review",
-    "failed": "has failed",
-    "cancelled": "was cancelled",
-    "scheduled": "is recurring",
-}
 _EVENT_REQUIREMENTS: dict[Event, str] = {
     "cancelled": "only an unfinished or unmerged task can be cancelled",
     "accepted": "only a result that is awaiting review can be accepted",
@@ -89,7 +74,7 @@ def check_dependencies(method: str, dependencies: Sequence[Task]) -> None:
         if method != "aggregate" and dependency.state in ("failed", "cancelled"):
             short_id = dependency.id[:8]
             raise UsageError(
-                f"dependency {short_id} {_STATE_DESCRIPTIONS[dependency.state]}; run `peer task "
+                f"dependency {short_id} has the state {dependency.state}; run `peer task "
                 f"retry {short_id}` first"
             )
 
@@ -550,4 +535,4 @@ def wrong_state_error(task: Task, event: Event) -> UsageError:
             remedy += f"; continue it with `peer task answer {short_id} TEXT`"
         elif is_allowed(task, "rejected"):
             remedy += f"; return it to its agent with `peer task reject {short_id} WHY`"
-    return UsageError(f"task {short_id} {_STATE_DESCRIPTIONS[task.state]}; {remedy}")
+    return UsageError(f"task {short_id} has the state {task.state}; {remedy}")

@@ -12,7 +12,6 @@ from typing import Any
 
 from peer.extensions.tasks.git.message_text import limit_proposal
 from peer.extensions.tasks.lifecycle.run_engines import format_shared_engine
-from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import Lack, SharedMetadata, TaskEvent
@@ -67,8 +66,7 @@ def report_to_coordinator(
     """
     metadata = peer.home[TaskStore].get_by_row_id(task.row_id).result_metadata
     event = replace(build_report(peer, task, action, text, metadata), reason_code=reason_code)
-    may_wait = action == "start" and is_routine_start(peer, task, peer.address)
-    send_update(peer, task.coordinator, event, files=metadata.packed, may_wait=may_wait)
+    send_update(peer, task.coordinator, event, files=metadata.packed)
 
 
 def build_report(
@@ -95,25 +93,6 @@ def build_report(
         engine=engine,
         model=model,
         incidents=current.incidents,
-        started_at=task.since_ms if task.state == "running" else None,
-    )
-
-
-def is_routine_start(peer: LocalPeer, task: Task, worker: str) -> bool:
-    """Return whether confirming a start is not worth a push.
-
-    That is so once the worker has completed a task of the same plan with the same hosts and ports.
-    """
-    if not (task.plan and get_batching(peer.share).is_rate_limited):
-        return False
-    queue = peer.home[MergeQueueStore].find(task.code.queue)
-    if queue is None:
-        return False
-    return any(
-        (attempt.worker or peer.address) == worker and attempt.outcome in ("landed", "done")
-        for other in peer.home[TaskStore].list_by_plan(task.plan)
-        if other.code.queue == queue.id
-        for attempt in peer.home[TaskStore].list_attempts(other)
     )
 
 

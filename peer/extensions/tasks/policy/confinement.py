@@ -16,12 +16,10 @@ If the sandbox stops working although nothing was changed, the user's tasks get 
 
 from __future__ import annotations
 
-import os
 from typing import TYPE_CHECKING
 
 from peer.extensions.engines.sandbox.probe import SANDBOX_REMEDY, find_sandbox_problem
 from peer.extensions.engines.settings import WORK
-from peer.extensions.tasks.lifecycle.merge_records import list_user_queues
 from peer.extensions.tasks.policy.provenance import list_task_parties
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import LOCAL_WORKERS, UNASSIGNED, Task
@@ -102,21 +100,6 @@ def describe_missing_confinement(
     if mode in ("on", "off"):
         return None
     effect = "runs with your full permissions" if mode == "unavailable" else "cannot run commands"
-    if mode == "unavailable" and (other := _find_untrusted_work(peer, options.repo)):
-        effect = (
-            f"cannot run commands if it shares a branch with the unmerged task {other.id[:8]},"
-            f" which needs one, and otherwise {effect}"
-        )
+    if mode == "unavailable" and options.repo:
+        effect += ", or without commands if its branch has unmerged work that needs a sandbox"
     return f"warning: no sandbox is available, so this task {effect}; {SANDBOX_REMEDY}"
-
-
-def _find_untrusted_work(peer: LocalPeer, repository: str) -> Task | None:
-    """Return an unmerged task in a repository whose code may run only in a sandbox."""
-    for queue in list_user_queues(peer) if repository else ():
-        if os.path.realpath(queue.path) != os.path.realpath(repository):
-            continue
-        for task in peer.home[TaskStore].list_by_queue(queue.id):
-            is_pending = not task.is_merged and (task.code.landed or not task.is_finished)
-            if is_pending and not is_trusted(peer, task):
-                return task
-    return None

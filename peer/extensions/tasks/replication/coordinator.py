@@ -339,9 +339,7 @@ def _end_attempt(
     is_question = event.action == "question" and bool(event.text.strip())
     reason = "" if is_result or is_question else one_line(event.text, 300) or event.action
     store.end_run(store.list_runs(task)[-1].row_id, reason, peer.clock.wall_ms())
-    # The event may have waited for hours while this peer slept.
-    store.end_attempt(task, min(item.head.at, peer.clock.wall_ms()), event.started_at or 0)
-    metadata = late_reports.extract_metadata(peer, task, item, event)
+    metadata = late_reports.extract_metadata(task, item, event)
     store.submit_result(task.id, task.attempt, None, metadata)
     artifacts.record_received(peer, store.get_by_row_id(task.row_id), item, "result")
     if not is_result and not is_question and list_bundle_parts(item.head.attachments):

@@ -29,37 +29,18 @@ _SELECT_RUNS = (
 class TaskHistory(Store):
     """The tables that record what happened to tasks. Writes require a transaction."""
 
-    def record_attempt(
-        self, task: Task, attempt: TaskAttempt, started_at: int | None, ended_at: int | None = None
-    ) -> None:
-        """Add or replace an attempt at a task, with its Unix times in milliseconds if known."""
-        sql = "INSERT OR REPLACE INTO task_attempt VALUES (?, ?, ?, ?, ?, ?)"
-        self._db.write(sql, task.row_id, *attempt, started_at, ended_at)
+    def record_attempt(self, task: Task, attempt: TaskAttempt) -> None:
+        """Add or replace an attempt at a task."""
+        sql = "INSERT OR REPLACE INTO task_attempt VALUES (?, ?, ?, ?)"
+        self._db.write(sql, task.row_id, *attempt)
         TaskResultStore(self._db).record(task, *attempt)
 
     def _begin_attempt(self, task: Task, worker: str, now_ms: int) -> None:
         """Record that a task's current attempt belongs to a worker, or with "" to this peer."""
-        self.record_attempt(task, TaskAttempt(task.attempt, worker, None), now_ms)
+        self.record_attempt(task, TaskAttempt(task.attempt, worker, None))
         if task.is_coordinated_here:
             text = f"was assigned attempt {task.attempt}"
             EventStore(self._db).append(task, "assigned", text, now_ms, worker)
-
-    def end_attempt(self, task: Task, ended_at: int, started_at: int = 0) -> None:
-        """Record when the work on a task's current attempt ended, unless that is already known.
-
-        Args:
-            task: The task.
-            ended_at: The end, as a Unix time in milliseconds.
-            started_at: The start, if the worker began later than it was assigned.
-        """
-        self._db.write(
-            "UPDATE task_attempt SET started_at = max(started_at, ?), ended_at = max(started_at, ?)"
-            " WHERE task_row_id = ? AND attempt = ? AND ended_at IS NULL",
-            min(started_at, ended_at),
-            ended_at,
-            task.row_id,
-            task.attempt,
-        )
 
     def submit_result(
         self, task_id: str, attempt: int, result: str | None, metadata: ResultMetadata
@@ -91,11 +72,6 @@ class TaskHistory(Store):
         return bool(
             self._db.write(f"{sql} WHERE {_IS_CURRENT}", question, task.row_id, task.attempt)
         )
-
-    def get_attempt_times(self, task: Task) -> dict[int, tuple[int | None, int | None]]:
-        """Return the start and end of a task's attempts, in Unix milliseconds, by attempt."""
-        sql = "SELECT attempt, started_at, ended_at FROM task_attempt WHERE task_row_id = ?"
-        return {row[0]: (row[1], row[2]) for row in self._db.read(sql, task.row_id)}
 
     def set_outcome(self, task: Task, outcome: Outcome) -> None:
         """Decide a task's current attempt. Call it before `apply_event` to replace its default."""

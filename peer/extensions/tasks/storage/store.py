@@ -567,8 +567,6 @@ class TaskStore(TaskHistory):
             task.term,
             task.attempt,
         )
-        if changed and task.state == "running":
-            self.end_attempt(task, now_ms)
         if changed and event in tasks.EVENT_OUTCOMES:
             self.set_outcome(task, tasks.EVENT_OUTCOMES[event])
         if changed:

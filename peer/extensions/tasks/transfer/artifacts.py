@@ -25,7 +25,6 @@ import os
 import shutil
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from hashlib import sha256
 from typing import Literal
 
 from peer.extensions.engines.git.command import infer_object_format
@@ -93,20 +92,8 @@ _EVERY_ATTEMPT = -1  # Such a refusal holds until the next message.
 _Commits = list[tuple[str, CommitRole]]
 
 
-def hash_files(peer: LocalPeer, item: Item, task_id: str) -> dict[str, str]:
-    """Return the SHA-256 hashes of a task's files in a message, by their sanitized names.
-
-    Files that cannot be read or decrypted are left out.
-    """
-    hashes = {}
-    for name, attachment in _select_files(item.head.attachments, task_id).items():
-        with suppress(SomaError):
-            content = join_attachments(peer, [attachment])
-            hashes[name] = sha256(content).hexdigest()
-    return hashes
-
-
-def _select_files(attachments: Sequence[Attachment], task_id: str) -> dict[str, Attachment]:
+def select_files(attachments: Sequence[Attachment], task_id: str) -> dict[str, Attachment]:
+    """Return a task's files among a message's attachments, by their sanitized names."""
     prefix = _FILE_PREFIX.format(task_id)
     files: dict[str, Attachment] = {}
     for attachment in attachments:
@@ -637,7 +624,7 @@ def unpack_files(peer: LocalPeer, task: Task, transfer: PendingTransfer) -> None
     """Store a message's input or result files and its transcripts in the task's folder."""
     is_input = transfer.purpose not in ("result", "replica")
     task_folder = get_task_dir(peer, task.id)
-    if files := _select_files(transfer.attachments, task.id):
+    if files := select_files(transfer.attachments, task.id):
         folder = os.path.join(task_folder, FILES if is_input else RESULT_DIR)
         make_private_folder(folder)
         for name in set(os.listdir(folder)) - set(files):

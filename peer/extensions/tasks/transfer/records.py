@@ -90,7 +90,10 @@ def build_record(peer: LocalPeer, task: Task) -> TaskRecord:
         assignee=(task.assignee or peer.address) if task.state == "running" else None,
         awaiting_approval=bool(task.awaiting_approval) or store.is_held_by_assignee(task),
         result_metadata=metadata,
-        attempts=_list_attempt_records(peer, task),
+        attempts=tuple(
+            AttemptRecord(attempt=number, worker=worker or peer.address, outcome=outcome)
+            for number, worker, outcome in store.list_attempts(task)[-MAX_RECORD_ATTEMPTS:]
+        ),
         usage=usage.list_usage_records(peer, task),
         notes=tuple(
             NoteRecord(
@@ -110,21 +113,6 @@ def build_record(peer: LocalPeer, task: Task) -> TaskRecord:
 
 def _get_progress(source: Task | TaskRecord) -> dict[str, Any]:
     return {name: getattr(source, name) for name in field_names(TaskProgress)}
-
-
-def _list_attempt_records(peer: LocalPeer, task: Task) -> tuple[AttemptRecord, ...]:
-    attempts = peer.home[TaskStore].list_attempts(task)[-MAX_RECORD_ATTEMPTS:]
-    times = peer.home[TaskStore].get_attempt_times(task)
-    return tuple(
-        AttemptRecord(
-            attempt=number,
-            worker=worker or peer.address,
-            outcome=outcome,
-            started_at=times[number][0],
-            ended_at=times[number][1],
-        )
-        for number, worker, outcome in attempts
-    )
 
 
 def fit_message(peer: LocalPeer, message: RecordMessage, recipient: str) -> RecordMessage:
@@ -346,15 +334,9 @@ def import_history(peer: LocalPeer, task: Task, record: TaskRecord) -> None:
     store = peer.home[TaskStore]
     if task.is_foreign:  # The notes may come from a forge.
         restrict_task(peer, task, record.origin.forge)
-    earliest_ms = task.added_at if task.is_own else 0
     for attempt in record.attempts:
         worker = "" if attempt.worker == peer.address else attempt.worker
-        # Another peer's clock may be wrong.
-        times = [
-            None if time_ms is None else min(max(time_ms, earliest_ms), peer.clock.wall_ms())
-            for time_ms in (attempt.started_at, attempt.ended_at)
-        ]
-        store.record_attempt(task, TaskAttempt(attempt.attempt, worker, attempt.outcome), *times)
+        store.record_attempt(task, TaskAttempt(attempt.attempt, worker, attempt.outcome))
     if not (task.is_foreign and task.is_replica):
         usage.import_usage(peer, task, record.usage)
     import_events(peer, task, record.events)

@@ -85,15 +85,10 @@ def _is_delegated(task: Task) -> bool:
 def _summarize_attempts(peer: LocalPeer, task: Task) -> list[Row]:
     runs = peer.home[TaskStore].list_runs(task)
     attempts = {attempt.attempt: attempt for attempt in peer.home[TaskStore].list_attempts(task)}
-    times = peer.home[TaskStore].get_attempt_times(task)
     return [
         {"attempt": number, "worker": name_peer(peer, worker), "outcome": outcome}
         | {"remote": worker not in ("", peer.address)}
         | {"has_daily_budget": task.origin.has_daily_budget}
-        | {
-            name: format_timestamp(time_ms) if time_ms else None
-            for name, time_ms in zip(("started_at", "ended_at"), times[number], strict=True)
-        }
         | _summarize_runs([run for run in runs if run.attempt == number])
         for number, worker, outcome in sorted(attempts.values())
     ]

@@ -245,7 +245,6 @@ class SharedMetadata:
 
     Attributes:
         by: The peer that produced the result.
-        message: The id of the message in which that peer reported it.
         command: The command that ran, for a task without an agent.
         status: That command's exit code.
         branch: The integration branch.
@@ -257,7 +256,6 @@ class SharedMetadata:
         conflicts: The paths that conflicted in the worktree.
         unmarked_conflicts: Those of them without markers, such as modified and deleted files.
         files: The names of the files that were submitted with the result.
-        sha256: Their hashes.
         commit_message: The agent's proposal for the message of its commit.
         learned: The start of the agent's lesson.
         sandbox: How the agent was confined.
@@ -267,7 +265,6 @@ class SharedMetadata:
     """
 
     by: AddressText | None = None
-    message: ItemId | None = None
     command: Text | None = None
     status: int | Line | None = None
     branch: Text | None = None
@@ -281,7 +278,6 @@ class SharedMetadata:
     conflicts: tuple[Text, ...] = ()
     unmarked_conflicts: tuple[Text, ...] = ()
     files: tuple[FileName, ...] = ()
-    sha256: tuple[Line, ...] = ()
     commit_message: Text | None = None
     learned: Text | None = None
     sandbox: Line | None = None
@@ -299,8 +295,6 @@ class AttemptRecord:
     attempt: Counter
     worker: AddressText
     outcome: Outcome | None = None
-    started_at: Count | None = None  # Unix times in milliseconds, for display only.
-    ended_at: Count | None = None
 
 
 @record(kw_only=True)
@@ -531,7 +525,6 @@ class TaskEvent:
         micro_usd: The cost of those attempts, in millionths of a dollar.
         engine: The last engine that a worker has run in this attempt.
         model: That engine's model.
-        started_at: The Unix time, in milliseconds, at which a worker started this attempt.
         assigner: Set in a late report, whose attempt has outlived its term or its lease.
         incidents: From a worker, the incidents of its own machine.
         succession: With a standby's `move`, its right to the term. `data.submitter` signed it.
@@ -551,7 +544,6 @@ class TaskEvent:
     micro_usd: Count = 0
     engine: EngineName | None = None
     model: ModelName | None = None
-    started_at: Count | None = None
     assigner: Assigner | None = None
     incidents: Annotated[tuple[Incident, ...], AtMost(MAX_INCIDENTS)] = ()
     succession: Succession | None = None

@@ -203,7 +203,10 @@ def test_configured_agent_works_or_names_the_missing_setting(rig: EngineRig, mis
         rig.account.env |= proxy.variables
         task = rig.wait_for(
             rig.submit("Do it."),
-            lambda task: any(entry["ended_at"] or entry["reason"] for entry in task["attempts"]),
+            lambda task: any(
+                task["state"] != "running" or entry["outcome"] or entry["reason"]
+                for entry in task["attempts"]
+            ),
         )
     assert missing in str(task["attempts"][0]["reason"]), rig.read_log(task["id"])
     assert bool(proxy.requests) == (not missing)

@@ -191,7 +191,6 @@ def test_plan_is_done_while_the_laptop_is_off_and_merged_in_the_morning(team: Te
     for name, task in tasks.items():
         assert len({attempt["worker"] for attempt in task["attempts"]}) == 1, name
         assert bool(task["commit"]) == (name != "colour")
-    assert tasks["core"]["attempts"][0]["ended_at"] < tasks["core"]["since"], "not the morning"
     assert tasks["core"]["worker"] == "desktop", "the coordinator prefers other members"
     assert "finished core" in team.laptop("task", "log", ids["core"]).stdout
     assert (team.git("rev-parse", "main"), team.git("status", "--porcelain")) == (start, "")

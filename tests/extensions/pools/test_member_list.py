@@ -1,4 +1,4 @@
-"""Pools in the dashboard and in the list of members."""
+"""Pools in the list of members."""
 
 from __future__ import annotations
 
@@ -7,15 +7,13 @@ from pathlib import Path
 import pytest
 
 from tests.support.web_client import (
-    WebClient,
     make_dashboard_network,
 )
 
 
 @pytest.mark.integration
-def test_pool_appears_on_the_network_page(tmp_path: Path) -> None:
+def test_pool_appears_in_the_list_of_members(tmp_path: Path) -> None:
     cli = make_dashboard_network(tmp_path)
     cli("member", "invite", "burst", "--workers", "2")
     cli("tick", "--as", "kay")
-    assert "Pool burst" in WebClient(cli).log_in().get("/network")
     assert cli("member", "list", "--as", "kay", "--json").json[-1]["pool"]["size"] == 2
