@@ -10,6 +10,7 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
+from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.repository.config_rules import CONFIG_FILE
 from peer.kernel.base.caller import is_called_by_agent
@@ -68,10 +69,12 @@ def describe_uncommitted_files(repository: UserRepository, given: Sequence[str] 
     """
     top = Path(repository.working_tree or "").resolve()
     exempt = {Path(path).resolve() for path in given}
-    count = sum(
-        state != "!!" and top / path not in exempt for path, state in repository.status.items()
-    )
-    if not count:
+    paths = [
+        path
+        for path, state in repository.status.items()
+        if state != "!!" and top / path not in exempt
+    ]
+    if not paths:
         return ""
-    files = format_count(count, "file")
+    files = f"{format_count(len(paths), 'file')} ({format_paths(paths)})"
     return f"the task starts from your last commit, without uncommitted changes in {files}"

@@ -17,8 +17,10 @@ from typing import get_args
 from peer.extensions.engines.omissions import Omission
 from peer.extensions.engines.selection import billing
 from peer.extensions.engines.selection.engines import get_engine
+from peer.extensions.engines.selection.status import list_installed_engines
 from peer.extensions.engines.wire import Level
 from peer.extensions.tasks.dispatch.assign import select_coordinator
+from peer.extensions.tasks.dispatch.candidates import list_candidates
 from peer.extensions.tasks.dispatch.engine_offers import check_tool_choice
 from peer.extensions.tasks.dispatch.select_engine import predict_engine
 from peer.extensions.tasks.equipment.selection import (
@@ -428,7 +430,8 @@ def _predict_runner(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> 
             names = list_ready_machines(peer, task)
             if pool_workers := list_ready_pool_workers(peer, task):
                 names += sorted({f"pool {get_worker_pool(name)}" for name in pool_workers})
-                if _may_run_here(peer, options):
+                engines = (entry.engine for entry in list_candidates(peer, options))
+                if _may_run_here(peer, options) and list_installed_engines(peer, engines):
                     names.append("this machine")
             worker = " or ".join(names) or worker
         engine = options.engine.partition(":")[0]

@@ -54,7 +54,7 @@ from peer.interfaces.formatting.messages import format_quoted_text, format_searc
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
 from peer.interfaces.locator import Locator
 from peer.interfaces.mcp.operation_tools import list_operation_handlers
-from peer.interfaces.mcp.runner import ToolHandler, ToolRunner
+from peer.interfaces.mcp.runner import ToolHandler, ToolRunner, check_range
 from peer.interfaces.mcp.toolbox import Toolbox
 from peer.kernel.base.caller import TASK_VARIABLE, CallingTask
 from peer.kernel.base.local_peer import LocalPeer
@@ -239,7 +239,7 @@ class AttemptTools:
         if not (notes or subtasks or context_files):
             yield "No notes"
 
-    def recall(self, peer: Peer, query: str) -> Iterator[str]:
+    def recall(self, peer: Peer, query: str, limit: int = 10) -> Iterator[str]:
         """Search this peer's knowledge; the best match comes first."""
         memory = peer.local.settings[MEMORY]
         shared = open_shared_index(memory.postgres, peer.local.identity)
@@ -251,7 +251,7 @@ class AttemptTools:
             semantic=ModelSearch(peer.home, shared) if memory.inject == "yes" else None,
             history=open_task_history(peer.local, self.task),
         )
-        request = Query(text=query, limit=MAX_HITS)
+        request = Query(text=query, limit=check_range("limit", limit, 1, MAX_HITS))
         hits = search.run(request, ignore_progress).hits
         feedback.record_shown_insights(peer.local, self.task, _list_quoted_ids(hits))
         yield UNTRUSTED_NOTICE if hits else "No matching knowledge found"
