@@ -316,9 +316,7 @@ def test_halt_denies_a_tool_although_a_later_tick_has_not_loaded_it(
     command = read_hook_commands(account / CLAUDE_SETTINGS)["PreToolUse"]
     assert run_hook(cli, command).stdout == ""
     cli("halt")
-    with closing(sqlite3.connect(cli.get_peer_dir("kay") / "home.db")) as database, database:
-        database.execute(
-            "UPDATE key_value SET value = value + 60000"
-            " WHERE name IN ('tick_started_at', 'last_tick_at')"
-        )
+    # To the clock, the halt now seems older than the last tick.
+    for archive in cli.home.glob("stewards/*/documents"):
+        os.utime(archive, (1, 1))
     assert '"deny"' in run_hook(cli, command).stdout

@@ -185,9 +185,9 @@ def _subtract_rules(settings: Json, rules: Json, *, is_nested: bool = False) -> 
             is_unused = not settings[key]
         elif isinstance(rule, dict) and isinstance(value, dict) and value:
             _subtract_rules(value, rule, is_nested=True)
-            # Nested objects, such as a profile and its tables, may be the user's even if empty.
+            # A profile is the user's even if it is empty, and its only table may define it.
             has_nested = any(isinstance(each, dict) for each in rule.values())
-            is_unused = not (settings[key] or is_nested or has_nested)
+            is_unused = not (settings[key] or (is_nested and len(settings) == 1) or has_nested)
         else:
             is_unused = value == rule and not isinstance(rule, list | dict)
         if is_unused:
