@@ -7,7 +7,6 @@ from typing import Any
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery.heartbeat_sections import (
     HeartbeatSection,
-    Urgency,
 )
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.neighbours import Neighbour
@@ -42,9 +41,9 @@ class SummariesSection(HeartbeatSection[BundleHead]):
             return None
         return BundleHead(hash=digest)
 
-    def classify_change(self, peer: LocalPeer, last: Any, current: Any) -> Urgency:
+    def is_urgent_change(self, peer: LocalPeer, last: Any, current: Any) -> bool:
         """Treat every change as urgent, because other peers wait for it."""
-        return "urgent"
+        return True
 
     def store(
         self,

@@ -10,7 +10,6 @@ from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.task_paths import get_skills_dir
 from peer.interfaces.formatting.status import FACT_INDENT, format_fact
 from peer.interfaces.views.hooks import (
-    Exposure,
     MemberListing,
     StatusPlace,
     ViewHooks,
@@ -21,7 +20,6 @@ from peer.kernel.base.sections import Entry, Section
 from peer.kernel.base.text import Row, one_line
 from peer.kernel.base.untrusted import quote_untrusted
 from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage import Home
 from peer.trust.governance.goals import load_effective_charters
 
 if TYPE_CHECKING:
@@ -142,11 +140,10 @@ class TaskViewHooks(ViewHooks):
 
         add_engines_and_work(peer, listing)
 
-    def extend_exposure(self, homes: Sequence[Home], address: str, exposure: Exposure) -> None:
-        """Add the kinds of data that come with tasks."""
-        lines = [
-            "  the repositories of any tasks for it or its squads, with their history",
-            "  any files sent with --send-copies; replace the secrets in them",
-            "  if it was your own machine, your notification URLs and bot token; replace them",
+    def describe_exposure(self) -> Sequence[str]:
+        """Name the kinds of data that come with tasks."""
+        return [
+            "the repositories of any tasks for it or its squads, with their history",
+            "any files sent with --send-copies; replace the secrets in them",
+            "if it was your own machine, your notification URLs and bot token; replace them",
         ]
-        exposure.data_lines.extend(lines)

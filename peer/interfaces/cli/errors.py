@@ -80,7 +80,6 @@ def _invoke_command(cli: click.Command, args: list[str]) -> int:
     """Parse the arguments and invoke the command."""
     program = os.path.basename(sys.argv[0]).removesuffix(".exe")
     program = program if program in ("peer", "soma-peer") else "peer"
-    _warn_about_mistyped_variables()
     # Click detects a terminal by itself, but does not honour NO_COLOR everywhere.
     no_colour = bool(os.environ.get("NO_COLOR")) or os.environ.get("TERM") == "dumb"
     try:
@@ -91,19 +90,6 @@ def _invoke_command(cli: click.Command, args: list[str]) -> int:
     except click.exceptions.Exit as error:
         return error.exit_code
     return code if isinstance(code, int) else 0
-
-
-def _warn_about_mistyped_variables() -> None:
-    """Warn about `PEER_` variables that resemble a setting and would be silently ignored."""
-    if not any(name.startswith("PEER_") and name not in LOCATION_VARIABLES for name in os.environ):
-        return
-    from peer.kernel.base.config.settings_recovery import find_mistyped_variables
-
-    for name, suggestion in find_mistyped_variables(os.environ):
-        print_line(
-            f"peer: ignoring unknown variable {sanitize_line(name)}; did you mean {suggestion}?",
-            err=True,
-        )
 
 
 def _get_help_width() -> int:

@@ -15,7 +15,6 @@ if TYPE_CHECKING:
     from peer.kernel.base.local_peer import LocalPeer
     from peer.kernel.base.sections import Section
     from peer.kernel.base.text import Row
-    from peer.kernel.storage import Home
     from peer.kernel.storage.paths import Identity
     from peer.kernel.storage.usage import Usage
 
@@ -29,20 +28,6 @@ class MemberListing(NamedTuple):
     rows: list[Row]
     notes: list[str]
     tables: list[str]
-
-
-class Exposure(NamedTuple):
-    """The private data and the access that a revoked member keeps.
-
-    Attributes:
-        received: The JSON fields about the data.
-        data_lines: The same as text.
-        access_lines: The text about the access that the user has to remove elsewhere.
-    """
-
-    received: Row
-    data_lines: list[str]
-    access_lines: list[str]
 
 
 class ViewHooks:
@@ -90,8 +75,9 @@ class ViewHooks:
         """Return JSON fields and lines about linked clusters, for `peer network show`."""
         return {}, ()
 
-    def extend_exposure(self, homes: Sequence[Home], address: str, exposure: Exposure) -> None:
-        """Add the data and access that this machine's peers have given to a revoked member."""
+    def describe_exposure(self) -> Sequence[str]:
+        """Return the kinds of data and access that a revoked member keeps, one line each."""
+        return ()
 
 
 def refresh_views(peer: LocalPeer) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from functools import cache
-from typing import Any, Generic, Literal, TypeVar
+from typing import Any, Generic, TypeVar
 
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.extension_points import ExtensionPoint
@@ -17,8 +17,6 @@ from peer.kernel.storage.neighbours import Neighbour
 from soma_protocol.peer_documents import Heartbeat, validate_extra_fields
 
 T = TypeVar("T")
-# On a rate-limited shared folder, a `routine` change waits for the peer's turn to push.
-Urgency = Literal["urgent", "routine"] | None
 # The only section that a pool worker may write (POOL-20). `Neighbour.work` holds it.
 CAPACITY_SECTION = "work"
 
@@ -36,9 +34,9 @@ class HeartbeatSection(Generic[T]):
         """Return a small value that always fits, or None. This must have no side effects."""
         return None
 
-    def classify_change(self, peer: LocalPeer, last: Any, current: Any) -> Urgency:
-        """Return how soon a changed result of `build` must be published. Both values are JSON."""
-        return None
+    def is_urgent_change(self, peer: LocalPeer, last: Any, current: Any) -> bool:
+        """Return whether a changed result of `build` is worth a push. Both values are JSON."""
+        return False
 
     def fit(
         self, peer: LocalPeer, free_bytes: int, on_published: list[Callable[[], None]]

@@ -55,7 +55,7 @@ def is_heartbeat_due(peer: LocalPeer, *, halted: bool) -> bool:
         canonical.encode(wire.dump(build_heartbeat(peer, "idle", 1, halted)))
     )
     urgencies = {
-        section.classify_change(peer, last.get(name), current.get(name))
+        section.is_urgent_change(peer, last.get(name), current.get(name))
         for name, section in load_sections().items()
         if last.get(name) != current.get(name)
     }

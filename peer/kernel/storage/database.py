@@ -67,10 +67,6 @@ _SMALL_PAGES = "PRAGMA page_size = 1024"  # Most tables of an in-memory home are
 _CACHE = "PRAGMA cache_size = -8000"
 # A daemon cycles through several hundred statements, so a smaller cache would never hit.
 MAX_CACHED_STATEMENTS = 512
-# A commit that extends the write-ahead log takes twice as long as one that overwrites it, because
-# the file size must be synced too. A process that commits often therefore preallocates the log.
-_WAL_BYTES = 4 * 1024 * 1024  # SQLite restarts the log after 1,000 pages.
-_COMMITS_BEFORE_PREALLOCATION = 32  # Durable commits; a single command makes fewer.
 _MAX_CACHED_QUERIES = 200  # A tick uses about twenty.
 _find_table_names = re.compile(r"\b(?:FROM|JOIN|INTO|UPDATE) (\w+)").findall
 
@@ -111,7 +107,7 @@ class Database:
         self._make_room()  # Even a reader creates the index of the write-ahead log.
         self._version: int | None = None  # Cached by `get_data_version`.
         self._version_pinned = False
-        self._commits = self._rollbacks = 0
+        self._rollbacks = 0
         self._writes: dict[str, int] = defaultdict(int)  # Write counts by table.
         self._query_cache: dict[tuple[object, ...], tuple[ChangeStamp, list[Row]]] = {}
         if path != _MEMORY and not create and not os.path.exists(path):
@@ -120,7 +116,6 @@ class Database:
             )
         if path != _MEMORY and create:
             make_private_file(path)  # SQLite gives the WAL and its index the same mode.
-        self._inode = None if path == _MEMORY else _get_inode(path)
         try:
             self._read_only = path != _MEMORY and not os.access(self._folder, os.W_OK)
             self._connection = sqlite3.connect(
@@ -296,13 +291,6 @@ class Database:
             execute("BEGIN IMMEDIATE")
             self._version = None
             try:
-                self._commits += durable
-                if (
-                    durable
-                    and self._commits == _COMMITS_BEFORE_PREALLOCATION
-                    and self.path != _MEMORY
-                ):
-                    self._preallocate_wal()
                 yield
                 execute("COMMIT")
             except BaseException:  # Also roll back on interrupts and simulated crashes.
@@ -324,23 +312,6 @@ class Database:
             yield
         finally:
             self.read(f"PRAGMA busy_timeout = {BUSY_TIMEOUT_S * 1000:.0f}")
-
-    def _preallocate_wal(self) -> None:
-        """Extend the write-ahead log with zeros, which SQLite ignores, inside a transaction.
-
-        If the disk is too full, the log keeps its size and grows on demand.
-        """
-        with suppress(OSError), open(f"{self.path}-wal", "r+b", buffering=0) as file:
-            if not self._inode or self._inode != _get_inode(self.path):
-                return  # A repair replaced the file, and its new lock is not held.
-            size = file.seek(0, os.SEEK_END)
-            zeros = bytes(max(_WAL_BYTES - size, 0))
-            written = 0
-            try:
-                written = file.write(zeros)
-            finally:
-                if written < len(zeros):
-                    file.truncate(size)
 
     def purge_deleted(self, fts_tables: Iterable[str]) -> bool:
         """Overwrite deleted text in full-text indexes and in the write-ahead log.
@@ -464,12 +435,6 @@ class Store:
 def make_placeholders(values: Sequence[object]) -> str:
     """Return one SQL parameter for each value, separated by commas."""
     return ", ".join("?" * len(values))
-
-
-def _get_inode(path: str) -> int | None:
-    with suppress(OSError):
-        return os.stat(path).st_ino
-    return None
 
 
 def _copy_read_only(path: str, target: sqlite3.Connection) -> None:

@@ -7,7 +7,7 @@ One of them is usually the admitter.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import closing, suppress
 
 from peer.kernel.storage import Home, open_home_in
 from peer.kernel.storage.paths import Identity, list_identities
@@ -25,20 +25,6 @@ def iter_local_peers(home: str, place: Roster | Identity) -> Iterator[tuple[Iden
         if (identity.network, identity.cluster) == (place.network, place.cluster):
             with suppress(HomeError), closing(open_home_in(folder)) as database:
                 yield identity, database
-
-
-@contextmanager
-def open_network_homes(folder: str, network: str) -> Iterator[list[tuple[Home, Identity]]]:
-    """Open the database of each peer of a network under a `PEER_HOME`, skipping corrupt ones."""
-    with ExitStack() as stack:
-        homes: list[tuple[Home, Identity]] = []
-        for directory, identity in list_identities(folder, "peers", None, []):
-            if identity.network == network:
-                with suppress(HomeError):
-                    home = open_home_in(directory)
-                    stack.callback(home.close)
-                    homes.append((home, identity))
-        yield homes
 
 
 def read_local_revocations(home: str, steward: Identity) -> Iterator[bytes]:

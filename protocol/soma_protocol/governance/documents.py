@@ -260,8 +260,8 @@ class Rule:
     Attributes:
         effect: The effect that it matches, such as `send`, or `*` for any.
         kind: The item kind that it matches, or `*` for any.
-        verdict: `allowed`, `notice` (allowed and reported), `approve` (needs a steward's
-            approval) or `forbidden`. An unknown verdict forbids.
+        verdict: `allowed`, `approve` (needs a steward's approval) or `forbidden`.
+            An unknown verdict forbids.
     """
 
     effect: Pattern
@@ -274,8 +274,7 @@ class Budget:
     """A charter's limit on how much of a resource a peer may use in a sliding time window.
 
     Attributes:
-        resource: The resource: an effect name, `tokens`, or `money` in millionths of a currency
-            unit. `cluster-tokens` and `cluster-money` limit the total of all members of a cluster.
+        resource: `tokens`, or `money` in millionths of a dollar.
         amount: The maximum per window.
         window_ms: The length of the window in milliseconds.
     """

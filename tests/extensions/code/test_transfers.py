@@ -36,7 +36,6 @@ from tests.support.repositories import global_config, read_objects, run_git
 from tests.support.tasks.git_repositories import accept_done_tasks, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 
-__all__ = ["global_config", "shop", "squad"]
 
 pytestmark = pytest.mark.slow
 

@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from peer.kernel.base.config import settings, settings_editor
-from peer.kernel.base.config.settings_recovery import find_mistyped_variables
 from soma_protocol.errors import UsageError
 
 SETTINGS_TEXT = """\
@@ -88,15 +87,15 @@ def test_unsetting_a_setting_without_settings_file_creates_no_file(tmp_path: Pat
 @pytest.mark.parametrize(
     ("content", "message"),
     [
-        ('[schedule]\ncorn = ""\n', r"line 2: .*schedule\.corn.*schedule\.cron"),
+        ('[schedule]\ncorn = ""\n', r".*schedule\.corn.*schedule\.cron"),
         (
             '[schedule]\n\ncron = "0 0 * *"\n',
-            "line 3: schedule.cron .*'0 0 \\* \\*'.*cron expression",
+            "schedule.cron .*'0 0 \\* \\*'.*cron expression",
         ),
-        ("[run]\npoll_s = true\n", "line 2: run.poll_s must be a whole number"),
+        ("[run]\npoll_s = true\n", "run.poll_s must be a whole number"),
         ("[run]\npoll_s = 0\n", "whole number from 1 to 3600"),
         ("[schedule]\ncron = 5\n", 'a string in "quotes"'),
-        ('# a\ncron = ""\n', "line 2: cron is outside any section"),
+        ('# a\ncron = ""\n', "cron is outside any section"),
         ("[schedule]\ncron = \n", "is not valid TOML: .*line 2.*; fix or remove that file"),
         ('[nothing]\nx = "y"\n', "remove that line"),
         ('[schedule]\nzone = "Mars/Olympus"\n', "unknown time zone"),
@@ -161,16 +160,3 @@ def test_unsetting_last_setting_of_a_section_removes_the_section_unless_it_has_c
     assert read_settings_file(str(tmp_path)) == after
 
 
-def test_environment_variable_similar_to_a_setting_is_reported_as_typo() -> None:
-    legitimate = ("HOME", "NAME", "NETWORK", "PASSPHRASE", "COMPLETE", "RUN_WATCH", "X")
-    assert (
-        find_mistyped_variables({f"PEER_{name}": "" for name in legitimate} | {"RUN_WACTH": ""})
-        == []
-    )
-    for typo, intended in (
-        ("PEER_RUN_WACTH", "PEER_RUN_WATCH"),
-        ("PEER_RUN_POLL", "PEER_RUN_POLL_S"),
-        ("PEER_SHEDULE_CRON", "PEER_SCHEDULE_CRON"),
-        ("PEER_RUNWATCH", "PEER_RUN_WATCH"),
-    ):
-        assert find_mistyped_variables({"PEER_NAME": "core", typo: "3"}) == [(typo, intended)]

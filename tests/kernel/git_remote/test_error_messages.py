@@ -2,17 +2,12 @@
 
 from __future__ import annotations
 
-import subprocess
-from pathlib import Path
-
 import pytest
 
 from peer.kernel.base.git_remote.errors import CONNECTION_ADVICE, classify_failure
 from soma_protocol.errors import UsageError
 from soma_registry.git.remote import GitError, LoginError, PushRefusedError, UnreachableError
 from soma_registry.git.url import parse_git_location
-from tests.support.git_team import INIT_OPTIONS
-from tests.support.peer_cli import PeerCli
 
 URL = "git@host:me/team.git"
 
@@ -44,12 +39,3 @@ def test_untrusted_certificate_is_neither_a_network_nor_a_login_problem() -> Non
 def test_scheme_with_a_missing_slash_is_not_an_ssh_host(scheme: str) -> None:
     with pytest.raises(UsageError):
         parse_git_location(f"{scheme}:/host/team.git")
-
-
-@pytest.mark.integration
-def test_init_suggests_a_url_for_a_repository_given_as_a_path(tmp_path: Path) -> None:
-    path = tmp_path / "team.git"
-    subprocess.run(["git", "init", "-q", "--bare", path], check=True)
-    kay = PeerCli(tmp_path)
-    assert path.as_uri() in kay("init", str(path), *INIT_OPTIONS, code=2).stderr
-    assert "USER@HOST:PATH" in kay("init", "git@host/me/team.git", *INIT_OPTIONS, code=5).stderr

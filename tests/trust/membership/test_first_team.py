@@ -89,17 +89,6 @@ def test_join_with_code_installs_periodic_sync(kay: Machine, tmp_path: Path) -> 
 
 
 @pytest.mark.integration
-def test_init_installs_periodic_sync_for_the_stewards_own_peer(tmp_path: Path) -> None:
-    """Otherwise senders would never get receipts for messages to the steward."""
-    tools = FakeSchedulerTools(tmp_path / "tools")
-    kay = Machine(tmp_path, "desk")
-    kay.env |= tools.environment
-    init_output = kay("init", str(kay.share), "--no-passphrase").stdout
-    assert "5 minutes" in init_output
-    assert kay("config", "schedule", "--json").json["every"]
-
-
-@pytest.mark.integration
 def test_scheduled_inviter_runs_its_service_until_the_code_is_used(tmp_path: Path) -> None:
     """JOIN-6: the next scheduled tick may be minutes away."""
     kay = PeerCli(tmp_path, FakeSchedulerTools(tmp_path / "tools").environment)
@@ -141,12 +130,6 @@ def test_init_derives_cluster_name_from_folder_and_user(tmp_path: Path) -> None:
     assert other["cluster"] == "lab"
 
 
-@pytest.mark.integration
-def test_init_in_existing_network_explains_how_to_join(kay: Machine) -> None:
-    output = kay("init", str(kay.share), code=2).stderr
-    assert "--code CODE" in output
-
-
 def test_commands_in_empty_home_suggest_setup_and_an_invitation(tmp_path: Path) -> None:
     new = Machine(tmp_path, "new")
     for output in (new("doctor").stdout, new("status", code=3).stderr, new("inbox", code=3).stderr):
@@ -185,15 +168,6 @@ def test_cancelled_or_replaced_invitation_code_is_refused(kay: Machine, tmp_path
     newest = invite_peer(kay, "codex")
     laptop("join", str(kay.share), "--code", newer, code=6)
     laptop("join", str(kay.share), "--code", newest)
-
-
-@pytest.mark.integration
-def test_join_explains_wrong_folder_or_missing_code_option(kay: Machine, tmp_path: Path) -> None:
-    code = invite_peer(kay, "codex")
-    laptop = Machine(tmp_path, "laptop")
-    assert "no NETWORK.json" in laptop("join", str(tmp_path), "--code", code, code=5).stderr
-    assert f"`peer join --code {code}`" in laptop("join", code, code=2).stderr
-    assert not (tmp_path / "laptop").exists()
 
 
 @pytest.mark.integration

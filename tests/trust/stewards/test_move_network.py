@@ -11,13 +11,12 @@ import pytest
 from peer.simulation.drive import Killed
 from peer.trust.stewards.move_network import move_network
 from soma_registry.folder import FolderShare
-from tests.support.daemon_process import DaemonProcess, read_processed_texts, start_daemon
+from tests.support.daemon_process import DaemonProcess, read_processed_texts
 from tests.support.network import FolderNetwork
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
 
 Run = Callable[..., DaemonProcess]
-__all__ = ["start_daemon"]
 
 
 @pytest.fixture
@@ -195,12 +194,3 @@ def test_peer_with_malformed_heartbeat_is_not_counted_as_moved_to_the_new_folder
     )
     cli.tick_all()
     assert list_unmoved(cli) == ["core", "librarian", "scout"]
-
-
-@pytest.mark.integration
-def test_outbox_explains_that_recipient_has_not_followed_the_move(cli: PeerCli) -> None:
-    cli.tick_all()
-    cli("network", "move", "new")
-    cli("tick", "--as", "core")
-    cli("send", "scout", "hello", "--as", "core")
-    assert "scout had not moved" in cli("message", "trace", "--as", "core").stdout

@@ -12,7 +12,6 @@ from peer.extensions.tasks.wire.heartbeat import AnnouncedTask, Capacity, TasksF
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.delivery.heartbeat_sections import (
     HeartbeatSection,
-    Urgency,
 )
 from peer.kernel.storage.neighbours import Neighbour
 from soma_protocol import canonical, wire
@@ -33,18 +32,16 @@ class WorkSection(HeartbeatSection[Capacity]):
         data = peer.home.state.get(CAPACITY)
         return None if data is None else wire.trusted(Capacity, canonical.decode(data))
 
-    def classify_change(self, peer: LocalPeer, last: Any, current: Any) -> Urgency:
-        """Treat a new fault and a freed slot as urgent, and ignore other changes of the load."""
+    def is_urgent_change(self, peer: LocalPeer, last: Any, current: Any) -> bool:
+        """Ignore the changes of the load, except for a freed slot."""
         last = last or {}
         current = current or {}
-        if current.get("fault") and not last.get("fault"):
-            return "urgent"
         # A coordinator counts the slots that it fills itself, and needs to hear only of freed ones.
         has_freed_slot = current.get("free_slots", 0) > last.get("free_slots", 0)
         if has_freed_slot and "coordinator" not in list_task_roles(peer.home.db):
-            return "urgent"
+            return True
         names = {*last, *current} - _LOAD_FIELDS
-        return "routine" if any(last.get(name) != current.get(name) for name in names) else None
+        return any(last.get(name) != current.get(name) for name in names)
 
 
 class TasksSection(HeartbeatSection[Sequence[AnnouncedTask]]):

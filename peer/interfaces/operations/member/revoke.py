@@ -8,16 +8,16 @@ from typing import Annotated
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param, parse_line
+from peer.interfaces.views.hooks import ViewHooks
 from peer.interfaces.views.revocation import (
-    build_revocation_report,
     list_names_to_review,
     list_orphaned_squads,
 )
 from peer.kernel.base.text import Row, format_count
 from peer.kernel.base.validation import parse_scope
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage.paths import is_git_url
 from peer.trust.stewards.catalog import DocumentCatalog
-from peer.trust.stewards.confirmations import describe_confirmations
 from peer.trust.stewards.delegation import list_hosted_agents, resolve_keys, revoke_keys
 from peer.trust.stewards.describe import format_key_fingerprint
 from peer.trust.stewards.roster_keys import is_encrypted
@@ -72,7 +72,6 @@ def revoke(
     digests = revoke_keys(signing, keys, resolved_scope, reason, agents)
     fingerprints = [format_key_fingerprint(key) for key in keys]
     after = signing.load_catalog()
-    report = build_revocation_report(signing, after, keys, digests)
     names = list_names_to_review(before, after, signing.identity.cluster, keys)
     squads = list_orphaned_squads(before, after, signing.identity.cluster)
     is_steward = any(
@@ -84,8 +83,6 @@ def revoke(
         "fingerprints": fingerprints,
         "digests": digests,
         "agents": [agent.name for agent in agents],
-        "received": report.exposure.received if report.exposure else None,
-        "unconfirmed": list(report.confirmations.missing),
         "squads_without_coordinator": squads,
         "review": names,
         "reset_command": "peer steward reset" if is_steward else None,
@@ -100,38 +97,26 @@ def revoke(
         summary,
         *(f"its agent {agent.name} is revoked too" for agent in agents),
         *_format_reverted_orders(before, after),
-        *_format_names_to_review(names),
-        *_format_orphaned_squads(squads),
     ]
     if is_steward:
         lines.append("some of its changes may remain; if it was stolen, run `peer steward reset`")
-    if report.exposure:
-        lines.append("it keeps what it had received, including:")
-        lines.append("  its mail and tasks, and everything published in the cluster so far")
-        lines += report.exposure.data_lines
+    if names:
+        lines.append(f"it had admitted or removed these, and they have access: {', '.join(names)}")
+        lines.append("  check their keys, and remove a wrong one with `peer member revoke NAME`")
+    for squad in squads:
+        lines.append(
+            f"{squad} needs a new coordinator: `peer squad add {squad} NAME --coordinator`"
+        )
+    lines.append("its holder keeps:")
+    lines.append("  its mail and tasks, and everything published in the cluster so far")
+    lines += (f"  {line}" for hooks in list_hooks(ViewHooks) for line in hooks.describe_exposure())
     host = "at the git host" if is_git_url(signing.identity.share) else "to the shared folder"
     ability = "delete" if is_encrypted(after) else "read and delete"
     lines.append(f"also remove its access {host}, or it can still {ability} files")
-    if report.exposure:
-        lines += report.exposure.access_lines
-    lines.append(describe_confirmations(report.confirmations))
-    if report.confirmations.missing:
-        if is_encrypted(after):
-            lines.append("until a peer confirms, the revoked key can read what that peer publishes")
-        lines.append("to see which peers have confirmed the revocation: peer network show")
+    if is_encrypted(after):
+        lines.append("until a peer confirms, the revoked key can read what that peer publishes")
+    lines.append("to see which peers have confirmed the revocation: peer network show")
     return Result(value, lines)
-
-
-def _format_names_to_review(names: list[str]) -> Iterator[str]:
-    if names:
-        yield f"it had admitted or removed these, and they have access: {', '.join(names)}"
-        yield "  check their keys, and remove a wrong one with `peer member revoke NAME`"
-
-
-def _format_orphaned_squads(squads: list[str]) -> Iterator[str]:
-    for squad in squads:
-        yield f"the squad {squad} has lost its coordinator"
-        yield f"  name another with `peer squad add {squad} NAME --coordinator`"
 
 
 def _cancel_ticket(signing: SigningSession, subject: str) -> Result[Row] | None:

@@ -25,7 +25,7 @@ from peer.kernel.base.config.setting_checks import (
     one_of,
 )
 from peer.kernel.base.config.setting_sections import Section, SettingValue, define_setting
-from peer.kernel.base.config.settings_file import describe_line, read_settings_text
+from peer.kernel.base.config.settings_file import read_settings_text
 from peer.kernel.extension_points import ExtensionPoint
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
@@ -319,7 +319,7 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
 
     Raises:
         UsageError: The text is not TOML, or has an unknown key or an invalid value. The message
-            names `path` and the line.
+            names `path` and the setting.
     """
     if not text:
         return {}
@@ -333,19 +333,18 @@ def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
     for section, values in sections.items():
         if not isinstance(values, dict):
             raise UsageError(
-                f"{path}{describe_line(text, '', section)}: {section} is outside any section",
+                f"{path}: {section} is outside any section",
                 "move the setting below a header such as [schedule], or remove it",
             )
         for table, key, value in _list_table_values(section, values):
             name = f"{table}.{key}"
-            location = f"{path}{describe_line(text, table, key)}"
             if find_definition(name) is None:
                 is_known = _find_section(section) is not None
                 fallback = "remove that line" + ("" if is_known else ", or install its extension")
                 raise UsageError(
-                    f"{location}: unknown setting {name}", _suggest_setting(name) or fallback
+                    f"{path}: unknown setting {name}", _suggest_setting(name) or fallback
                 )
-            parsed[name] = validate_setting(name, value, f"{location}: {name}")
+            parsed[name] = validate_setting(name, value, f"{path}: {name}")
     return parsed
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import replace
 from pathlib import Path
 
@@ -16,32 +15,6 @@ from tests.support.governance.two_homes import TwoHomeNetwork
 @pytest.fixture
 def network(tmp_path: Path) -> TwoHomeNetwork:
     return TwoHomeNetwork(tmp_path)
-
-
-@pytest.mark.integration
-def test_new_network_gives_the_steward_a_peer_that_can_exchange_messages(
-    network: TwoHomeNetwork,
-) -> None:
-    """BOX-1: the mailbox has its own key, and a single agent needs no --as."""
-    kay = network.kay
-    core = network.core
-    summary = kay("network", "show", "--json").json
-    assert [row["name"] for row in summary["members"]] == ["core"]
-    assert [row["name"] for row in summary["mailboxes"]] == ["kay"]
-    assert summary["mailboxes"][0]["fingerprint"] != summary["stewards"][0]["fingerprint"]
-    assert network.created["mailbox"] == "kay"
-    core("send", "kay", "hello")
-    kay("tick")
-    assert [row["text"] for row in kay("inbox", "--as", "kay", "--json").json] == ["hello"]
-    kay("send", "core", "hello, too")
-    core("tick")
-    (row,) = core("inbox", "--json").json
-    assert (row["from"], row["steward"]) == ("kay", True)
-    assert "kay (steward) → core" in core("inbox").stdout
-    kay("join", str(network.share), "--name", "scout")
-    kay("member", "admit", "scout")
-    assert kay("status", "--json").json["peer"] == "kay", "the steward's peer is the default"
-    assert core("member", "list", "--json").json == []
 
 
 @pytest.mark.integration
@@ -116,51 +89,6 @@ def test_insight_that_needs_approval_is_published_only_after_a_steward_approves(
     kay("steward", "approve", "aaaaaaaa", code=3)
     kay("steward", "deny", "a", code=2)
     core("steward", "approve", id_, code=3)
-
-
-@pytest.mark.integration
-def test_approval_request_is_shown_to_the_steward_until_it_is_decided(
-    network: TwoHomeNetwork, tmp_path: Path
-) -> None:
-    """A denial after an approval warns that the item may have been sent."""
-    network.sign_test_policy(tmp_path)
-    kay = network.kay
-    core = network.core
-    id_ = core("knowledge", "add", "copper conducts", "--json", code=6).json["ids"][0]
-    kay("tick")
-    rows = {row["subject"]: row for row in kay("status", "attention", "--json").json}
-    assert rows[id_]["severity"] == "critical"
-    assert f"peer steward approve {id_[:8]}" in rows[id_]["remedy"]
-    kay("steward", "approve", id_)
-    assert id_ not in [row["subject"] for row in kay("status", "attention", "--json").json]
-    assert "unless the item has already been sent" in kay("steward", "deny", id_).stdout
-
-
-@pytest.mark.integration
-def test_stewards_status_counts_open_approval_requests(
-    network: TwoHomeNetwork, tmp_path: Path
-) -> None:
-
-    network.sign_test_policy(tmp_path)
-    kay = network.kay
-    core = network.core
-    assert kay("status", "--as", "kay", "--json").json["awaiting_approval"] == 0
-    ids = [
-        core("knowledge", "add", text, "--json", code=6).json["ids"][0]
-        for text in ("copper", "iron")
-    ]
-    kay("tick", "--as", "kay")
-    status = kay("status", "--as", "kay", "--json").json
-    assert status["awaiting_approval"] == 2
-    screen = kay("status", "--as", "kay").stdout
-    assert re.search(r"\b2 .*`peer approve --as kay`", screen)
-    assert f"peer steward approve {ids[0][:8]}" in screen
-    assert "Nothing needs you" not in screen
-    for id_ in ids:
-        kay("steward", "deny", id_)
-    screen = kay("status", "--as", "kay").stdout
-    assert "peer steward approve" not in screen
-    assert "Nothing needs you" in screen
 
 
 @pytest.mark.integration

@@ -67,13 +67,6 @@ def test_added_goal_is_listed_in_its_scope_until_retired(peer: PeerCli) -> None:
     assert peer("charter", "goal", "retire", "clean-stock", "--json").json["changed"] is False
 
 
-@pytest.mark.integration
-def test_empty_goal_list_suggests_goal_add(peer: PeerCli) -> None:
-    assert "peer charter goal add" in peer("charter", "show").stdout
-    assert "  goals  " not in peer("status", "--as", "core").stdout
-    assert peer("status", "--as", "core", "--json").json["goals"] == []
-
-
 def test_goal_commands_reject_invalid_id_text_or_scope(peer: PeerCli) -> None:
     for id in ("Clean", "", "a b", "x" * 65, "-a"):
         peer("charter", "goal", "add", "--", id, "text", code=2)
