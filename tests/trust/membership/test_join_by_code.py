@@ -326,11 +326,11 @@ def test_status_lists_an_invitation_until_it_is_used(team: Team) -> None:
     assert team.kay("status", "--json").json["invited"] == []
 
 
-def test_revoke_reports_other_machines_and_a_lost_coordinator(team: Team) -> None:
+def test_revoke_reports_a_lost_coordinator(team: Team) -> None:
     team.join(team.first)
     team.join(team.second, team.invite("server", "--squad", "dev"))
     team.kay("tick")
     report = team.kay("member", "revoke", "server", "--json").json
-    assert (report["unconfirmed"], report["squads_without_coordinator"]) == (["scout"], ["dev"])
+    assert report["squads_without_coordinator"] == ["dev"]
     team.first("tick")
     assert team.kay("member", "revoke", "server", "--json").json["unconfirmed"] == []

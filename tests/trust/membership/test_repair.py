@@ -939,7 +939,7 @@ def test_corrupt_database_is_closed_before_it_is_archived(
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("name", ["C#", "what?", "100%41", "a b"])
+@pytest.mark.parametrize("name", ["C# what? 100%41"])
 def test_corrupt_database_is_salvaged_if_path_has_uri_characters(tmp_path: Path, name: str) -> None:
     """EPOCH-4."""
     directory = tmp_path / name

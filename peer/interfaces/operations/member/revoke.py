@@ -103,10 +103,10 @@ def revoke(
     if names:
         lines.append(f"it had admitted or removed these, and they have access: {', '.join(names)}")
         lines.append("  check their keys, and remove a wrong one with `peer member revoke NAME`")
-    for squad in squads:
-        lines.append(
-            f"{squad} needs a new coordinator: `peer squad add {squad} NAME --coordinator`"
-        )
+    lines += (
+        f"{squad} needs a new coordinator: `peer squad add {squad} NAME --coordinator`"
+        for squad in squads
+    )
     lines.append("its holder keeps:")
     lines.append("  its mail and tasks, and everything published in the cluster so far")
     lines += (f"  {line}" for hooks in list_hooks(ViewHooks) for line in hooks.describe_exposure())

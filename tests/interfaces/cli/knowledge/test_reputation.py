@@ -71,7 +71,7 @@ def test_endorsing_a_direct_answer_notifies_only_its_author_and_counts_as_accept
     """ASKED-5."""
     asked = peer("send", "core", "why?", "--kind", "question", "--as", "scout").stdout.strip()
     peer.tick_all()
-    result = peer("message", "reply", asked, "because", "--only", "--as", "core")
+    result = peer("message", "reply", asked, "because", "--as", "core")
     assert "scout" in result.stderr, "the output names the recipient"
     peer.tick_all()
     (answer,) = peer("inbox", "--as", "scout", "--json").json
