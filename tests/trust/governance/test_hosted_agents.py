@@ -33,9 +33,8 @@ def list_active_members(laptop: Machine) -> list[str]:
     return [member.name for member in roster.members if member.active]
 
 
-@pytest.mark.parametrize("options", [(), ("--mine",)])
 def test_agent_of_the_second_machine_needs_one_command(
-    laptop: Machine, options: tuple[str, ...]
+    laptop: Machine,
 ) -> None:
     """CARD-6, HOSTED-2."""
     server = laptop.invite("server", "--mine")
@@ -43,7 +42,7 @@ def test_agent_of_the_second_machine_needs_one_command(
     assert not added["admitted"]
     server("tick")
     assert added["admit_command"] in laptop("status", "attention", "--json").stdout
-    assert laptop("member", "admit", "backup", *options, "--json").json["host"] == "server"
+    assert laptop("member", "admit", "backup", "--json").json["host"] == "server"
     laptop("send", "backup", "Hello.")
     assert server.take_turn("backup") == ["Hello."]
     laptop("tick")

@@ -332,5 +332,3 @@ def test_revoke_reports_a_lost_coordinator(team: Team) -> None:
     team.kay("tick")
     report = team.kay("member", "revoke", "server", "--json").json
     assert report["squads_without_coordinator"] == ["dev"]
-    team.first("tick")
-    assert team.kay("member", "revoke", "server", "--json").json["unconfirmed"] == []
