@@ -49,7 +49,7 @@ def queue_publication(
 
     Raises:
         HumanNeededError: The charter forbids the item. Nothing is stored.
-        SomaError: A budget or the queue of approval requests is full. Nothing is stored.
+        SomaError: The queue of approval requests is full. Nothing is stored.
     """
     body = screen_body(peer, body, is_automatic=is_automatic, detector=detector)
     restriction = restriction or choose_restriction(peer, body, re)

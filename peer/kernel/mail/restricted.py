@@ -81,7 +81,7 @@ def store_restricted(peer: LocalPeer, item: Item) -> None:
 
     Raises:
         HumanNeededError: The charter forbids the publication of its kind.
-        SomaError: A budget is exhausted, or the item is too large.
+        UsageError: The item is too large.
     """
     charter_rules.require_not_forbidden(peer, item, ALL)
     if len(item.data) >= _MAX_COPIED_BYTES:

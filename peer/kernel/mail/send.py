@@ -353,7 +353,6 @@ def send_items(
         UsageError: `encrypt` is set for a broadcast or on an unencrypted network.
         SecretError: An item for another peer contains a secret. In an automatic item,
             secrets are masked instead.
-        SomaError: A budget in the charter is exhausted.
         WrongShareError: The shared folder belongs to another network.
     """
     # The hint is printed if a hung shared folder forces the process to exit.

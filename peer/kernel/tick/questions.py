@@ -4,7 +4,7 @@ The asker looks for an answer whenever an insight has arrived, assigns a publish
 next peer when the last one has declined or stayed silent, and publishes when it is closed. An
 answerer gives the questions that are assigned to it to its agent, and reports the outcome.
 
-Every step is derived from stored items. A step that is interrupted, or that a rate limit, a budget
+Every step is derived from stored items. A step that is interrupted, or that a rate limit
 or the charter prevents, is therefore tried again by a later tick. `question_schedule` skips the
 ticks in which no step can have become possible.
 """

@@ -62,8 +62,7 @@ class PolicyDecision:
     """The result of checking one action against the charters.
 
     Attributes:
-        verdict: `allowed`, `notice` (allowed and reported), `approve` (needs a steward's
-            approval) or `forbidden`.
+        verdict: `allowed`, `approve` (needs a steward's approval) or `forbidden`.
         effect: The action, such as `send`, `publish` or `run`.
         kind: The kind of item, or the task method for `run`.
         rule: A description of the matching rule, or empty if no rule matched.

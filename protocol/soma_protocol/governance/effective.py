@@ -340,7 +340,7 @@ class Policy:
         )
 
     def get_budgets(self, resource: str) -> tuple[Budget, ...]:
-        """Return all budgets that limit a resource, such as `send` or `tokens`."""
+        """Return all budgets that limit a resource, such as `money` or `tokens`."""
         return tuple(
             budget
             for charter in self.charters

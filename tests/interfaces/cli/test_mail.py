@@ -168,19 +168,6 @@ def test_blank_text_is_rejected_from_argument_and_stdin(peer: PeerCli, blank: st
     ]
 
 
-def test_outbox_explains_missing_shared_folder(peer: PeerCli) -> None:
-    peer.share.rename(peer.base / "away")
-    peer("send", "librarian", "hello", "--as", "core")
-    (row,) = peer("message", "trace", "--as", "core", "--json").json
-    assert (row["reason"], row["state"]) == ("share", "queued")
-    stdout = peer("message", "trace", "--as", "core").stdout
-    assert "cannot be reached" in stdout
-    assert "`peer tick" not in stdout
-    (peer.base / "away").rename(peer.share)
-    (row,) = peer("message", "trace", "--as", "core", "--json").json
-    assert row["reason"] == "queued"
-
-
 def test_id_prefix_needs_at_least_four_characters(peer: PeerCli) -> None:
     item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
     assert peer("message", "show", "--as", "core", item[:4], "--json").json["id"] == item

@@ -158,5 +158,3 @@ def test_unsetting_last_setting_of_a_section_removes_the_section_unless_it_has_c
     (tmp_path / settings.SETTINGS_FILE).write_text(before)
     settings_editor.unset_setting(str(tmp_path), "run.poll_s")
     assert read_settings_file(str(tmp_path)) == after
-
-

@@ -1,7 +1,7 @@
 """Expire outgoing messages early, because their attachments are lost.
 
 Deadlines are measured in the home's age (`LocalPeer.age_ms`), so a wrong wall clock never expires a
-message. Messages with the default time to live are handled by `peer.kernel.storage.mail.retention`,
+message. All other messages are handled by `peer.kernel.storage.mail.retention`,
 and the removal of pages by `peer.kernel.tick.retention`.
 """
 

@@ -77,7 +77,7 @@ def test_revoked_member_is_locked_out_and_its_messages_in_transit_are_quarantine
     error = peer("member", "revoke", "kay", code=2).stderr
     assert "peer steward rotate --remove kay" in error
     assert "peer member revoke kay@lab" in error, "both options must be offered"
-    assert "kay@lab" in peer("member", "revoke", "kay@lab").stderr
+    assert "kay@lab" in peer("member", "revoke", "kay@lab").stdout
     peer("member", "revoke", "nobody", code=3)
 
 
