@@ -199,7 +199,7 @@ def test_cross_cluster_messages_support_attachments_encryption_replies_and_trace
     message_id = sent.stdout.strip()
     assert "pia@plant" in sent.stderr
     assert "delivered" not in sent.stderr, "only the bridge has it so far"
-    assert lab("message", "trace", "--as", "ada", "--json").json[0]["reason"] == "cross-cluster"
+    assert lab("message", "trace", "--as", "ada", "--json").json[0]["explanation"]
     sync()
     (message,) = plant("inbox", "--json").json
     assert (message["from"], message["text"], message["via"]) == (

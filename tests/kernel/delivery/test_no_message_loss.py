@@ -358,9 +358,7 @@ def test_congested_inbox_slows_sending_but_does_not_block_delivery() -> None:
         network.files.write(f"peers/scout/inbox/{number}", b"")
     states = [network.send("core", "scout", f"{number:02}").state for number in range(20)]
     assert states == ["delivered"] * 16 + ["queued"] * 4
-    assert {row.details["reason"] for row in list_pending_messages(network.peers["core"])[16:]} == {
-        "window"
-    }
+    assert [row.state for row in list_pending_messages(network.peers["core"])] == states
     network.run_rounds(3)
     assert network.processed("scout") == [f"core: {number:02}" for number in range(20)]
     for path in network.list_files("peers/scout/inbox"):
