@@ -7,11 +7,11 @@ The faults themselves are in `peer.simulation.faults`, and the values drawn from
 
 from __future__ import annotations
 
+import re
 import tomllib
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Literal
-
-from pydantic import BaseModel, Field, ValidationError  # noqa: TID253 - No command loads this.
+from typing import Any, ClassVar, Literal
 
 from peer.kernel.base.text import UNITS_MS
 from peer.kernel.extension_points import list_hooks
@@ -25,29 +25,33 @@ from peer.simulation.plan import (
 from soma_protocol.errors import UsageError
 
 
-class _PlannedFault(BaseModel, extra="forbid"):
+@dataclass
+class _PlannedFault:
     """A fault in a fixed round. Without `peer`, the seed chooses one."""
 
+    __pydantic_config__: ClassVar = {"extra": "forbid"}
     round: int
     fault: str
     peer: str | None = None
 
 
-class _ScenarioFile(BaseModel, extra="forbid"):
+@dataclass
+class _ScenarioFile:
     """The keys of a scenario's file; see `Scenario`."""
 
+    __pydantic_config__: ClassVar = {"extra": "forbid"}
     name: str
     description: str
     peers: int | Range
     ticks: int
     quiet: int = 12
-    every: str = Field("6h", pattern=f"^[1-9][0-9]*({'|'.join(UNITS_MS)})$")
+    every: str = "6h"
     drive: Literal["direct", "synced", "cached", "git"] = "direct"
     encrypted: bool = True
     names: tuple[str, ...] = ()
     links: tuple[tuple[str, str], ...] = ()
-    traffic: dict[str, int] = {}
-    faults: dict[str, int] | Literal["random"] = {}
+    traffic: dict[str, int] = field(default_factory=dict)
+    faults: dict[str, int] | Literal["random"] = field(default_factory=dict)
     at: tuple[_PlannedFault, ...] = ()
 
 
@@ -95,9 +99,12 @@ def parse_scenario(text: str, name: str) -> Scenario:
 
 def scenario_from_dict(value: dict[str, Any]) -> Scenario:
     """Validate the decoded keys of a scenario file, plus `name`, and build the scenario."""
+    from pydantic import TypeAdapter, ValidationError  # It is slow to import.
+
+    adapter = TypeAdapter(_ScenarioFile)
     source = f"scenario {value.get('name')}"
     try:
-        file = _ScenarioFile(**value)
+        file = adapter.validate_python(value)
     except ValidationError as error:
         raise UsageError(f"{source}: {error}") from error
     kinds = list(TRAFFIC_KINDS)
@@ -108,11 +115,12 @@ def scenario_from_dict(value: dict[str, Any]) -> Scenario:
     rates = {} if file.faults == "random" else file.faults
     for name in (*rates, *(planned.fault for planned in file.at)):
         validate_fault_name(name, source)
-    unit = file.every.lstrip("0123456789")
+    if not (every := re.fullmatch(f"([1-9][0-9]*)({'|'.join(UNITS_MS)})", file.every)):
+        raise UsageError(f"{source}: every must be a duration such as 15m")
     return Scenario(
-        **file.model_dump(exclude={"peers", "every", "traffic"}, exclude_none=True),
+        **adapter.dump_python(file, exclude={"peers", "every", "traffic"}, exclude_none=True),
         peers=(file.peers, file.peers) if isinstance(file.peers, int) else file.peers,
-        every_ms=int(file.every.removesuffix(unit)) * UNITS_MS[unit],
+        every_ms=int(every[1]) * UNITS_MS[every[2]],
         traffic={kind: file.traffic[kind] for kind in kinds if kind in file.traffic},
     )
 
@@ -121,7 +129,7 @@ def validate_fault_name(name: str, source: str) -> str:
     """Return a fault name after checking that it exists; `source` prefixes the error.
 
     Raises:
-        UsageError: The fault is unknown. The message suggests the closest name.
+        UsageError: The fault is unknown.
     """
     if name not in faults.load_faults():
         raise UsageError(

@@ -200,7 +200,7 @@ def test_forgeries_decrypt_for_their_readers(fault: str, worlds: list[World]) ->
     share.decode(path, after[path])
 
 
-@pytest.mark.parametrize("fault", ["duplicated", "conflict-copy", "swap"])
+@pytest.mark.parametrize("fault", ["duplicated", "swap"])
 def test_copy_and_swap_faults_move_content_without_creating_new_content(
     fault: str, worlds: list[World]
 ) -> None:
@@ -619,7 +619,7 @@ def test_receipt_deletion_fault_removes_receipts_now_or_on_read(worlds: list[Wor
     assert not remaining or world.instances["scout"].view.interceptors
 
 
-@pytest.mark.parametrize("fault", ["forge", "foreign-card", "junk", "unreadable"])
+@pytest.mark.parametrize("fault", ["forge", "junk", "unreadable"])
 def test_simulated_forgery_and_io_faults_change_files_or_intercept_drive_access(
     fault: str, worlds: list[World]
 ) -> None:

@@ -165,7 +165,7 @@ def test_erased_dispute_still_counts_against_an_insight_but_its_text_is_never_sh
     peer.tick_all(2)
     row = peer("knowledge", "show", insight, "--as", "librarian", "--json").json
     assert [(opinion["from"], opinion["text"]) for opinion in list_disputes(row)] == [("scout", "")]
-    assert "disputed by scout" in peer("knowledge", "show", insight, "--as", "librarian").stdout
+    assert "scout disputes it" in peer("knowledge", "show", insight, "--as", "librarian").stdout
     assert "not this alloy" not in peer("knowledge", "search", "copper", "--as", "librarian").stdout
 
 
