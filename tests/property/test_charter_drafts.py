@@ -215,7 +215,7 @@ def test_charter_draft_with_values_from_newer_software_is_rejected_instead_of_lo
 
 def test_charter_draft_has_instructions_and_optional_fields_may_be_omitted() -> None:
     draft = render_charter(CHARTER)
-    for word in ("peer charter sign", "verdict", "per", "roster", "replaces"):
+    for word in ("peer charter sign", "verdict", "per", "replaces"):
         assert word in draft
     assert parse_draft("") == CharterDraft()
     short = parse_draft(

@@ -27,8 +27,6 @@ def test_forged_author_is_marked_as_unverified_in_every_view(tmp_path: Path) -> 
     commands = [
         "knowledge search setup",
         "knowledge search setup --json",
-        "inbox",
-        "status",
         f"message show {forged}",
         f"message trace {forged}",
         *(
@@ -43,6 +41,7 @@ def test_forged_author_is_marked_as_unverified_in_every_view(tmp_path: Path) -> 
         views[path] = browser.get(path)
     assert [name for name, text in views.items() if "pia@plant" not in text] == []
     views |= {path: browser.get(path) for path in ("/", "/messages")}
+    views |= {name: lab(name, "--as", "reader").stdout for name in ("inbox", "status")}
     unmarked = re.compile(r".{0,30}pia@plant(?!\s+\(unverified\)).{0,30}")
     assert {name: hits for name, text in views.items() if (hits := unmarked.findall(text))} == {}
     for command in ("show", "trace"):  # Scripts rely on these commands' `from` being an address.

@@ -8,7 +8,7 @@ from peer.extensions.collective.voting import proposals
 from peer.extensions.collective.voting.proposals import MIN_VOTERS, select_voters
 from peer.extensions.collective.voting.publishing import cast_vote, publish_proposal
 from peer.trust.governance.authorization import get_authorization
-from tests.support import homes
+from tests.support.homes import collective as homes
 
 if TYPE_CHECKING:
     from tests.fuzz.world import World
@@ -48,5 +48,5 @@ def find_violations(world: World, name: str) -> list[str]:
         for peer in world.network.peers.values()
         for entry in homes.list_written(peer, "vote")
     }
-    ballots = world.network.peers[name].home.db.read("SELECT item FROM team_ballot")
-    return [f"counts {item[:8]}, which no voter cast" for (item,) in ballots if item not in cast]
+    ballots = homes.list_ballot_ids(world.network.peers[name])
+    return [f"counts {item[:8]}, which no voter cast" for item in ballots if item not in cast]

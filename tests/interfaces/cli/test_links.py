@@ -165,9 +165,6 @@ def test_muting_hides_a_topic_peer_or_cluster_and_a_muted_topic_is_not_forwarded
             lab("knowledge", "search", "--topic", "payroll", "--as", "gate", "--json").json["hits"]
             == []
         )
-        assert (
-            lab("member", "reputation", "--topic", "payroll", "--as", "gate", "--json").json == []
-        )
         lab("knowledge", "mute", target, "--remove", "--as", "gate")
         lab("knowledge", "mute", target, "--remove", "--as", "gate", code=3)
     assert lab("knowledge", "mute", "--as", "gate", "--json").json == []

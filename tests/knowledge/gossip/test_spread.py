@@ -8,7 +8,7 @@ import pytest
 
 from peer.kernel.mail.send import send_items
 from soma_protocol import DAY_MS, HOUR_MS
-from soma_protocol.messages import Alert, Dispute, Endorsement, Question
+from soma_protocol.messages import Alert, Dispute, Endorsement, Insight, Question
 from soma_protocol.page import ALL
 from tests.support import homes
 from tests.support.gossip import (
@@ -187,3 +187,17 @@ def test_full_link_forwards_the_best_endorsed_first_and_the_rest_later(
         lab.clock.advance(8 * DAY_MS)
         run_all_rounds([lab, region], 1)
     assert list_insight_ids(region) == noise | set(ranking)
+
+
+@pytest.mark.integration
+def test_revision_crosses_a_full_link(small_budget: int) -> None:
+    """LINK-25."""
+    lab, region = networks = make_linked_clusters("lab", "eu")
+    [first] = lab.send("ada", ALL, Insight(text="the gasket leaks")).ids
+    run_all_rounds(networks, 2)
+    noise = share_many(lab, small_budget + 2)
+    run_all_rounds(networks, 2)
+    [revision] = lab.send("ada", ALL, Insight(text="it was the hose", supersedes=(first,))).ids
+    run_all_rounds(networks, 2)
+    assert revision in list_insight_ids(region)
+    assert noise - list_insight_ids(region)

@@ -11,7 +11,9 @@ from peer.interfaces.views.reputation import (
     list_reputations,
 )
 from peer.kernel.health import liveness
+from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.replies import resolve_opinion_target, send_reply
+from peer.kernel.tick import effects
 from peer.kernel.tick.process import MAX_LOOKUPS_PER_HOUR
 from peer.knowledge.questions.track_record import UNTRIED_SCORE
 from peer.knowledge.reputation.scores import (
@@ -21,12 +23,15 @@ from peer.knowledge.reputation.scores import (
 )
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import HOUR_MS, canonical
+from soma_protocol.effect import Send
 from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.handler import Received
 from soma_protocol.messages import Answer, Body, Dispute, Endorsement, Question
 from tests.support import homes
 from tests.support.network import (
     CLUSTER,
     DAY_MS,
+    FIVE_PEERS,
     Network,
     make_insight,
     make_trusting_network,
@@ -214,6 +219,29 @@ def test_reusing_a_name_resets_reputation_to_that_of_an_unknown_peer(endorsement
 
 
 # Limits
+
+
+def remove_member(network: Network, name: str, *, method: str) -> None:
+    """Remove a member from the roster, or declare its keys compromised."""
+    members = network.members()
+    if method == "removed":
+        del members[name]
+    else:
+        members[name] = dict.fromkeys(members[name], "compromised")
+    network.sign_roster(members)
+
+
+@pytest.mark.parametrize("method", ["removed", "compromised"])
+def test_handler_cannot_write_to_a_removed_or_compromised_member(method: str) -> None:
+    """AUTO-6."""
+    network = make_trusting_network(*FIVE_PEERS)
+    item = load_stored_item(network.forge_item("smith", Question(text="why?")), understood=True)
+    remove_member(network, "smith", method=method)
+    network.run_rounds(1, only=["core"])
+    core, reply = network.peers["core"], Send(to=to_address("smith"), body=Answer(text="so"))
+    with core.home.transaction():
+        (problem,) = effects.apply_effects(core, [reply], Received(item, core.address))
+    assert "is not a member with an active key" in problem
 
 
 @pytest.mark.integration

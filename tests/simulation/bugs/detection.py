@@ -22,6 +22,10 @@ SAVED_RUNS_FILE = "kept.json"
 MAX_SEEDS = 40
 # Scenarios that expose these bugs in fewer rounds than the default one does.
 FASTER_SCENARIOS = {
+    "restored-bridges": ("cursor-kept-after-restore",),
+    "late-attachments": ("attachments-not-awaited",),
+    "halts-on-a-full-drive": ("failed-write-hides-halt",),
+    "often-hidden-orders": ("announced-documents-ignored",),
     "junk-files": ("item-hash-not-checked", "bad-file-stops-inbox-scan", "audience-not-checked"),
     "removed-items": (
         "removed-item-accepted",
@@ -54,6 +58,9 @@ MAX_SHORT_SEEDS = 12
 # Overrides of the `random-faults` scenario, whose rates are too low to expose some bugs.
 SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
     "any": {},
+    "late-attachments": {"faults": {"late-files": 300}, "traffic": {"note": 600}},
+    "halts-on-a-full-drive": {"faults": {"halt": 200, "read-only": 300}, "traffic": {"note": 400}},
+    "often-hidden-orders": {"faults": {"halt": 200, "halt-again": 100, "hide-orders": 200}},
     "busy": {"peers": (2, 2), "traffic": {"note": 10_000}},
     "crashes": {"faults": {"kill": 300}, "traffic": {"note": 90, "question": 20, "insight": 20}},
     "junk-files": {
@@ -108,6 +115,13 @@ SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
         "quiet": 12,
         "faults": {"restored": 60},
         "traffic": {"insight": 40},
+    },
+    "restored-bridges": {
+        "links": (("lab", "eu"),),
+        "peers": (2, 2),
+        "quiet": 12,
+        "faults": {"restored": 200},
+        "traffic": {"insight": 120},
     },
     "linked-questions": {
         "links": (("lab", "eu"),),

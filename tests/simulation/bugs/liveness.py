@@ -111,7 +111,7 @@ BUGS = (
         (
             Edit(
                 "peer.kernel.delivery.read_heartbeats:_verify_heartbeat",
-                "return reading if is_usable else None",
+                "return reading if is_same or heartbeat.seq > previous.seq else None",
                 "return reading",
             ),
         ),

@@ -128,7 +128,7 @@ BUGS = (
         (
             Edit(
                 "peer.kernel.mail.send:_store_items",
-                "sent_store.add(items, audience, peer.clock.wall_ms(), due_ms=audience_due_ms)",
+                "sent_store.add(items, audience, peer.clock.wall_ms())",
                 "pass",
             ),
         ),
