@@ -16,8 +16,13 @@ _MIN_TICK_INTERVAL_MS = 20_000  # For the ticks that notice a dead session, or a
 class SessionServiceHooks(ServiceHooks):
     """The hooks of this extension."""
 
-    # Version 0.4 wrote these.
-    home_files = ("plugins/*-" + "[0-9a-f]" * 8, "connections/state.json*", "connections/lock")
+    # Version 0.4 wrote all but the first.
+    home_files = (
+        "connections/*-hooks",
+        "plugins/*-" + "[0-9a-f]" * 8,
+        "connections/state.json*",
+        "connections/lock",
+    )
 
     def find_tick_reason(self, peer: LocalPeer, elapsed_ms: int, ticked_at: int) -> str:
         if elapsed_ms < _MIN_TICK_INTERVAL_MS:

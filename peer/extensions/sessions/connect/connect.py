@@ -79,6 +79,7 @@ def connect_agent(locator: Locator, agent: Connector, *, dry_run: bool) -> Conne
     changes = install.plan_changes(agent, locator.home, identity.address)
     if not dry_run:
         install.apply_changes(agent, changes)
+        install.save_hooks_copy(agent, locator.home, identity.address)
         if previous is not None and paths.is_same_path(previous.home or locator.home, locator.home):
             _record_connection(locator, previous.address, agent, is_connected=False)
         _record_connection(locator, identity.address, agent, is_connected=True)

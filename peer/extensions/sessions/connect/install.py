@@ -19,6 +19,8 @@ from peer.extensions.engines.connect.config_io import (
     write_config_file,
 )
 from peer.extensions.engines.connect.connector import Connector
+from peer.extensions.engines.connect.hook_settings import HookEntry
+from peer.kernel.storage.paths import make_private_folder, write_private
 
 
 class FileChange(NamedTuple):
@@ -69,3 +71,19 @@ def apply_changes(agent: Connector, changes: Sequence[FileChange]) -> None:
             for directory in Path(change.path).parents:
                 if directory.parent.is_relative_to(agent.directory.resolve()):
                     directory.rmdir()
+
+
+def save_hooks_copy(agent: Connector, home: str, address: str) -> None:
+    """Save the installed hooks in the home, where scripts that replay a session look for them.
+
+    The program itself reads only its own settings.
+    """
+    values = {"agent": agent.name, "name": address, "home": os.path.abspath(home)}
+    text = ""
+    for entry in agent.entries:
+        if isinstance(entry, HookEntry):
+            text = entry.add_to(text, values | {"file": agent.directory.resolve(entry.file)})
+    if text:
+        directory = os.path.join(home, "connections", f"{agent.name}-hooks")
+        make_private_folder(directory)
+        write_private(os.path.join(directory, "hooks.json"), text.encode())
