@@ -22,7 +22,6 @@ SAVED_RUNS_FILE = "kept.json"
 MAX_SEEDS = 40
 # Scenarios that expose these bugs in fewer rounds than the default one does.
 FASTER_SCENARIOS = {
-    "restored-bridges": ("cursor-kept-after-restore",),
     "late-attachments": ("attachments-not-awaited",),
     "halts-on-a-full-drive": ("failed-write-hides-halt",),
     "often-hidden-orders": ("announced-documents-ignored",),
@@ -115,13 +114,6 @@ SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
         "quiet": 12,
         "faults": {"restored": 60},
         "traffic": {"insight": 40},
-    },
-    "restored-bridges": {
-        "links": (("lab", "eu"),),
-        "peers": (2, 2),
-        "quiet": 12,
-        "faults": {"restored": 200},
-        "traffic": {"insight": 120},
     },
     "linked-questions": {
         "links": (("lab", "eu"),),
