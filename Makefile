@@ -201,10 +201,10 @@ agents: model  ## Test with real agent programs and A2A clients (needs npm, tmux
 	npm install --silent --no-audit --no-fund --prefix build/agents \
 	  @anthropic-ai/claude-code@latest @openai/codex@latest @google/gemini-cli@latest \
 	  opencode-ai@latest $(SRT)
-	AGENTS=build/agents/node_modules/.bin $(BIN)/python -m tests.extensions.engines.programs
-	AGENTS=build/agents/node_modules/.bin $(BIN)/python -m benchmarks wakeup
+	AGENTS=$(CURDIR)/build/agents/node_modules/.bin $(BIN)/python -m tests.extensions.engines.programs
+	AGENTS=$(CURDIR)/build/agents/node_modules/.bin $(BIN)/python -m benchmarks wakeup
 	$(INSTALL) --upgrade --target build/a2a a2a-sdk
-	PYTHONPATH=build/a2a $(BIN)/python -m pytest tests/extensions/a2a/test_a2a_proxy.py
+	PYTHONPATH=$(CURDIR)/build/a2a $(BIN)/python -m pytest tests/extensions/a2a/test_a2a_proxy.py
 
 windows: $(DEV)  ## Test on Windows Python under Wine (needs Debian 12 and micromamba)
 	PATH="$(abspath $(BIN)):$$PATH" $(LAB) build

@@ -46,17 +46,6 @@ def measure(work: Callable[[], object]) -> float:
     return time.perf_counter() - start
 
 
-def measure_median(work: Callable[[], object], calls: int) -> float:
-    """Return the median time of `calls` consecutive calls of `work`, in seconds."""
-    gc.collect()
-    times = []
-    for _ in range(calls):
-        start = time.perf_counter()
-        work()
-        times.append(time.perf_counter() - start)
-    return median(times)
-
-
 def compare(
     title: str, baseline: str, trials: Mapping[str, Trial], targets: Sequence[Target], rounds: int
 ) -> dict[str, float]:

@@ -153,6 +153,8 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
             }:
                 patch.delenv(name)
         patch.setenv("HOME", str(home))
+        # Each send searches the repository of its working directory for secrets.
+        patch.chdir(tmp_path_factory.mktemp("working-directory"))
         if os.name == "nt":
             for name in ("USERPROFILE", "APPDATA", "LOCALAPPDATA"):
                 patch.setenv(name, str(home))
