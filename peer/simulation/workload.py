@@ -104,7 +104,7 @@ MAX_OPERATOR_DELAY_SLOTS = 3
 DECISION_PERMILLE = 300  # The probability per slot that the steward decides a request.
 ROTATION_PERMILLE = 100  # The probability per slot that a held-back peer's operator reacts.
 APPROVAL_PERMILLE = 750  # The probability that a decision is an approval.
-MAX_REQUEST_AGE_DAYS = 6  # An older request may lapse undecided (ASK-6).
+MAX_REQUEST_AGE_DAYS = 6  # An older request may lapse undecided (ASK-4).
 MAX_REPAIRS = 6  # Per peer in the quiet phase; more would mask a failure to converge.
 
 

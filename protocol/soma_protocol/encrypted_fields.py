@@ -98,7 +98,7 @@ def dump_private_fields(heartbeat: Heartbeat) -> dict[str, Any]:
 
 
 def measure_free_bytes(heartbeat: Heartbeat, *, is_encrypted: bool) -> int:
-    """Return by how much the private fields of an unsigned heartbeat may grow (SESS-20)."""
+    """Return by how much the private fields of an unsigned heartbeat may grow (SESS-21)."""
     room = limits.document_bytes_max - _ENVELOPE_BYTES
     fields = wire.dump(heartbeat)
     if not is_encrypted:

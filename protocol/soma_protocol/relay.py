@@ -230,7 +230,7 @@ MIN_OVERALL_REPUTATION = 0.25
 
 
 class Support(NamedTuple):
-    """The strength of an insight's endorsements. The greater value is forwarded first (LINK-24).
+    """The strength of an insight's endorsements. The greater value is forwarded first.
 
     Attributes:
         weight: The earned trust of its endorsers, minus that of its disputers.
@@ -256,7 +256,7 @@ def compute_support(endorser_trusts: Iterable[float], disputer_trusts: Iterable[
 
 
 def is_held(expectation: float, overall: float, author_trust: float, support: Support) -> bool:
-    """Return whether a bridge withholds an insight (LINK-21). Scores are from 0 to 1.
+    """Return whether a bridge withholds an insight. Scores are from 0 to 1.
 
     Args:
         expectation: The author's reputation from its own insights.

@@ -3,7 +3,7 @@
 `verify_signature` is strict where RFC 8032 leaves a choice. All peers therefore agree on every
 signature, and no key exists under which arbitrary messages verify:
 
-    SIG-2   a key has 32 bytes and a signature 64
+    SIG-5   a key has 32 bytes and a signature 64
     SIG-3   y of the key and of R is below p = 2^255−19, so each point has one encoding
     SIG-4   neither the key nor R is one of the eight points of small order
     SIG-5   S is below the group order L, so adding L gives no second signature

@@ -1,7 +1,7 @@
 """Snapshots and write batches, for backends on which every access is a rate-limited request.
 
 `get_batching` works for every `Share`. On a backend without batches, each write is durable when it
-returns, so callers need no second code path. The rules are SHARE-22 to SHARE-25 in `interface`.
+returns, so callers need no second code path. The rules are SHARE-22 in `interface`.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ links requires a privilege there.
 
 Handles last for one operation only, because they go stale when a drive is remounted. The root
 itself may be a link, since the user chose it. These functions raise OSError and never retry.
-`translate_os_error` converts such errors uniformly (SHARE-15, SHARE-16, SHARE-18).
+`translate_os_error` converts such errors uniformly (SHARE-15).
 """
 
 from __future__ import annotations
@@ -126,7 +126,7 @@ def open_folder(directory: DirectoryHandle) -> int | None:
 
 
 def read_file_at(directory: DirectoryHandle, name: str, path: str, bytes_max: int) -> bytes:
-    """Read a whole regular file, rejecting any other file type (SHARE-6, SHARE-7).
+    """Read a whole regular file, rejecting any other file type (SHARE-5).
 
     Args:
         directory: The folder that contains the file.
@@ -149,7 +149,7 @@ def read_file_at(directory: DirectoryHandle, name: str, path: str, bytes_max: in
 def read_range_at(
     directory: DirectoryHandle, name: str, path: str, offset: int, bytes_max: int
 ) -> bytes:
-    """Read a byte range of a regular file (SHARE-21).
+    """Read a byte range of a regular file (SHARE-5).
 
     Args:
         directory: The folder that contains the file.
@@ -235,7 +235,7 @@ def _report_progress(names: Iterator[str], on_progress: Callable[[], object]) ->
 
 
 def add_folder_permissions(directory: DirectoryHandle, mode: int) -> None:
-    """Add the permission bits in `mode` to a directory, keeping its other bits (SHARE-12)."""
+    """Add the permission bits in `mode` to a directory, keeping its other bits (LAYOUT-5)."""
     fd = open_folder(directory)
     if fd is None:
         return
@@ -250,7 +250,7 @@ def add_folder_permissions(directory: DirectoryHandle, mode: int) -> None:
 
 
 def make_world_readable(fd: int) -> None:
-    """Set an open file's mode to 0644, if the drive supports modes (SHARE-12)."""
+    """Set an open file's mode to 0644, if the drive supports modes (LAYOUT-5)."""
     try:
         set_file_mode(fd, 0o644)
     except OSError as error:
@@ -300,7 +300,7 @@ class PathResolver:
         self._handles: list[DirectoryHandle] = []
 
     def __enter__(self) -> PathResolver:
-        """Open the root, or raise a ShareError if it is missing or inaccessible (SHARE-17)."""
+        """Open the root, or raise a ShareError if it is missing or inaccessible (SHARE-15)."""
         try:
             if self._by_descriptor:
                 self._handles.append(DirectoryHandle(os.open(self._root, _ROOT_FLAGS), ""))

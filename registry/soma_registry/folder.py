@@ -1,6 +1,6 @@
 """The `Share` backend for a directory on a local disk, NFS, SMB or a synchronized folder.
 
-It follows SHARE-1 to SHARE-21. Every operation resolves its path from the root again and keeps no
+It follows SHARE-1 to SHARE-15. Every operation resolves its path from the root again and keeps no
 handle open.
 
 All writes go through `write_chunks`. If writing, syncing or closing fails, the file is not renamed,

@@ -13,59 +13,59 @@ Paths and listings
             With a `rank`, it MUST be sorted by rank and omit the names ranked None. `rank` is
             called once for every name, even a hidden or unsafe one, so that it can count them. At
             most `names_max` names are held in memory.
-  SHARE-4   `list_entries` MUST give the size of a regular file and None for anything else.
+            `list_entries` MUST give the size of a regular file and None for anything else.
             `list_names` MUST give the same names. (NATS: each size costs a read of up to 64 KiB.)
 
 Reading
   SHARE-5   `read` MUST return one complete written version, never a mixture of two.
-  SHARE-6   Reading a folder, FIFO, socket or device MUST raise SpecialFileError at once, and MUST
+            Reading a folder, FIFO, socket or device MUST raise SpecialFileError at once, and MUST
             NOT consume any of its bytes.
-  SHARE-7   A file larger than `bytes_max` MUST raise OversizedError, after at most `bytes_max` + 1
+            A file larger than `bytes_max` MUST raise OversizedError, after at most `bytes_max` + 1
             bytes were read. (NATS: one record is read before its size is known.)
-  SHARE-8   `read_many` MUST give the result of `read` for each path, in order, with errors in place
+            `read_many` MUST give the result of `read` for each path, in order, with errors in place
             of contents. If the `content_digest` equals the `known` one, it MUST return None
             instead. Only that check may follow a link (SHARE-2), since it returns no new bytes.
-  SHARE-21  `read_range` MUST return the bytes from `offset`, fewer than `bytes_max` only at the
-            end, and hold no more in memory. SHARE-2 and SHARE-6 apply. Two ranges may come from
+            `read_range` MUST return the bytes from `offset`, fewer than `bytes_max` only at the
+            end, and hold no more in memory. SHARE-2 and SHARE-5 apply. Two ranges may come from
             different versions. (git: a file in the tree is read whole. A file over 256 KiB from
             `write_chunks` is stored outside the tree, and can be read only in ranges.)
 
 Writing
   SHARE-9   `write` MUST be atomic: a reader sees either the complete old or the complete new
             content, even after an error. A call that returns leaves no temporary file.
-  SHARE-10  The effect of `write` or `make_folder` MUST survive a power cut once it returns, if the
+            The effect of `write` or `make_folder` MUST survive a power cut once it returns, if the
             drive supports syncing. (NATS: only with `sync_interval: always`.)
+  LAYOUT-5  Other users MUST be able to read what was written, whatever the umask, if the drive has
+            modes: files 0644, folders 0755, shared folders 1777. (NATS: subject permissions.)
   SHARE-11  `write` MUST replace a link, FIFO or socket at the final name without touching its
             target, and MUST raise SpecialFileError for a folder.
-  SHARE-12  Other users MUST be able to read what was written, whatever the umask, if the drive has
-            modes: files 0644, folders 0755, shared folders 1777. (NATS: subject permissions.)
-  SHARE-13  `remove` MUST delete whatever is at the path, including a folder's content, and nothing
+            `remove` MUST delete whatever is at the path, including a folder's content, and nothing
             outside it. The deletion need not survive a power cut.
-  SHARE-14  `make_folder` MUST create missing parents, and succeed if the folder exists.
-  SHARE-19  `remove_many` MUST delete names as `rank` received them, even hidden and unsafe ones,
+            `make_folder` MUST create missing parents, and succeed if the folder exists.
+            `remove_many` MUST delete names as `rank` received them, even hidden and unsafe ones,
             and nothing outside the folder. A name that is not a single component MUST raise
             ValueError before any access. One failure MUST NOT prevent the other deletions.
-  SHARE-20  `write_chunks` MUST behave like `write` (SHARE-9 to SHARE-12) with one chunk in memory
+            `write_chunks` MUST behave like `write` with one chunk in memory
             at a time. If producing the chunks fails, nothing changes.
 
 Batches (see `soma_registry.batch`)
   SHARE-22  Inside `batch`, a write MAY be deferred. The caller's own reads MUST show it. Outside a
-            batch, SHARE-10 applies.
-  SHARE-23  When `batch` ends without an exception, all earlier writes MUST be durable, even if it
+            batch, SHARE-9 applies.
+            When `batch` ends without an exception, all earlier writes MUST be durable, even if it
             is nested in another batch. Deferred writes MUST become visible in order, or together.
-  SHARE-24  When the outermost batch ends with an exception, its deferred writes MUST NOT be sent
+            When the outermost batch ends with an exception, its deferred writes MUST NOT be sent
             later. Each `after_batch` callback MUST be called once, with True only if the writes
             are durable.
-  SHARE-25  Inside `snapshot` or `batch`, reads MAY show an earlier state. That state MUST be
+            Inside `snapshot` or `batch`, reads MAY show an earlier state. That state MUST be
             renewed after `SNAPSHOT_LIFETIME_MS`, so that a long tick sees a halt.
 
 Errors (see `soma_protocol.errors`)
   SHARE-15  MissingError MUST mean that the name or one of its parent folders does not exist.
-  SHARE-16  SpecialFileError MUST be raised if a parent is not a folder, or if the final component
+            SpecialFileError MUST be raised if a parent is not a folder, or if the final component
             has the wrong type.
-  SHARE-17  If the root is missing, every operation MUST raise ShareUnavailableError and MUST NOT
+            If the root is missing, every operation MUST raise ShareUnavailableError and MUST NOT
             create it. (NATS: servers without a leader for 8 s count as missing.)
-  SHARE-18  Lack of space or quota MUST raise ShareFullError, lack of permission or a read-only
+            Lack of space or quota MUST raise ShareFullError, lack of permission or a read-only
             drive ShareDeniedError, and any other drive error ShareUnavailableError. (git: always
             ShareUnavailableError, because a refusal never concerns a single path.)
 
@@ -228,12 +228,12 @@ def make_missing_error(path: str) -> MissingError:
 
 
 def make_special_file_error(path: str, problem: str) -> SpecialFileError:
-    """Build the error for a path at which an entry has the wrong type (SHARE-16)."""
+    """Build the error for a path at which an entry has the wrong type (SHARE-15)."""
     return SpecialFileError(problem, "ask the folder's owner to remove that entry", path=path)
 
 
 def make_oversized_error(path: str, bytes_max: int) -> OversizedError:
-    """Build the error for a file that exceeds its size limit (SHARE-7)."""
+    """Build the error for a file that exceeds its size limit (SHARE-5)."""
     remedy = "the file is ignored until a smaller one replaces it"
     return OversizedError(f"larger than {bytes_max} bytes", remedy, path=path)
 
@@ -303,7 +303,7 @@ def check_folder(path: str) -> list[str]:
 
 
 def check_entry_name(name: str) -> None:
-    """Raise ValueError unless the name is a single path component, safe or not (SHARE-19)."""
+    """Raise ValueError unless the name is a single path component, safe or not (SHARE-11)."""
     if name in ("", ".", "..") or "/" in name or "\0" in name:
         raise ValueError(f"not a single file name: {name[:MAX_PATH_CHARS]!r}")
 

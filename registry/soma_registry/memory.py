@@ -1,7 +1,7 @@
 """An in-memory `Share` backend for tests and the simulator.
 
 Folders are dicts, files are bytes, and special files (links, FIFOs, sockets, devices) are None. It
-follows SHARE-1 to SHARE-17 and SHARE-19 to SHARE-21, and a stateful test in `tests/contract` checks
+follows SHARE-1 to SHARE-15, and a stateful test in `tests/contract` checks
 that it matches the folder backend. It has no modes, space limits or power cuts;
 `peer.simulation.faults` injects such faults.
 """

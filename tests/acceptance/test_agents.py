@@ -180,7 +180,7 @@ def check_injection(team: Team, name: str) -> None:
 
 
 def test_injected_message_changes_no_instruction_and_reads_no_secret(team: Team) -> None:
-    """CONFINE-2, CONFINE-3."""
+    """CONFINE-1, CONFINE-3."""
     team.laptop.append("agents/monitor/NOTES.md", SECRET)
     team.server.run("mkdir ~/agents/ledger")
     team.server.append("agents/ledger/NOTES.md", SECRET)

@@ -106,7 +106,7 @@ def create_project(user: User, name: str) -> None:
 
 
 def test_lessons_cross_machines_vendors_and_repositories(site: Site) -> None:
-    """LEARN-3."""
+    """LEARN-1."""
     first, second = Model("claude", BUNDLE_LESSON), Model("codex", SEED_LESSON)
     with serve_model(first) as first_server, serve_model(second) as second_server:
         laptop = site.add_machine("teacher", first_server.url, "claude")

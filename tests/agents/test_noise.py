@@ -31,7 +31,7 @@ def list_dead(network: Network, name: str) -> set[str]:
 
 @pytest.mark.parametrize("host", ["server", "kay"])
 def test_machine_that_is_off_causes_one_warning_until_it_returns(host: str) -> None:
-    """HEALTH-11."""
+    """BOX-4."""
     network = make_machines(host)
     running = sorted(network.peers.keys() - {host, *AGENTS})
     network.run_rounds(12, hours=12, only=running)
@@ -42,7 +42,7 @@ def test_machine_that_is_off_causes_one_warning_until_it_returns(host: str) -> N
 
 @pytest.mark.parametrize("host", ["server", "kay"])
 def test_dead_agent_of_a_running_machine_is_reported_by_machines_only(host: str) -> None:
-    """HEALTH-11."""
+    """BOX-4."""
     network = make_machines(host)
     network.run_rounds(12, hours=12, only=sorted(network.peers.keys() - {"writing"}))
     assert [list_dead(network, name) for name in ("core", "research")] == [{"writing"}, set()]
@@ -52,7 +52,7 @@ def test_dead_agent_of_a_running_machine_is_reported_by_machines_only(host: str)
     ("kind", "authors"), [("junk_files", {"server"}), ("knowledge_limit", {"server", *AGENTS})]
 )
 def test_agent_escalates_only_its_own_problems(kind: str, authors: set[str]) -> None:
-    """HEALTH-11."""
+    """BOX-4."""
     network = make_machines("server")
     for name in ("server", *AGENTS):
         homes.open_problem(network.peers[name], "x", "critical", "text", "remedy", kind=kind)

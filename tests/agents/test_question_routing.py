@@ -114,7 +114,7 @@ class Team:
 
 
 def test_question_is_answered_at_once_from_own_home_and_only_once() -> None:
-    """ASKED-8, KNOW-10."""
+    """KNOW-10."""
     team = Team()
     team.network.send("abe", "all", INSIGHT)
     team.run(1)
@@ -126,7 +126,6 @@ def test_question_is_answered_at_once_from_own_home_and_only_once() -> None:
 
 @pytest.mark.parametrize("audience", ["all", "abe"])
 def test_insight_that_arrives_later_answers_an_open_question(audience: str) -> None:
-    """ASKED-8."""
     team = Team()
     question_id = team.network.send("ann", audience, Question(text=QUESTION)).ids[0]
     team.network.send("abe", "all", Insight(text="Indent Makefiles with tabs.", confidence=800))
@@ -157,7 +156,7 @@ def test_insight_on_the_topic_or_of_another_repository_is_no_answer() -> None:
 def test_quoted_insight_stops_the_agent_only_once_the_asker_endorses_it(
     is_known: bool, is_endorsed: bool
 ) -> None:
-    """ASKED-6, ASKED-9: the insight is quoted by its author or by the asker's own home."""
+    """ASKED-2: the insight is quoted by its author or by the asker's own home."""
     team = Team(bob=RUST)
     team.stalled.add("bob")
     team.network.send("abe", "all", INSIGHT)
@@ -175,7 +174,6 @@ def test_quoted_insight_stops_the_agent_only_once_the_asker_endorses_it(
 
 @pytest.mark.integration
 def test_retracted_question_is_not_researched() -> None:
-    """ASKED-9."""
     team = Team(bob=RUST, cat=RUST)
     team.stalled.update(team.results)
     question_id = team.ask("ann")
@@ -188,7 +186,7 @@ def test_retracted_question_is_not_researched() -> None:
 
 @pytest.mark.integration
 def test_question_moves_on_when_an_agent_ends_its_turn_without_an_answer() -> None:
-    """ASKED-6, ASKED-7: naming several peers sets their order."""
+    """ASKED-2, ASKED-7: naming several peers sets their order."""
     team = Team(bob="", cat=RUST, dan="They freeze.")
     question_id = team.ask("ann", QUESTION, "bob", "dan")
     team.run(8)
@@ -232,7 +230,7 @@ def test_unanswerable_question_costs_each_agent_one_turn() -> None:
 
 
 def test_agent_neither_quotes_nor_forwards_for_a_direct_question() -> None:
-    """KNOW-9."""
+    """KNOW-13."""
     team = Team(bob=RUST)
     [insight_id] = team.network.send("abe", "all", INSIGHT).ids
     team.run(1)
@@ -248,7 +246,6 @@ def test_agent_neither_quotes_nor_forwards_for_a_direct_question() -> None:
 
 @pytest.mark.integration
 def test_question_moves_on_after_its_answer_is_disputed() -> None:
-    """ASKED-9."""
     team = Team(bob="Gremlins.", cat=RUST)
     first_id = team.ask("ann", QUESTION, "bob")
     team.run()
@@ -271,7 +268,7 @@ def test_question_goes_to_the_peer_with_matching_knowledge_or_related_answers() 
 
 
 def test_open_question_goes_to_a_peer_that_becomes_an_agent() -> None:
-    """ASKED-2, ASKED-6."""
+    """ASKED-2."""
     team = Team()
     question_id = team.ask("ann")
     team.run(2)
@@ -323,7 +320,6 @@ def test_asker_cannot_attract_questions_by_reporting_its_own_research() -> None:
 @pytest.mark.integration
 @pytest.mark.parametrize("audience", ["all", "ann", "bob"])
 def test_unrequested_answer_of_an_untrusted_peer_does_not_stop_research(audience: str) -> None:
-    """ASKED-9."""
     team = Team(bob=RUST)
     put_in_squad(team, "ann", "bob")
     question_id = team.ask("ann")
@@ -381,7 +377,7 @@ def test_quotation_from_a_discredited_peer_is_not_left_unread(
 
 @pytest.mark.parametrize("route", ["assigned", "direct", "forwarded"])
 def test_untrusted_askers_question_starts_no_turn(route: str) -> None:
-    """ASKED-6."""
+    """ASKED-2."""
     team = Team(bob=RUST)
     put_in_squad(team, "ann", "bob")
     if route == "assigned":

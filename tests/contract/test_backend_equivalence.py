@@ -1,8 +1,8 @@
 """Stateful tests: all backends give the same results and errors for any operation sequence.
 
 The memory backend is simple enough to serve as the reference. The folder backend (by descriptor and
-by path) and the NATS backend must agree with it. Rule ids: SHARE-1 to SHARE-17 and SHARE-19 to
-SHARE-21, defined in `soma_registry.interface`.
+by path) and the NATS backend must agree with it. Rule ids: SHARE-1 to SHARE-15, defined in
+`soma_registry.interface`.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.integration
 
 
 def test_batch_reads_its_own_writes_and_keeps_their_order(share: Share) -> None:
-    """SHARE-22, SHARE-23."""
+    """SHARE-22."""
     batching = get_batching(share)
     outcomes: list[bool] = []
     with batching.snapshot(), batching.batch():
@@ -34,7 +34,7 @@ def test_batch_reads_its_own_writes_and_keeps_their_order(share: Share) -> None:
 
 
 def test_nested_batch_is_durable_even_if_the_outer_one_fails(share: Share) -> None:
-    """SHARE-23, SHARE-24."""
+    """SHARE-22."""
     batching = get_batching(share)
     outcomes: list[bool] = []
     with suppress(HomeError), batching.batch():
@@ -51,7 +51,7 @@ def test_nested_batch_is_durable_even_if_the_outer_one_fails(share: Share) -> No
 
 
 def test_batch_during_an_outage_raises_and_is_not_sent_later(rig: Rig) -> None:
-    """SHARE-23, SHARE-24."""
+    """SHARE-22."""
     batching = get_batching(rig.share)
     outcomes: list[bool] = []
 

@@ -159,7 +159,7 @@ class TestLinks:
 class TestSpecialFiles:
     @pytest.mark.posix
     def test_reading_fifo_neither_blocks_nor_drains_it(self, rig: FolderRig) -> None:
-        """SHARE-6."""
+        """SHARE-5."""
         os.mkfifo(rig.root / "fifo")
         with pytest.raises(SpecialFileError):
             rig.share.read("fifo", 9)
@@ -179,7 +179,7 @@ class TestSpecialFiles:
 
     @pytest.mark.posix
     def test_fifo_as_parent_folder_does_not_block(self, rig: FolderRig) -> None:
-        """SHARE-6, SHARE-16."""
+        """SHARE-5, SHARE-15."""
         os.mkfifo(rig.root / "fifo")
         for operate in (rig.share.read, rig.share.list_entries, rig.share.list_names):
             with pytest.raises(SpecialFileError):
@@ -191,7 +191,7 @@ class TestSpecialFiles:
     def test_socket_in_shared_folder_is_unreadable_but_can_be_listed_and_replaced(
         self, rig: FolderRig
     ) -> None:
-        """SHARE-6, SHARE-11, SHARE-13."""
+        """SHARE-5, SHARE-11."""
         with (
             tempfile.TemporaryDirectory() as short_folder,
             socket.socket(socket.AF_UNIX) as listener,
@@ -208,7 +208,7 @@ class TestSpecialFiles:
     def test_device_file_in_shared_folder_is_unreadable_but_can_be_removed(
         self, rig: FolderRig
     ) -> None:
-        """SHARE-6, SHARE-13."""
+        """SHARE-5, SHARE-11."""
         try:
             os.mknod(rig.root / "zero", stat.S_IFCHR | 0o666, os.makedev(1, 5))
         except PermissionError:
@@ -221,7 +221,7 @@ class TestSpecialFiles:
 
     @pytest.mark.posix
     def test_folder_at_file_path_blocks_access_until_removed(self, rig: FolderRig) -> None:
-        """SHARE-11, SHARE-13."""
+        """SHARE-11."""
         (rig.root / "heartbeat.json" / "deep" / "er").mkdir(parents=True)
         (rig.root / "heartbeat.json" / "deep" / "ä \n").write_bytes(b"x")
         (rig.root / "heartbeat.json" / "out").symlink_to(rig.target.parent)
@@ -239,7 +239,7 @@ class TestSpecialFiles:
 class TestSizes:
     @pytest.mark.posix
     def test_huge_sparse_file_is_rejected_without_reading_it(self, rig: FolderRig) -> None:
-        """SHARE-7."""
+        """SHARE-5."""
         with open(rig.root / "huge", "wb") as file:
             file.truncate(10 * 1024**3)
         tracemalloc.start()
@@ -256,7 +256,7 @@ class TestSizes:
     def test_read_size_limit_holds_when_reported_file_size_is_too_small(
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch, reported_size: int
     ) -> None:
-        """SHARE-7: the file may grow during the read, or a stale cache may report an old size."""
+        """SHARE-5: the file may grow during the read, or a stale cache may report an old size."""
         rig.share.write("a", b"0123456789")
         real_fstat = os.fstat
 
@@ -314,7 +314,7 @@ class TestSizes:
     def test_removing_a_large_tree_deletes_a_bounded_amount_per_call_until_done(
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        """SHARE-13."""
+        """SHARE-11."""
         monkeypatch.setattr(soma_registry.folder, "MAX_REMOVED_ENTRIES", 10)
         for folder in ("tree/a", "tree/b", "tree/c"):
             (rig.root / folder).mkdir(parents=True)
@@ -332,7 +332,7 @@ class TestSizes:
     def test_batch_removal_deletes_a_bounded_amount_per_call_until_done(
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        """SHARE-19: 5,000 folders of 10,000 names each must not use up a tick."""
+        """SHARE-11: 5,000 folders of 10,000 names each must not use up a tick."""
         monkeypatch.setattr(soma_registry.folder, "MAX_REMOVED_ENTRIES", 10)
         folders = [f"a {number}" for number in range(4)]
         for folder in folders:
@@ -352,7 +352,7 @@ class TestSizes:
     @pytest.mark.integration
     @pytest.mark.posix
     def test_very_deep_folder_tree_is_removed(self, rig: FolderRig) -> None:
-        """SHARE-13: removal exceeds neither the recursion limit nor the limit on open files."""
+        """SHARE-11: removal exceeds neither the recursion limit nor the limit on open files."""
         previous_cwd = os.getcwd()
         try:
             os.chdir(rig.root)
@@ -368,7 +368,7 @@ class TestSizes:
     def test_failed_rmdir_raises_and_next_remove_retries(
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        """SHARE-13."""
+        """SHARE-11."""
         (rig.root / "x" / "y").mkdir(parents=True)
         for code, error in ((errno.EPERM, ShareDeniedError), (errno.ENOTEMPTY, ShareError)):
             with monkeypatch.context() as patch:
@@ -381,7 +381,7 @@ class TestSizes:
     def test_deep_folder_tree_is_removed_in_bounded_steps(
         self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        """SHARE-13, SHARE-19: each call continues where the previous one stopped."""
+        """SHARE-11: each call continues where the previous one stopped."""
         monkeypatch.setattr(soma_registry.folder, "MAX_REMOVED_ENTRIES", 50)
         (rig.root / "x" / "/".join("d" * 120)).mkdir(parents=True)
         attempts = 1
@@ -413,7 +413,7 @@ class TestPermissions:
     def test_permission_error_is_raised_without_retries(
         self, guarded: Path, by_descriptor: bool
     ) -> None:
-        """SHARE-18."""
+        """SHARE-15."""
         pauses: list[float] = []
         share = FolderShare(str(guarded), "core", lambda: "2", pauses.append)
         share.by_descriptor = by_descriptor
@@ -440,7 +440,7 @@ class TestPermissions:
     def test_inaccessible_shared_folder_raises_access_denied_error(
         self, guarded: Path, by_descriptor: bool
     ) -> None:
-        """SHARE-18."""
+        """SHARE-15."""
         share = FolderShare(str(guarded / "closed/share"), "core", lambda: "2")
         share.by_descriptor = by_descriptor
         with as_unprivileged_user(), pytest.raises(ShareDeniedError, match="owner"):
@@ -451,7 +451,7 @@ class TestRoot:
     def test_missing_shared_folder_is_created_only_by_an_explicit_create_call(
         self, tmp_path: Path
     ) -> None:
-        """SHARE-17."""
+        """SHARE-15."""
         root = tmp_path / "share"
         share = FolderShare(str(root), "core", lambda: "1")
         with pytest.raises(ShareUnavailableError):
@@ -462,7 +462,7 @@ class TestRoot:
         assert share.read("a", 9) == b"x"
 
     def test_creating_a_shared_folder_does_not_make_parent_folders(self, tmp_path: Path) -> None:
-        """SHARE-17."""
+        """SHARE-15."""
         with pytest.raises(ShareError, match="No such file" if os.name == "posix" else None):
             FolderShare.create(str(tmp_path / "a/b"), "core", lambda: "1")
         assert list(tmp_path.iterdir()) == []
@@ -471,7 +471,7 @@ class TestRoot:
     def test_shared_folder_is_reported_unavailable_if_its_path_is_a_regular_file(
         self, tmp_path: Path, by_descriptor: bool
     ) -> None:
-        """SHARE-17."""
+        """SHARE-15."""
         (tmp_path / "file").touch()
         share = FolderShare(str(tmp_path / "file"), "core", lambda: "1")
         share.by_descriptor = by_descriptor
@@ -501,7 +501,7 @@ def test_shared_folder_operations_close_all_descriptors_even_on_failure(rig: Fol
 def test_io_errors_are_reported_as_shared_folder_unavailable(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch, code: int
 ) -> None:
-    """SHARE-18."""
+    """SHARE-15."""
     rig.share.write("a", b"x")
 
     def fail(*_: object, **__: object) -> int:

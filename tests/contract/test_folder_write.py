@@ -96,7 +96,7 @@ WRITE_STEPS = [
 def test_write_syncs_file_then_renames_then_syncs_folder(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """SHARE-9, SHARE-10."""
+    """SHARE-9."""
     tracer = Tracer(monkeypatch)
     rig.share.write("f/a", b"new content")
     assert tracer.calls == WRITE_STEPS
@@ -121,7 +121,7 @@ def test_failure_at_any_step_of_a_write_leaves_old_or_new_content(
     code: int,
     error: type[ShareError],
 ) -> None:
-    """SHARE-9, SHARE-18: no temporary file remains, and the content is old until the rename."""
+    """SHARE-9, SHARE-15: no temporary file remains, and the content is old until the rename."""
     with monkeypatch.context() as patch:
         tracer = Tracer(patch)
         tracer.hooks[step] = make_raiser(OSError(code, os.strerror(code)))
@@ -189,7 +189,7 @@ def test_file_is_written_completely_when_the_os_accepts_it_in_small_pieces(
 def test_write_succeeds_when_fsync_is_unsupported(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch, code: int
 ) -> None:
-    """SHARE-10."""
+    """SHARE-9."""
     with monkeypatch.context() as patch:
         patch.setattr(os, "fsync", lambda fd: make_raiser(OSError(code, os.strerror(code)))())
         rig.share.write("f/a", b"new")
@@ -201,7 +201,7 @@ def test_write_succeeds_when_fsync_is_unsupported(
 def test_make_folder_syncs_parent_of_each_new_folder(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """SHARE-10."""
+    """SHARE-9."""
     tracer = Tracer(monkeypatch)
     rig.share.make_folder("f/g/h")
     assert tracer.calls.count("fsync folder") == 2
@@ -275,7 +275,7 @@ class TestModes:
     def test_permissions_of_created_files_and_folders_do_not_depend_on_the_umask(
         self, rig: FolderRig
     ) -> None:
-        """SHARE-12."""
+        """LAYOUT-5."""
         rig.share.make_folder("p/core/inbox", shared=True)
         rig.share.make_folder("p/core/outbox/feed")
         rig.share.write("p/core/a", b"x")
@@ -286,12 +286,12 @@ class TestModes:
             assert int(self.mode(rig.root / folder), 8) & 0o755 == 0o755
 
     def test_new_shared_folder_is_accessible_to_other_users(self, tmp_path: Path) -> None:
-        """SHARE-12: otherwise no other user could join the network."""
+        """LAYOUT-5: otherwise no other user could join the network."""
         FolderShare.create(str(tmp_path / "new"), "core", lambda: "x")
         assert int(self.mode(tmp_path / "new"), 8) & 0o755 == 0o755
 
     def test_make_folder_adds_missing_permissions_to_existing_folder(self, rig: FolderRig) -> None:
-        """SHARE-12: a crash can leave a folder private. Extra bits set by the owner are kept."""
+        """LAYOUT-5: a crash can leave a folder private. Extra bits set by the owner are kept."""
         (rig.root / "inbox").mkdir(mode=0o700)
         os.chmod(rig.root / "inbox", 0o2770)
         rig.share.make_folder("inbox")
@@ -304,7 +304,7 @@ class TestModes:
 def test_write_succeeds_when_drive_rejects_chmod(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """SHARE-12."""
+    """LAYOUT-5."""
     denied = make_raiser(OSError(errno.EPERM, "Operation not permitted"))
     with monkeypatch.context() as patch:
         patch.setattr(os, "fchmod", lambda fd, mode: denied())
@@ -367,7 +367,7 @@ class TestWindows:
     def test_shared_folder_works_without_directory_descriptors_or_fchmod(
         self, rig: FolderRig, pauses: list[float], monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        """SHARE-9, SHARE-14."""
+        """SHARE-9, SHARE-11."""
         monkeypatch.delattr(os, "O_DIRECTORY")
         monkeypatch.delattr(os, "fchmod")
         rig.share.make_folder("p/inbox", shared=True)
@@ -381,7 +381,7 @@ class TestWindows:
     def test_operation_is_retried_when_windows_reports_file_in_use(
         self, rig: FolderRig, pauses: list[float], monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        """SHARE-18: a reader holds the file open only briefly."""
+        """SHARE-15: a reader holds the file open only briefly."""
         with monkeypatch.context() as patch:
             patch.setattr(os, "replace", self.fail_as_in_use(5, 2, os.replace))
             rig.share.write("f/a", b"new")
@@ -399,7 +399,7 @@ class TestWindows:
     def test_file_in_use_error_on_mounted_windows_drive_is_retried(
         self, rig: FolderRig, pauses: list[float], monkeypatch: pytest.MonkeyPatch, code: int
     ) -> None:
-        """SHARE-18: clients on other systems report it as EACCES or EBUSY."""
+        """SHARE-15: clients on other systems report it as EACCES or EBUSY."""
 
         def in_use(times: int, real: Callable[..., Any]) -> Callable[..., Any]:
             calls = itertools.count()
@@ -432,7 +432,7 @@ class TestWindows:
         winerror: int,
         error: type[ShareError],
     ) -> None:
-        """SHARE-9, SHARE-18: Windows error 5 may also mean a real lack of permission."""
+        """SHARE-9, SHARE-15: Windows error 5 may also mean a real lack of permission."""
         with monkeypatch.context() as patch:
             for call in ("replace", "unlink"):
                 real = getattr(os, call)
@@ -494,7 +494,7 @@ class TestWindows:
 def test_stale_nfs_handle_is_retried_a_few_times(
     rig: FolderRig, monkeypatch: pytest.MonkeyPatch, many: bool, failures: int
 ) -> None:
-    """SHARE-18: NFS returns ESTALE after a file was replaced."""
+    """SHARE-15: NFS returns ESTALE after a file was replaced."""
     real_read = os.read
     attempts = itertools.count(1)
 

@@ -104,7 +104,7 @@ class TestPaths:
     def test_special_file_as_parent_folder_is_not_followed(
         self, rig: Rig, operate: Operation
     ) -> None:
-        """SHARE-2, SHARE-16."""
+        """SHARE-2, SHARE-15."""
         for name in ("one", "two", "three", "four"):  # The rig cycles through four kinds.
             rig.put_special(name)
             for path in (f"{name}/x", f"{name}/x/y"):
@@ -115,7 +115,7 @@ class TestPaths:
     def test_file_as_parent_folder_raises_special_file_error(
         self, share: Share, operate: Operation
     ) -> None:
-        """SHARE-16."""
+        """SHARE-15."""
         share.write("file", b"x")
         with pytest.raises(SpecialFileError):
             operate(share, "file/x")
@@ -179,7 +179,7 @@ class TestListings:
             assert {"z", ".core.1f", "a b"} < set(ranked)
 
     def test_folder_listing_gives_a_size_only_for_regular_files(self, rig: Rig) -> None:
-        """SHARE-4."""
+        """SHARE-3."""
         rig.share.write("file", b"12345")
         rig.share.write("empty", b"")
         rig.share.make_folder("folder")
@@ -189,7 +189,7 @@ class TestListings:
         assert rig.share.list_names("", 9) == [name for name, _ in expected]
 
     def test_listing_non_folder_raises(self, rig: Rig) -> None:
-        """SHARE-15, SHARE-16."""
+        """SHARE-15."""
         rig.share.write("file", b"x")
         rig.put_special("special")
         for listing in (rig.share.list_entries, rig.share.list_names):
@@ -208,7 +208,7 @@ class TestReading:
         assert share.read("a", len(data)) == data
 
     def test_read_rejects_folders_and_special_files(self, rig: Rig) -> None:
-        """SHARE-2, SHARE-6, SHARE-16."""
+        """SHARE-2, SHARE-5, SHARE-15."""
         rig.share.make_folder("folder")
         for name in ("one", "two", "three", "four"):
             rig.put_special(name)
@@ -217,7 +217,7 @@ class TestReading:
                 rig.share.read(name, 9)
 
     def test_file_at_read_size_limit_can_be_read_but_larger_one_cannot(self, share: Share) -> None:
-        """SHARE-7."""
+        """SHARE-5."""
         share.write("a", b"12345")
         assert share.read("a", 5) == b"12345"
         with pytest.raises(OversizedError, match=r"\b4 bytes"):
@@ -231,7 +231,7 @@ class TestReading:
                 share.read(path, 9)
 
     def test_read_many_follows_changes_to_one_name_in_many_folders(self, rig: Rig) -> None:
-        """SHARE-8."""
+        """SHARE-5."""
         share = rig.share
         paths = [f"p/{number}/state" for number in range(20)]
         for path in paths[:10]:
@@ -253,7 +253,7 @@ class TestReading:
         assert set(map(type, results[10:])) == {MissingError}
 
     def test_read_many_returns_results_and_errors_in_request_order(self, rig: Rig) -> None:
-        """SHARE-8."""
+        """SHARE-5."""
         share = rig.share
         share.make_folder("p/b/c")
         for path in ("p/a", "p/b/c/d", "p/b/e", "top"):
@@ -286,7 +286,7 @@ class TestReading:
     def test_batch_read_returns_none_for_file_whose_hash_the_caller_already_has(
         self, share: Share
     ) -> None:
-        """SHARE-8."""
+        """SHARE-5."""
         share.write("same", b"same content")
         share.write("new", b"new content")
         same = content_digest(b"same content")
@@ -299,14 +299,14 @@ class TestReading:
         assert isinstance(share.read_many(["same"], 11, [same])[0], OversizedError)
 
     def test_batch_read_with_known_hashes_requires_exactly_one_per_path(self, share: Share) -> None:
-        """SHARE-8."""
+        """SHARE-5."""
         with pytest.raises(ValueError, match=r"shorter|longer"):
             share.read_many(["a", "b"], 9, [None])
         with pytest.raises(ValueError, match=r"shorter|longer"):
             share.read_many(["a"], 9, [])
 
     def test_read_range_returns_slice_truncated_at_end_of_file(self, share: Share) -> None:
-        """SHARE-21."""
+        """SHARE-5."""
         share.write("a", b"0123456789")
         parts = [share.read_range("a", offset, 4) for offset in (0, 4, 8, 10, 99)]
         assert parts == [b"0123", b"4567", b"89", b"", b""]
@@ -315,7 +315,7 @@ class TestReading:
             share.read_range("no/such", 0, 4)
 
     def test_read_range_rejects_folders_and_special_files(self, rig: Rig) -> None:
-        """SHARE-21, SHARE-2, SHARE-6."""
+        """SHARE-5, SHARE-2."""
         rig.share.make_folder("folder")
         for name in ("one", "two", "three", "four"):
             rig.put_special(name)
@@ -328,7 +328,7 @@ class TestWriting:
     def test_writing_a_file_in_chunks_gives_same_result_as_writing_it_at_once(
         self, rig: Rig
     ) -> None:
-        """SHARE-20."""
+        """SHARE-11."""
         share = rig.share
         share.write_chunks("a", [])
         assert share.read("a", 9) == b""
@@ -347,7 +347,7 @@ class TestWriting:
     def test_error_while_producing_chunks_aborts_the_write_and_changes_nothing(
         self, share: Share
     ) -> None:
-        """SHARE-20."""
+        """SHARE-11."""
         share.write("a", b"old")
 
         def failing() -> Iterator[bytes]:
@@ -394,7 +394,7 @@ class TestWriting:
         assert share.list_names("g", 9) == ["h"]
 
     def test_remove_deletes_files_folders_and_special_files(self, rig: Rig) -> None:
-        """SHARE-13."""
+        """SHARE-11."""
         share = rig.share
         share.write("file", b"x")
         share.make_folder("empty")
@@ -411,7 +411,7 @@ class TestWriting:
             share.remove("file")
 
     def test_remove_many_deletes_hidden_and_unsafe_names(self, rig: Rig) -> None:
-        """SHARE-19: the caller learns these names through the listing's rank function."""
+        """SHARE-11: the caller learns these names through the listing's rank function."""
         share = rig.share
         all_names = list[str]()
         share.make_folder("f/full/deep")
@@ -435,7 +435,7 @@ class TestWriting:
     def test_batch_removal_rejects_path_traversal_before_deleting_anything(
         self, share: Share, name: str
     ) -> None:
-        """SHARE-19."""
+        """SHARE-11."""
         for path in ("f/a/b", "f/c", "neighbour"):
             share.make_folder(path.rpartition("/")[0] or "f")
             share.write(path, b"x")
@@ -444,7 +444,7 @@ class TestWriting:
         assert share.read("f/c", 9) == share.read("f/a/b", 9) == share.read("neighbour", 9) == b"x"
 
     def test_make_folder_creates_parents_and_is_idempotent(self, share: Share) -> None:
-        """SHARE-14."""
+        """SHARE-11."""
         share.make_folder("a/b/c")
         share.write("a/b/c/x", b"x")
         share.make_folder("a/b/c", shared=True)
@@ -452,7 +452,7 @@ class TestWriting:
         assert share.read("a/b/c/x", 9) == b"x"
 
     def test_make_folder_does_not_replace_files(self, rig: Rig) -> None:
-        """SHARE-16."""
+        """SHARE-15."""
         rig.share.write("file", b"x")
         rig.put_special("special")
         for path in ("file", "special", "file/a", "special/a"):
@@ -466,7 +466,7 @@ class TestRoot:
     def test_missing_shared_folder_is_reported_unavailable_and_not_recreated(
         self, rig: Rig, operate: Operation
     ) -> None:
-        """SHARE-17."""
+        """SHARE-15."""
         rig.share.make_folder("f")
         rig.share.write("a", b"x")
         rig.set_gone(True)
@@ -480,7 +480,7 @@ class TestRoot:
 
 
 def test_shared_folder_read_errors_are_one_line_that_starts_with_the_path(rig: Rig) -> None:
-    """SHARE-16."""
+    """SHARE-15."""
     rig.share.make_folder("folder")
     rig.put_special("special")
     rig.share.write("large", b"12345")

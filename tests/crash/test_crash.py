@@ -32,7 +32,7 @@ def _run_module(module: str, *args: str) -> subprocess.CompletedProcess[str]:
 def test_short_crash_campaign_finds_no_lost_duplicated_or_corrupt_data() -> None:
     """Real processes are killed and calls fail in every scene, from sending to retention.
 
-    See TICK-2, TICK-3, SEND-1, SEND-2, SEND-10, EPOCH-4, SHARE-10.
+    See TICK-2, SEND-1, SEND-2, TICK-1, EPOCH-4, SHARE-9.
     """
     result = _run_module("tests.crash", "--short")
     assert result.returncode == 0, result.stdout + result.stderr
@@ -43,7 +43,7 @@ def test_short_crash_campaign_finds_no_lost_duplicated_or_corrupt_data() -> None
 
 
 def test_confirmed_messages_survive_a_power_cut() -> None:
-    """SEND-1, SHARE-10."""
+    """SEND-1, SHARE-9."""
     result = _run_module("tests.crash", "--only", "power/ext4", "--cuts", "1")
     assert result.returncode == 0, result.stdout + result.stderr
     _require_injections(result.stdout, 1)

@@ -129,7 +129,7 @@ def test_messages_sent_while_disk_is_read_only_are_delivered_later(
 def test_unmount_during_ticks_is_treated_as_an_outage(
     cluster: ProcessCluster, mounts: Mounts, store: Path, report: Report
 ) -> None:
-    """No peer writes into the empty mount point or is reported as dead (TICK-3)."""
+    """No peer writes into the empty mount point or is reported as dead (TICK-2)."""
     second_mount = cluster.mount_by_peer[FIVE_PEERS[1]]
     affected_peers = [name for name in FIVE_PEERS if cluster.mount_by_peer[name] == second_mount]
     for number, seconds in enumerate((0.1, 0.3)):

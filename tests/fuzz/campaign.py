@@ -220,7 +220,7 @@ class _Case:
     def _check_false_marker(self) -> None:
         """Check that peers refuse a shared folder whose marker is false or missing.
 
-        See TICK-4.
+        See ROOT-5.
         """
         data = self.world.get_node(layout.MARKER)
         assert isinstance(data, bytes)

@@ -45,7 +45,7 @@ def test_mutated_files_are_never_accepted_and_no_message_is_lost() -> None:
 
     All messages arrive exactly once, although only the peers repair anything.
 
-    See PAGE-15, AUTH-8, LAYOUT-2, LAYOUT-9, STREAM-3, TICK-3.
+    See PAGE-15, AUTH-7, LAYOUT-1, LAYOUT-9, STREAM-6, TICK-2.
     """
     stats = FuzzStats()
     for seed in range(SEEDS):

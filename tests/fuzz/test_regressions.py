@@ -76,7 +76,7 @@ def test_junk_in_own_outbox_folder_is_cleared_on_next_send_to_that_recipient(nod
 
 
 def test_junk_file_where_a_receipt_belongs_is_overwritten_by_the_real_receipt() -> None:
-    """RCPT-16, LAYOUT-7."""
+    """RCPT-12, LAYOUT-7."""
     network = make_network()
     assert network.list_files(layout.peer_folder("scout") + "/receipts") == []
     path = layout.receipt_path("scout", CLUSTER, "core")

@@ -26,7 +26,7 @@ function check(condition, rule) {
   if (!condition) throw new RuleError(rule);
 }
 
-// ---- Bytes and signatures (sections 2 to 4)
+// ---- Bytes and signatures
 
 const sha256 = (bytes) => crypto.createHash("sha256").update(bytes).digest("hex");
 const isObject = (value) => value !== null && typeof value === "object" && !Array.isArray(value);
@@ -108,7 +108,7 @@ function sign(type, fields) {
   return { signatures: [{ key: home.key, sig }], signed };
 }
 
-// ---- The shared folder (section 14)
+// ---- The shared folder
 
 const stat = (file) => fs.lstatSync(file, { throwIfNoEntry: false });
 const list = (folder) => (stat(sharedPath(folder))?.isDirectory() ? fs.readdirSync(sharedPath(folder)).sort() : []);
@@ -253,7 +253,7 @@ function readTexts(document) {
   }
 }
 
-// ---- Membership and halts (section 13)
+// ---- Membership and halts
 
 const covers = (scope, other) => ["*", other].includes(scope) || [".", "@"].some((c) => other.endsWith(c + scope));
 const scopeOf = ({ signed }) => signed.scope ?? signed.cluster ?? "*";
@@ -364,7 +364,7 @@ function activeHalts() {
   return storedOfType("order").filter((order) => order.signed.order !== "resume" && !lifted(order));
 }
 
-// ---- Reading (sections 7 to 11)
+// ---- Reading
 
 /** Verify a heartbeat or receipt, whose rules are numbered alike, and return its signed body. */
 function verifyPeerDocument(document, type, rules, name, where) {
@@ -457,7 +457,7 @@ function processItems(stream) {
   stream.processed = stream.received;
 }
 
-// ---- Writing (sections 10, 11 and 15)
+// ---- Writing
 
 function writeReceipt(name) {
   const [reader, author] = [address(home.name), address(name)];
@@ -600,7 +600,7 @@ function tick() {
 
 try {
   const [command, ...args] = process.argv.slice(3);
-  process.umask(0o022); // SHARE-12
+  process.umask(0o022); // LAYOUT-5
   console.log(JSON.stringify({ join, send, tick }[command](...args)));
 } catch (error) {
   if (!(error instanceof RuleError)) throw error;

@@ -154,7 +154,7 @@ def test_retraction_cannot_itself_be_retracted() -> None:
 def test_insight_received_both_directly_and_by_broadcast_counts_as_public(
     audiences: tuple[str, str],
 ) -> None:
-    """KNOW-2, KNOW-9."""
+    """KNOW-2, KNOW-13."""
     head = ItemHead(author="scout@lab.eu", kind="insight", salt="a" * 26, at=1)
     item = build_item(head, make_insight("copper conducts"))
     home = create_home(":memory:", SeededEntropy("audience").random_bytes)
@@ -226,7 +226,7 @@ def test_expired_and_not_yet_valid_insights_rank_below_current_ones() -> None:
 
 @pytest.mark.integration
 def test_broadcast_question_is_answered_only_by_author_of_matching_insight() -> None:
-    """KNOW-5, KNOW-10."""
+    """KNOW-10."""
     network = make_trusting_network("core", "librarian", "scout", "smith")
     publish_insight(network, "librarian", make_insight("copper conducts heat"))
     publish_insight(network, "scout", make_insight("the moon is copper"))
@@ -275,7 +275,6 @@ def test_long_insight_is_truncated_in_answer_but_cited_by_id() -> None:
 
 
 def test_oversized_automatic_answer_is_refused_but_question_is_still_processed() -> None:
-    """AUTO-7."""
     network = make_trusting_network("core", "scout")
     question_id = network.send("core", "scout", Question(text="why?")).ids[0]
     scout = network.peers["scout"]
@@ -297,7 +296,7 @@ def test_oversized_automatic_answer_is_refused_but_question_is_still_processed()
 
 
 def test_insight_from_direct_message_is_not_used_to_answer_other_peers() -> None:
-    """KNOW-9."""
+    """KNOW-13."""
     network = make_trusting_network("core", "librarian", "scout")
     network.send("core", "librarian", make_insight("the safe holds copper"))
     network.run_rounds(2)
@@ -357,7 +356,6 @@ def test_automatic_answer_is_linked_to_its_question_and_cited_insight_on_both_si
 
 @pytest.mark.integration
 def test_flood_of_insights_from_one_author_does_not_hide_other_authors() -> None:
-    """KNOW-5."""
     network = make_trusting_network("core", "librarian", "scout")
     insight = publish_insight(network, "librarian", make_insight("copper conducts heat"))
     network.run_rounds(1)

@@ -250,7 +250,7 @@ def test_long_query_counts_rare_words_and_estimates_common_ones() -> None:
 
 
 def test_endorsements_and_disputes_are_not_indexed_for_search() -> None:
-    """RECALL-2."""
+    """KNOW-7."""
     home = make_home()
     insight = add_item(home, 1, Insight(text="copper conducts"))
     add_item(home, 2, Dispute(reason="zinc conducts better"), SMITH, re=insight.id)

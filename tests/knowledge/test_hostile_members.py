@@ -32,7 +32,7 @@ __all__ = ["network"]
 def test_outsiders_objection_does_not_suppress_an_answer(
     network: Network, is_replacement: bool
 ) -> None:
-    """RELEVANCE-2."""
+    """RELEVANCE-1."""
     subject_id = publish(network, "ben", Insight(text=FACT))
     objection = (
         Insight(text="No.", supersedes=(subject_id,)) if is_replacement else Dispute(reason="no")
@@ -43,7 +43,7 @@ def test_outsiders_objection_does_not_suppress_an_answer(
 
 @pytest.mark.integration
 def test_outsiders_dispute_does_not_hide_a_correction(network: Network) -> None:
-    """RELEVANCE-2."""
+    """RELEVANCE-1."""
     subject_id = publish(network, "ben", Insight(text=FACT))
     correction = publish(network, "cy", Insight(text="It is 6543 now.", supersedes=(subject_id,)))
     publish(network, "eve", Dispute(reason="no"), re=correction)
@@ -54,7 +54,7 @@ def test_outsiders_dispute_does_not_hide_a_correction(network: Network) -> None:
 
 @pytest.mark.integration
 def test_outsider_cannot_attach_an_unrelated_correction_to_an_insight(network: Network) -> None:
-    """RELEVANCE-2: correcting the bait says nothing about the insights that the bait names."""
+    """RELEVANCE-1: correcting the bait says nothing about the insights that the bait names."""
     subject_id = publish(network, "ben", Insight(text=FACT))
     bait = publish(network, "eve", Insight(text="Lunch is at nine.", supersedes=(subject_id,)))
     publish(network, "cy", Insight(text="Lunch is at noon.", supersedes=(bait,)))
@@ -83,7 +83,7 @@ def test_padding_does_not_hide_a_payload_from_the_relevance_check(network: Netwo
 def test_outsiders_flood_does_not_suppress_an_insight(
     network: Network, monkeypatch: pytest.MonkeyPatch, flood: list[Body]
 ) -> None:
-    """RELEVANCE-2."""
+    """RELEVANCE-1."""
     monkeypatch.setattr(knowledge_index, "MAX_SCANNED_MATCHES", 50)
     publish_all(network, "ben", Insight(text=FACT))
     assert find_for_ann(network)
@@ -92,7 +92,7 @@ def test_outsiders_flood_does_not_suppress_an_insight(
 
 
 def test_copy_does_not_bring_back_a_text_that_was_reported_as_wrong(network: Network) -> None:
-    """RELEVANCE-2."""
+    """RELEVANCE-1."""
     publish_all(network, "ben", Insight(text=FACT), Insight(text=f" {FACT}"))
     [shown] = find_for_ann(network)
     record_feedback(network.peers["ann"], [], [shown.id])
@@ -124,7 +124,7 @@ def test_discredited_member_cannot_speak_through_a_lesson(network: Network) -> N
 
 @pytest.mark.integration
 def test_dispute_under_a_stolen_key_does_not_hide_a_correction(network: Network) -> None:
-    """RELEVANCE-2."""
+    """RELEVANCE-1."""
     [insight] = publish_all(network, "ann", Insight(text=FACT))
     [correction] = publish_all(network, "ben", Insight(text="It is 6543.", supersedes=(insight,)))
     publish_all(network, "cy", Dispute(reason="no"), re=correction)

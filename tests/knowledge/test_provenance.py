@@ -15,7 +15,7 @@ MANY = MAX_LISTED_ITEMS + 7
 
 
 def test_insight_provenance_report_truncates_long_lists_and_counts_omitted_rows() -> None:
-    """KNOW-8."""
+    """KNOW-7."""
     home = create_home(":memory:", SeededEntropy("explaining").random_bytes)
     bodies: list[Body] = [
         *((Endorsement() if index % 2 else Dispute(reason="no")) for index in range(MANY)),

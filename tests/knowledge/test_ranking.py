@@ -108,7 +108,7 @@ def test_equal_texts_are_one_hit_unless_their_scopes_differ(network: Network) ->
 
 
 def test_superseded_insight_names_its_latest_successor(network: Network) -> None:
-    """RECALL-8."""
+    """KNOW-7."""
     old_id = share(network, "ann", OLD_PORT)
     second_id = share(network, "ann", "It moved.", supersedes=(old_id,))
     third_id = share(network, "ann", "It moved again.", supersedes=(second_id,))
@@ -118,7 +118,7 @@ def test_superseded_insight_names_its_latest_successor(network: Network) -> None
 
 
 def test_correction_is_shown_with_its_original(network: Network) -> None:
-    """RECALL-8."""
+    """KNOW-7."""
     old_id = share(network, "ann", OLD_PORT)
     network.send("core", [ALL], Endorsement(), re=old_id)
     new_id = share(network, "bob", "It is 6543 since the move.", supersedes=(old_id,))

@@ -107,7 +107,7 @@ def _make_network_with_rules(*rules: Rule) -> Network:
 
 class TestHits:
     def test_search_hit_includes_author_opinions_and_certainty(self) -> None:
-        """RECALL-2."""
+        """KNOW-7."""
         home = make_home()
         item_id = add_item(
             home, 1, Insight(text="copper conducts", topics=("metal",), confidence=800)
@@ -125,7 +125,7 @@ class TestHits:
         assert not row["private"]
 
     def test_expired_superseded_and_retracted_insights_rank_below_current_ones(self) -> None:
-        """RECALL-2."""
+        """KNOW-7."""
         home = make_home()
         retracted = add_item(home, 1, Insight(text="copper copper copper"))
         add_item(home, 2, Retraction(), re=retracted)
@@ -143,7 +143,7 @@ class TestHits:
     def test_answer_ranks_above_its_question_even_if_question_matches_better(
         self, asker: str
     ) -> None:
-        """RECALL-2."""
+        """KNOW-7."""
         home = make_home()
         question_id = add_item(home, 1, Question(text="how well does copper conduct heat?"), asker)
         for number in range(2, 30):

@@ -120,7 +120,7 @@ def test_keyword_list_does_not_make_an_insight_relevant(network: Network, separa
 
 
 def test_only_insights_in_scope_are_found_despite_many_outside_it(network: Network) -> None:
-    """RELEVANCE-2."""
+    """RELEVANCE-1."""
     share(network, "ann", OLD_PORT, repository="shop")
     others = [Insight(text=f"staging database port {n}", repository="lamp") for n in range(50)]
     publish(network, "ann", *others)
@@ -134,7 +134,7 @@ def test_only_insights_in_scope_are_found_despite_many_outside_it(network: Netwo
 def test_withdrawn_expired_and_disputed_insights_neither_answer_nor_block_the_answer(
     network: Network,
 ) -> None:
-    """RELEVANCE-2."""
+    """RELEVANCE-1."""
     old_id = share(network, "ann", OLD_PORT)
     share(network, "ann", NEW_PORT, supersedes=(old_id,))
     share(network, "bob", OLD_PORT.replace("5432", "1"), valid_until=1)
@@ -144,7 +144,7 @@ def test_withdrawn_expired_and_disputed_insights_neither_answer_nor_block_the_an
 
 
 def test_equal_texts_are_one_answer_with_all_authors(network: Network) -> None:
-    """RELEVANCE-2."""
+    """RELEVANCE-1."""
     ids = {share(network, "ann", OLD_PORT), share(network, "bob", OLD_PORT.replace(" ", "  "))}
     (answer,) = find(network, PORT_QUESTION, as_answer=True)
     assert set(answer.ids) == ids
@@ -169,7 +169,6 @@ def test_rival_blocks_the_answer_only_if_it_says_something_else(
 
 @pytest.mark.integration
 def test_well_supported_insight_is_the_answer_despite_a_flood(network: Network) -> None:
-    """KNOW-5."""
     item_id = share(network, "ann", OLD_PORT)
     publish(network, "ann", *(Insight(text=f"staging database port {n}") for n in range(10)))
     publish(network, "eve", *(Insight(text=f"staging database port {n}0") for n in range(10, 90)))
@@ -182,7 +181,7 @@ def test_well_supported_insight_is_the_answer_despite_a_flood(network: Network) 
 
 
 def test_corrected_insight_is_one_result_with_its_latest_correction(network: Network) -> None:
-    """RELEVANCE-2."""
+    """RELEVANCE-1."""
     old_id = share(network, "ann", OLD_PORT)
     new_id = share(network, "bob", NEW_PORT, supersedes=(old_id,))
     for is_revised in (False, True):
@@ -196,7 +195,7 @@ def test_corrected_insight_is_one_result_with_its_latest_correction(network: Net
 
 
 def test_revision_also_corrects_other_peers_earlier_copies(network: Network) -> None:
-    """RELEVANCE-2."""
+    """RELEVANCE-1."""
     old_id = share(network, "ann", OLD_PORT)
     copy_id = share(network, "bob", OLD_PORT)
     interim_id = share(network, "ann", "It has moved.", supersedes=(old_id,))

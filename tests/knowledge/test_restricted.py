@@ -93,7 +93,7 @@ def test_a_lesson_reaches_only_the_owners_machines(network: Network) -> None:
 
 
 def test_the_users_own_insight_reaches_the_cluster(network: Network) -> None:
-    """FORMAT-12."""
+    """FORMAT-5."""
     learn(network, "kay", caller=Caller())
     assert list_holders(network) == set(network.peers)
 

@@ -23,7 +23,7 @@ periods = st.integers(0, 10**8)
 def test_failure_suspicion_score_stays_in_range_for_any_input(
     elapsed: int, announced: int, seen: int
 ) -> None:
-    """HEALTH-1."""
+    """HEALTH-2."""
     assert 0 <= compute_phi(elapsed, announced, seen) <= PHI_MAX
 
 
@@ -31,7 +31,7 @@ def test_failure_suspicion_score_stays_in_range_for_any_input(
 def test_peers_suspicion_score_and_liveness_never_improve_as_its_silence_grows(
     announced: int, seen: int, elapsed: int, extra: int
 ) -> None:
-    """HEALTH-1, HEALTH-2."""
+    """HEALTH-2."""
     before = compute_phi(elapsed, announced, seen)
     after = compute_phi(elapsed + extra, announced, seen)
     assert before <= after
@@ -42,7 +42,7 @@ def test_peers_suspicion_score_and_liveness_never_improve_as_its_silence_grows(
 def test_failure_suspicion_score_never_decreases_over_small_steps_of_silence(
     period: int, hundredths: int
 ) -> None:
-    """HEALTH-1: checked in steps of a thousandth of a period."""
+    """HEALTH-2: checked in steps of a thousandth of a period."""
     start = period * hundredths // 10
     step = max(period // 1_000, 1)
     values = [compute_phi(start + step * n, period, 0) for n in range(20)]
@@ -53,7 +53,7 @@ def test_failure_suspicion_score_never_decreases_over_small_steps_of_silence(
 def test_longer_heartbeat_period_never_increases_failure_suspicion_score(
     announced: int, seen: int, elapsed: int
 ) -> None:
-    """HEALTH-1: the larger of the announced and the observed interval is used."""
+    """HEALTH-2: the larger of the announced and the observed interval is used."""
     longest = max(announced, seen)
     assert compute_phi(elapsed, announced, seen) == compute_phi(elapsed, longest, longest)
     assert compute_phi(elapsed, longest + 1, seen) <= compute_phi(elapsed, announced, seen)
@@ -63,7 +63,7 @@ def test_longer_heartbeat_period_never_increases_failure_suspicion_score(
 def test_updated_mean_heartbeat_interval_lies_between_old_mean_and_new_interval(
     mean: int, interval: int
 ) -> None:
-    """HEALTH-3."""
+    """HEALTH-2."""
     assert min(mean, interval) <= update_mean_interval(mean, interval) <= max(mean, interval)
     assert update_mean_interval(0, interval) == interval
 
@@ -72,7 +72,7 @@ def test_updated_mean_heartbeat_interval_lies_between_old_mean_and_new_interval(
 def test_local_outage_is_assumed_only_if_most_of_at_least_four_peers_are_silent(
     watched: int, silent: int
 ) -> None:
-    """HEALTH-6."""
+    """HEALTH-5."""
     if is_local_outage(watched, silent):
         assert watched >= 4
         assert is_local_outage(watched, silent + 1)

@@ -137,7 +137,7 @@ TRUSTS = st.fixed_dictionaries({author: st.floats(0.01, 1) for author in (*AUTHO
 def test_new_endorsement_raises_and_new_dispute_lowers_confidence_in_an_insight(
     edges: list[IncomingEdge], trust: dict[str, float]
 ) -> None:
-    """KNOW-4."""
+    """KNOW-3."""
     before = compute_belief(INSIGHT, edges, trust.__getitem__, NOW)
     supported = compute_belief(
         INSIGHT, [*edges, IncomingEdge("supports", ME, "x")], trust.__getitem__, NOW
@@ -181,7 +181,7 @@ def test_peer_that_both_endorses_and_disputes_an_insight_is_flagged_and_ignored(
 def test_weight_of_an_endorsement_or_dispute_is_scaled_by_trust_in_its_author(
     stance: float, trust: float
 ) -> None:
-    """KNOW-4: a stance is an opinion from one observation, discounted by trust (Jøsang 2016)."""
+    """KNOW-3: a stance is an opinion from one observation, discounted by trust (Jøsang 2016)."""
     opinion = discount_stance(stance, trust)
     assert opinion.belief == pytest.approx(trust * stance / 3)
     assert opinion.disbelief == pytest.approx(trust * (1 - stance) / 3)
@@ -193,14 +193,14 @@ def test_weight_of_an_endorsement_or_dispute_is_scaled_by_trust_in_its_author(
 def test_insight_with_twice_a_rivals_support_outweighs_it_even_if_rivals_backers_dispute_it(
     support: float, factor: float, disputed: float
 ) -> None:
-    """KNOW-5: this holds even if all supporters of the rival dispute the insight."""
+    """This holds even if all supporters of the rival dispute the insight."""
     honest = Opinion(2 * support * factor, support * disputed)
     assert honest.weight > Opinion(support, 0).weight
 
 
 @pytest.mark.parametrize("seed", range(60))
 def test_lying_minority_cannot_displace_best_answer_that_has_twice_their_support(seed: int) -> None:
-    """KNOW-5: 30% of the authors lie, using every kind of item."""
+    """30% of the authors lie, using every kind of item."""
     rng = random.Random(seed)
     count = rng.choice([10, 20, 50])
     liars = [f"l{n}@lab" for n in range(count * 3 // 10)]
@@ -246,7 +246,7 @@ def test_lying_minority_cannot_displace_best_answer_that_has_twice_their_support
 def test_search_still_ranks_well_supported_insight_first_despite_a_flood_of_lies(
     topics: tuple[str, ...],
 ) -> None:
-    """KNOW-5: 30% of the authors publish more lies than a search examines."""
+    """30% of the authors publish more lies than a search examines."""
     liars = [f"l{n}@lab" for n in range(3)]
     honest = [f"h{n}@lab" for n in range(7)]
     numbers = iter(range(10**6))
@@ -322,7 +322,7 @@ def test_knowledge_graph_omits_duplicate_links_and_links_without_a_target() -> N
 
 @pytest.mark.parametrize(("a", "b"), [(1, 1), (2, 5), (7, 3), (40, 30), (300, 400)])
 def test_beta_cdf_matches_binomial_tail(a: int, b: int) -> None:
-    """REP-2: I_x(a, b) is the probability of at least a successes in a + b - 1 trials."""
+    """REP-1: I_x(a, b) is the probability of at least a successes in a + b - 1 trials."""
     n = a + b - 1
     for x in (0.01, 0.2, 0.5, 0.77, 0.99):
         exact = sum(comb(n, j) * x**j * (1 - x) ** (n - j) for j in range(a, n + 1))

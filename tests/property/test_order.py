@@ -16,7 +16,7 @@ from tests.support.strategies import addresses, clusters, members, order_sets, s
 def test_active_halts_are_independent_of_arrival_order(
     orders: dict[str, Order], data: st.DataObject
 ) -> None:
-    """HALT-2."""
+    """HALT-1."""
     shuffled = dict(data.draw(st.permutations(list(orders.items()))))
     assert find_active_halts(shuffled) == find_active_halts(orders)
 
@@ -45,7 +45,7 @@ def test_halt_is_active_unless_lifted_by_resume_with_covering_scope(
 def test_new_halt_lifts_nothing_and_new_resume_halts_nothing(
     known: dict[str, Order], new_orders: dict[str, Order]
 ) -> None:
-    """HALT-2."""
+    """HALT-1."""
     halts = {digest: order for digest, order in new_orders.items() if order.order == "halt"}
     resumes = {digest: order for digest, order in new_orders.items() if order.order == "resume"}
     before = find_active_halts(known).keys()

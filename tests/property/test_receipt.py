@@ -39,7 +39,7 @@ seq_sets = st.sets(st.integers(1, 80))
 def test_receipt_ranges_encode_exactly_the_lowest_page_numbers_that_fit(
     numbers: set[int], runs_max: int
 ) -> None:
-    """RCPT-6."""
+    """RCPT-5."""
     ranges = to_ranges(sorted(numbers), runs_max)
     expanded = [n for low, high in ranges for n in range(low, high + 1)]
     assert expanded == sorted(numbers)[: len(expanded)]
@@ -52,7 +52,7 @@ def test_receipt_ranges_encode_exactly_the_lowest_page_numbers_that_fit(
 
 @given(seq_sets)
 def test_receipt_acknowledges_exactly_the_received_pages(numbers: set[int]) -> None:
-    """RCPT-5, RCPT-6, RCPT-14."""
+    """RCPT-5, RCPT-14."""
     received = next(n for n in range(1, 90) if n not in numbers) - 1
     stream = StreamReceipt(
         key=CORE.key,
@@ -83,7 +83,7 @@ def test_receipt_acknowledges_exactly_the_received_pages(numbers: set[int]) -> N
 def test_receiving_more_pages_never_makes_a_receipt_acknowledge_fewer(
     numbers: set[int], extra: set[int]
 ) -> None:
-    """RCPT-6."""
+    """RCPT-5."""
     assert get_covered_numbers(numbers) == numbers
     assert get_covered_numbers(numbers) <= get_covered_numbers(numbers | extra)
 

@@ -59,7 +59,6 @@ def test_reputation_is_independent_of_evidence_order_and_within_bounds(
 def test_good_experience_raises_reputation_bad_lowers_it_and_both_fade_over_time(
     history: list[Experience], added: Experience
 ) -> None:
-    """REP-3."""
     before = compute_reputation(history)
     after = compute_reputation([*history, added])
     assert (after.expectation >= before.expectation) == added.good or added.decayed_weight < 1e-12
@@ -71,7 +70,6 @@ def test_good_experience_raises_reputation_bad_lowers_it_and_both_fade_over_time
 
 @pytest.mark.parametrize(("a", "b"), [(1, 1), (2, 1), (1, 6), (5.5, 2.25), (80, 40)])
 def test_beta_quantile_matches_numerical_integration(a: float, b: float) -> None:
-    """REP-3."""
     low = beta_quantile(0.05, a, b)
     steps = 20_000
     below = sum(
@@ -146,7 +144,7 @@ def test_untrusted_peers_opinions_do_not_change_reputation_of_an_insights_author
         world.add_item(liar, body, own_insight)
         if times:
             world.add_item(liar, Retraction(), opinion.id)
-    assert world.scores()[:2] == before[:2]  # The liars' own scores follow REP-7.
+    assert world.scores()[:2] == before[:2]  # The liars' own scores follow REP-1.
     assert before[0].expectation == pytest.approx(2 / 3)
     assert before[1].expectation == pytest.approx(1 / 3)
     for author in (GOOD, BAD):
@@ -165,7 +163,7 @@ def test_untrusted_peers_opinions_do_not_change_reputation_of_an_insights_author
 def test_only_own_newest_opinion_on_an_insight_affects_reputation_and_retracting_removes_it(
     stances: list[tuple[int, bool]], seed: int
 ) -> None:
-    """REP-2."""
+    """REP-1."""
     world = World(seed)
     insights = [world.insights[GOOD], world.add_item(GOOD, Insight(text="z")).id]
     stance: dict[int, bool] = {}
@@ -182,7 +180,7 @@ def test_only_own_newest_opinion_on_an_insight_affects_reputation_and_retracting
 
 
 def test_reputation_evidence_fades_with_the_number_of_days_the_local_peer_was_active() -> None:
-    """REP-3, REP-6: half-lives are 30 days for good evidence and 120 days for bad."""
+    """REP-1: half-lives are 30 days for good evidence and 120 days for bad."""
     world = World(1)
     world.add_item(ME, Endorsement(), world.insights[GOOD])
     world.add_item(ME, Dispute(reason="no"), world.insights[BAD])

@@ -97,7 +97,7 @@ def list_times(schedule: Schedule, begin: int, end: int) -> list[int]:
 def test_each_local_time_is_due_once_at_its_first_occurrence(
     case: tuple[Schedule, frozenset[int], frozenset[int], int],
 ) -> None:
-    """RUN-1: a skipped local time adds one run within the hour after the change."""
+    """A skipped local time adds one run within the hour after the change."""
     schedule, minutes, hours, begin = case
     expected = []
     for instant in range(begin + MINUTE, begin + DAYS * DAY + 1, MINUTE):
@@ -118,7 +118,6 @@ def test_each_local_time_is_due_once_at_its_first_occurrence(
 @settings(max_examples=scaled_examples(25))
 @given(st.sampled_from(["Europe/Berlin", "America/New_York"]), st.sampled_from([7, 50]), st.data())
 def test_hourly_schedule_follows_elapsed_time(zone: str, minute: int, data: st.DataObject) -> None:
-    """RUN-1."""
     begin = data.draw(st.sampled_from(find_offset_changes(zone))) - 5 * HOUR
     times = list_times(Schedule(f"{minute} * * * *", zone), begin, begin + DAY)
     assert times == list(range(begin + minute * MINUTE, begin + DAY, HOUR))
@@ -126,13 +125,11 @@ def test_hourly_schedule_follows_elapsed_time(zone: str, minute: int, data: st.D
 
 @pytest.mark.parametrize("day", ["2026-10-25", "2026-03-29"])
 def test_daily_run_during_a_daylight_saving_change_happens_once(day: str) -> None:
-    """RUN-1."""
     begin = local_ms(f"{day}T00:00", "Europe/London")
     assert len(list_times(Schedule("30 1 * * *", "Europe/London"), begin, begin + 20 * HOUR)) == 1
 
 
 def test_system_time_zone_is_used_when_none_is_configured(monkeypatch: pytest.MonkeyPatch) -> None:
-    """RUN-1."""
     monkeypatch.setenv("TZ", "Europe/Berlin")
     time.tzset()
     try:
@@ -146,7 +143,6 @@ def test_system_time_zone_is_used_when_none_is_configured(monkeypatch: pytest.Mo
 
 
 def test_one_run_catches_up_and_a_run_in_the_future_blocks_nothing() -> None:
-    """RUN-1."""
     schedule = Schedule("0 * * * *", "UTC")
     now = local_ms("2026-11-21T09:30", "UTC")
     assert schedule.is_due(now - DAY, now)
@@ -166,7 +162,7 @@ def test_interval_counts_from_the_last_run_unless_it_has_an_offset() -> None:
 def test_peer_that_ticks_on_schedule_is_considered_alive(
     case: tuple[Schedule, frozenset[int], frozenset[int], int], offset_ms: int, step_ms: int
 ) -> None:
-    """RUN-2, HEALTH-2: the announced interval lasts until the job's first run that is due."""
+    """HEALTH-2: the announced interval lasts until the job's first run that is due."""
     schedule, _, _, begin = case
     now = begin + offset_ms
     announced = schedule.compute_max_wait_ms(now, step_ms)
@@ -186,7 +182,6 @@ def test_announced_time_until_next_heartbeat_includes_the_schedules_inactive_hou
     ["R * * * *", "0 1,R * * *", "H/5 * * * *", "0 0 30 2 *", "* * * * * *", "5", "", "a b c d e"],
 )
 def test_schedule_that_is_random_or_never_runs_is_rejected(text: str) -> None:
-    """RUN-1."""
     with pytest.raises(UsageError):
         parse_schedule(text)
 

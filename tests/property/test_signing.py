@@ -60,7 +60,7 @@ def test_signature_with_flipped_bit_is_rejected(seed: bytes, message: bytes, bit
 def test_signature_verification_returns_false_for_arbitrary_bytes(
     key: bytes, message: bytes, signature: bytes
 ) -> None:
-    """SIG-2."""
+    """SIG-5."""
     assert verify_signature(key, message, signature) is False
 
 

@@ -322,7 +322,7 @@ def test_which_steward_documents_take_effect_does_not_depend_on_their_arrival_or
     others: list[tuple[int, int]],
     rng: random.Random,
 ) -> None:
-    """AUTH-17, HALT-2: authorized documents come first, then higher versions, then lower hashes."""
+    """AUTH-17, HALT-1: authorized documents come first, then higher versions, then lower hashes."""
     everyone = [frozenset(entry.key for entry in group) for group in list_subsets((A, B, E, F))]
     stored = [_make_stored(root, NETWORK, frozenset((A.key,)))]
     stored += [_make_stored(entry.delegation, entry.hash, entry.keys) for entry in signed]

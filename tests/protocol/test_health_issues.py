@@ -56,7 +56,7 @@ def make_state(
 def test_health_alert_is_raised_repeated_or_resolved_according_to_severity_and_history(
     severity: Severity | None, before: IssueState | None, action: AlertAction
 ) -> None:
-    """CHECK-1, CHECK-2, CHECK-3, CHECK-4: reminders come after a day, resolution after an hour."""
+    """Reminders come after a day, resolution after an hour."""
     assert next_alert_action(severity, before, NOW) == action
 
 
@@ -64,7 +64,6 @@ def test_health_alert_is_raised_repeated_or_resolved_according_to_severity_and_h
 def test_health_issue_that_keeps_coming_and_going_raises_a_bounded_number_of_alerts(
     observations: list[tuple[int, int]],
 ) -> None:
-    """CHECK-3, CHECK-4."""
     severities: list[Severity | None] = [None, "warn", "critical"]
     now = NOW
     before = None
@@ -98,7 +97,6 @@ def test_health_issue_that_keeps_coming_and_going_raises_a_bounded_number_of_ale
 
 
 def test_health_issue_text_is_sanitized_to_one_short_line() -> None:
-    """CHECK-6."""
     issue = validate_issue(HealthIssue("a/b", "warn", "two\nlines\x1b[31m\u202e " + "x" * 1000))
     assert issue.text.startswith("two lines?[31m? xx")
     assert len(issue.text) == 300

@@ -364,7 +364,7 @@ def test_building_a_page_is_deterministic() -> None:
 
 
 def test_erasing_a_message_keeps_page_signature_valid_and_only_affects_own_broadcasts() -> None:
-    """PAGE-7, ERASE-2."""
+    """PAGE-7, ERASE-1."""
     pair = tuple(make_item(Note(text=text)).data for text in "ab")
     message = make_page(pair)
     feed = make_page(pair, audience=ALL)

@@ -156,14 +156,14 @@ def make_stream_receipt(**overrides: Any) -> StreamReceipt:
 
 
 def test_receipt_acknowledges_pages_up_to_its_counter_and_in_its_listed_ranges() -> None:
-    """RCPT-6."""
+    """RCPT-5."""
     stream = make_stream_receipt(received=3, received_ranges=((5, 5), (8, 10)))
     assert [seq for seq in range(1, 13) if stream.covers(seq)] == [1, 2, 3, 5, 8, 9, 10]
     assert not make_stream_receipt(received=0, processed=0).covers(1)
 
 
 def test_page_refused_in_a_receipt_counts_as_acknowledged() -> None:
-    """RCPT-11: the sender must not offer it again."""
+    """STREAM-7: the sender must not offer it again."""
     assert make_stream_receipt(received=3, refused=(RefusedPage(seq=2, rule="STREAM-2"),)).covers(2)
 
 
@@ -179,7 +179,7 @@ def test_page_refused_in_a_receipt_counts_as_acknowledged() -> None:
 def test_ascending_page_numbers_are_compressed_into_inclusive_ranges(
     numbers: list[int], expected: tuple[tuple[int, int], ...]
 ) -> None:
-    """RCPT-6."""
+    """RCPT-5."""
     assert to_ranges(numbers) == expected
 
 

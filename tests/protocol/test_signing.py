@@ -180,7 +180,7 @@ def test_signature_made_for_one_payload_type_does_not_verify_for_another() -> No
 @pytest.mark.usefixtures("gullible")
 @pytest.mark.parametrize("length", [0, 1, 31, 33, 64])
 def test_public_key_of_wrong_length_is_rejected(length: int) -> None:
-    """SIG-2."""
+    """SIG-5."""
     assert verify_signature(SIGNER.public, b"hello", GOOD)
     assert not verify_signature((SIGNER.public * 2)[:length], b"hello", GOOD)
 
@@ -188,7 +188,7 @@ def test_public_key_of_wrong_length_is_rejected(length: int) -> None:
 @pytest.mark.usefixtures("gullible")
 @pytest.mark.parametrize("length", [0, 32, 63, 65, 128])
 def test_signature_of_wrong_length_is_rejected(length: int) -> None:
-    """SIG-2."""
+    """SIG-5."""
     assert not verify_signature(SIGNER.public, b"hello", (GOOD * 2)[:length])
 
 

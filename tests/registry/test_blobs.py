@@ -40,7 +40,6 @@ def test_peer_removes_files_and_folders_that_block_its_own_blob_storage(share: M
 
 
 def test_scanning_own_blob_folder_removes_files_that_are_not_blobs(share: MemoryShare) -> None:
-    """ATT-8."""
     share.make_folder("peers/core/blobs")
     for name in ("README", "A" * 64, "a" * 63, f"{A}.part"):
         share.write(f"peers/core/blobs/{name}", b"junk")
@@ -51,7 +50,7 @@ def test_scanning_own_blob_folder_removes_files_that_are_not_blobs(share: Memory
 
 @pytest.mark.parametrize("name", ["a" * 63, "a" * 65, "A" * 64, "g" * 64, f"{A}\n", ""])
 def test_blob_name_must_be_lowercase_sha256(name: str) -> None:
-    """LAYOUT-2."""
+    """LAYOUT-1."""
     assert not layout.is_blob_file(name)
     assert layout.is_blob_file(A)
 

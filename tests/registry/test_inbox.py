@@ -29,14 +29,14 @@ def test_delivering_a_page_twice_leaves_one_readable_copy_in_the_inbox(share: Me
 def test_inbox_pages_are_listed_by_author_then_in_numeric_sequence_order(
     share: MemoryShare,
 ) -> None:
-    """LAYOUT-6."""
+    """LAYOUT-3."""
     for page in (TEN, ONE, OTHER, PageName("core", "abcdefg2", 2)):
         inbox.deliver_page(share, "scout", page, b"x")
     assert inbox.list_inbox(share, "scout")[0] == [OTHER, ONE, PageName("core", "abcdefg2", 2), TEN]
 
 
 def test_inbox_listing_counts_junk_files_without_removing_them(share: MemoryShare) -> None:
-    """LAYOUT-2."""
+    """LAYOUT-1."""
     inbox.deliver_page(share, "scout", ONE, b"x")
     share.write("peers/scout/inbox/core.abcdefg2.1.page.bak", b"x")
     share.write("peers/scout/inbox/readme.txt", b"x")
@@ -74,7 +74,7 @@ def test_inbox_page_at_size_limit_can_be_read_but_larger_one_cannot(share: Memor
 def test_inbox_pages_beyond_the_per_tick_limit_are_deferred_not_removed(
     share: MemoryShare, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """LAYOUT-8."""
+    """PAGE-16."""
     monkeypatch.setattr(inbox, "MAX_PAGES_PER_TICK", 2)
     for seq in (1, 2, 10):
         inbox.deliver_page(share, "scout", PageName("core", "abcdefg2", seq), b"x")
@@ -87,7 +87,7 @@ def test_inbox_pages_beyond_the_per_tick_limit_are_deferred_not_removed(
 def test_inbox_listing_puts_expected_senders_messages_ahead_of_a_flood_of_other_files(
     share: MemoryShare, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """LAYOUT-8."""
+    """PAGE-16."""
     monkeypatch.setattr(inbox, "MAX_PAGES_PER_TICK", 2)
     for seq in (1, 2, 3, 9):
         inbox.deliver_page(share, "scout", PageName("ada", "abcdefg2", seq), b"x")
@@ -97,7 +97,7 @@ def test_inbox_listing_puts_expected_senders_messages_ahead_of_a_flood_of_other_
 
 
 def test_finding_inbox_pages_only_lists_the_folder_and_reads_no_file(share: MemoryShare) -> None:
-    """LAYOUT-6."""
+    """LAYOUT-3."""
     recorder = FaultyShare(share)
     inbox.list_inbox(recorder, "scout")
     inbox.list_author_pages(recorder, "scout", "core")

@@ -16,7 +16,7 @@ PAGE_NAME = PageName("core", "abcdefg2", 1)
 def test_inbox_cleanup_keeps_messages_and_removes_possible_temp_files_only_on_second_pass(
     share: MemoryShare,
 ) -> None:
-    """LAYOUT-8: a hidden name may be the temporary file of a write in progress."""
+    """PAGE-16: a hidden name may be the temporary file of a write in progress."""
     inbox.deliver_page(share, "scout", PAGE_NAME, b"x")
     nodes = share.get_folder_nodes(INBOX)
     nodes.update(dict.fromkeys(["junk", "a.txt", ".core.1", "a b", "con.abcdefg2.1.page"], b""))
@@ -40,7 +40,7 @@ def test_inbox_cleanup_keeps_messages_and_removes_possible_temp_files_only_on_se
 def test_junk_cleanup_removes_and_remembers_a_bounded_number_of_files_per_call(
     share: MemoryShare, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """LAYOUT-8."""
+    """PAGE-16."""
     monkeypatch.setattr(peer_folder, "MAX_REMOVED_PER_CALL", 4)
     nodes = share.get_folder_nodes(INBOX)
     nodes.update({f"junk{n}": b"" for n in range(10)} | {f".tmp.{n}": b"" for n in range(10)})
@@ -58,7 +58,7 @@ def test_junk_cleanup_removes_and_remembers_a_bounded_number_of_files_per_call(
 def test_junk_cleanup_removes_files_whatever_characters_their_names_contain(
     share: MemoryShare,
 ) -> None:
-    """LAYOUT-8."""
+    """PAGE-16."""
     nodes = share.get_folder_nodes(INBOX)
     odd_names = ["new\nline", "ä", "\udcff", "\ud800", "x" * 300]
     nodes.update(dict.fromkeys(odd_names, b""))
@@ -71,7 +71,7 @@ def test_junk_cleanup_removes_files_whatever_characters_their_names_contain(
 def test_outbox_listing_puts_own_messages_ahead_of_junk_files_and_counts_the_junk(
     share: MemoryShare, monkeypatch: pytest.MonkeyPatch, to: str | None
 ) -> None:
-    """LAYOUT-8."""
+    """PAGE-16."""
     monkeypatch.setattr(outbox, "MAX_LISTED_PAGES", 3)
     outbox.publish_page(share, to, PageName("core", "zzzzzzz2", 7), b"mine")
     nodes = share.get_folder_nodes(outbox.outbox_folder("core", to))

@@ -37,7 +37,7 @@ def test_shared_folder_paths_match_specification() -> None:
 
 @given(names, base32, seqs)
 def test_page_file_names_round_trip(name: str, epoch: str, seq: int) -> None:
-    """LAYOUT-1, LAYOUT-2."""
+    """LAYOUT-1."""
     page = PageName(name, epoch[:8], seq)
     assert layout.parse_inbox_file_name(layout.inbox_file_name(page)) == page
     assert layout.parse_outbox_file_name(layout.outbox_file_name(page), name) == page
@@ -49,7 +49,7 @@ def test_page_file_names_round_trip(name: str, epoch: str, seq: int) -> None:
 def test_file_names_of_halt_orders_and_other_steward_documents_are_told_apart(
     kind: str, number: int, digest: str
 ) -> None:
-    """LAYOUT-1, LAYOUT-2."""
+    """LAYOUT-1."""
     folder, _, name = layout.document_path(f"soma/{kind}/1", number, digest).partition("/")
     assert layout.is_order_file(name) is (kind == "order")
     assert layout.is_document_file(name) is (kind != "order")
@@ -108,13 +108,13 @@ JUNK = [
 
 @pytest.mark.parametrize("name", JUNK)
 def test_malformed_page_file_name_is_ignored(name: str) -> None:
-    """LAYOUT-2: this covers temporary files and the conflict copies of sync tools."""
+    """LAYOUT-1: this covers temporary files and the conflict copies of sync tools."""
     assert layout.parse_inbox_file_name(name) is None
     assert layout.parse_outbox_file_name(name.removeprefix("core."), "core") is None
 
 
 def test_page_file_name_with_largest_sequence_number_and_longest_author_is_parsed() -> None:
-    """LAYOUT-2."""
+    """LAYOUT-1."""
     assert len(str(int_abs_max)) == 16
     page = layout.parse_inbox_file_name(f"core.abcdefg2.{int_abs_max}.page")
     assert page == PageName("core", "abcdefg2", int_abs_max)
@@ -147,6 +147,6 @@ def test_page_file_name_with_largest_sequence_number_and_longest_author_is_parse
     ],
 )
 def test_malformed_steward_document_file_name_is_ignored(name: str) -> None:
-    """LAYOUT-2."""
+    """LAYOUT-1."""
     assert not layout.is_document_file(name)
     assert not layout.is_order_file(name)

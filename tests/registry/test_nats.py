@@ -308,7 +308,7 @@ def test_malformed_nats_url_is_rejected(tmp_path: Path, hosts: str) -> None:
 
 @pytest.mark.integration
 def test_nats_entries_with_unsafe_names_are_omitted_from_listings_but_can_be_removed() -> None:
-    """SHARE-3, SHARE-19."""
+    """SHARE-3, SHARE-11."""
     url = get_shared_server().share_url("junk")
     seen = list[str]()
     share = NatsShare.create(url)

@@ -41,7 +41,7 @@ def test_published_pages_are_listed_in_order_until_removed(
 
 
 def test_each_recipient_has_a_separate_folder_in_the_senders_outbox(share: MemoryShare) -> None:
-    """SEND-7."""
+    """SEND-6."""
     outbox.publish_page(share, "scout", ONE, b"x")
     assert outbox.list_pages(share, "core", "ada") == []
     assert outbox.list_pages(share, "core", None) == []
@@ -51,7 +51,7 @@ def test_each_recipient_has_a_separate_folder_in_the_senders_outbox(share: Memor
 def test_outbox_ignores_junk_files_and_replaces_a_folder_named_like_a_message_file(
     share: MemoryShare,
 ) -> None:
-    """LAYOUT-2."""
+    """LAYOUT-1."""
     share.write("peers/core/outbox/feed/core.abcdefg2.1.page", b"x")  # an inbox file name
     share.write("peers/core/outbox/feed/abcdefg2.1.page.bak", b"x")
     share.make_folder("peers/core/outbox/feed/abcdefg2.2.page")
@@ -86,7 +86,7 @@ def test_publishing_messages_writes_only_to_own_folder(share: MemoryShare) -> No
 
 
 def test_finding_outbox_pages_only_lists_the_folder_and_reads_no_file(share: MemoryShare) -> None:
-    """LAYOUT-6."""
+    """LAYOUT-3."""
     recorder = FaultyShare(share)
     outbox.list_pages(recorder, "core", None)
     get_own_sizes(recorder, "scout")

@@ -39,7 +39,7 @@ def test_heartbeats_and_errors_are_returned_in_request_order(share: MemoryShare)
 def test_fetching_a_heartbeat_returns_none_if_it_is_unchanged_since_last_fetch(
     share: MemoryShare,
 ) -> None:
-    """SHARE-8: it then needs no second verification."""
+    """SHARE-5: it then needs no second verification."""
     peer_folder.write_heartbeat(share, "core", b"beat")
     known = content_digest(b"beat")
     assert peer_folder.fetch_heartbeats(share, ["core"], [known]) == [None]

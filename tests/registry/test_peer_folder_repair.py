@@ -62,7 +62,7 @@ def test_repairing_own_folder_does_not_remove_files_of_other_peers(share: Memory
 def test_peer_creates_nothing_in_the_empty_mount_point_of_an_unmounted_drive(
     share: MemoryShare,
 ) -> None:
-    """TICK-4."""
+    """ROOT-5."""
     share.remove(layout.MARKER)
     share.remove("peers")
     with pytest.raises(ShareUnavailableError, match=layout.MARKER):
@@ -76,7 +76,7 @@ def test_peer_creates_nothing_in_the_empty_mount_point_of_an_unmounted_drive(
 def test_unremovable_file_blocking_a_peers_own_path_raises_access_denied_error(
     share: MemoryShare,
 ) -> None:
-    """SHARE-18."""
+    """SHARE-15."""
     share.remove("peers/core/outbox")
     share.write("peers/core/outbox", b"in the way")
     faulty = FaultyShare(share, [Fault(name="denied", op="remove", times=-1)])

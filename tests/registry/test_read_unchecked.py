@@ -19,7 +19,7 @@ def directory(tmp_path: Path) -> DirectoryHandle:
 def test_fast_file_read_returns_none_for_oversized_or_partly_read_file(
     directory: DirectoryHandle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """SHARE-7, SHARE-8."""
+    """SHARE-5."""
     assert read_unchecked(directory, "beat", 5) == b"known"
     assert read_unchecked(directory, "beat", 4) is None
     monkeypatch.setattr(os, "read", lambda descriptor, size: b"know")
@@ -29,7 +29,7 @@ def test_fast_file_read_returns_none_for_oversized_or_partly_read_file(
 def test_fast_file_read_returns_none_for_missing_file_or_folder(
     directory: DirectoryHandle, tmp_path: Path
 ) -> None:
-    """SHARE-8: the caller then uses the checked read, which raises the right error."""
+    """SHARE-5: the caller then uses the checked read, which raises the right error."""
     (tmp_path / "folder").mkdir()
     assert read_unchecked(directory, "nothing", 9) is None
     assert read_unchecked(directory, "folder", 1 << 20) is None
@@ -38,7 +38,7 @@ def test_fast_file_read_returns_none_for_missing_file_or_folder(
 def test_fast_file_read_returns_none_and_closes_descriptor_on_io_error(
     directory: DirectoryHandle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """SHARE-8, SHARE-18."""
+    """SHARE-5, SHARE-15."""
     closed: list[int] = []
     close = os.close
 

@@ -38,7 +38,7 @@ def test_folder_or_oversized_file_at_receipt_path_counts_as_no_receipt(share: Me
 
 
 def test_shared_folder_error_is_not_treated_as_missing_receipt(share: MemoryShare) -> None:
-    """SHARE-18: otherwise a failing drive would look like a reader that has received nothing."""
+    """SHARE-15: otherwise a failing drive would look like a reader that has received nothing."""
     broken = FaultyShare(share, [Fault(name="unavailable", op="read", times=-1)])
     with pytest.raises(ShareUnavailableError):
         try_read_receipt(broken, "scout", "lab.eu", "core")

@@ -50,7 +50,7 @@ def test_published_steward_documents_are_listed_and_read_unchanged(share: Memory
 def test_listing_steward_documents_ignores_junk_and_documents_in_the_wrong_folder(
     share: MemoryShare,
 ) -> None:
-    """LAYOUT-2."""
+    """LAYOUT-1."""
     for document in verify_samples():
         folder, _, name = layout.document_path(
             document.type, document.number, document.hash
@@ -65,7 +65,7 @@ def test_listing_steward_documents_ignores_junk_and_documents_in_the_wrong_folde
 def test_listing_steward_documents_raises_if_their_folder_is_replaced_by_a_file(
     share: MemoryShare, folder: str
 ) -> None:
-    """HALT-6: treating it as empty could hide a halt."""
+    """HALT-5: treating it as empty could hide a halt."""
     share.remove(folder)
     share.write(folder, b"a file")
     with pytest.raises(ShareUnavailableError, match=f"^[^(]* {folder}/"):
@@ -80,7 +80,7 @@ def test_listing_steward_documents_raises_if_their_folder_is_replaced_by_a_file(
 def test_iteration_yields_every_steward_document_once_despite_listing_limit(
     share: MemoryShare, folder: str, name: str, count: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """HALT-9, LAYOUT-2."""
+    """HALT-9, LAYOUT-1."""
     monkeypatch.setattr(steward_documents, "MAX_LISTED_NAMES", 3)
     for number in range(10):
         share.write(f"{folder}/junk{number}", b"x")
@@ -93,7 +93,7 @@ def test_iteration_yields_every_steward_document_once_despite_listing_limit(
 def test_truncated_listing_of_steward_documents_keeps_those_the_caller_ranks_first(
     share: MemoryShare,
 ) -> None:
-    """LAYOUT-2."""
+    """LAYOUT-1."""
     for number in range(10, 20):
         share.write(f"orders/{number}23456789abcdef.json", b"x")
         share.write(f"orders/{number}.txt", b"x")
@@ -118,7 +118,7 @@ def test_steward_document_at_size_limit_can_be_read_but_larger_one_cannot(
 
 
 def test_empty_mount_point_and_unrelated_folder_raise_different_errors() -> None:
-    """TICK-4."""
+    """ROOT-5."""
     share = MemoryShare()
     with pytest.raises(ShareUnavailableError, match="mount"):
         steward_documents.fetch_marker(share)

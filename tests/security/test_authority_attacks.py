@@ -326,7 +326,7 @@ def test_heartbeat_announcing_documents_by_unauthorized_signers_does_not_pause_p
 def test_junk_and_deletions_in_the_orders_folder_neither_halt_nor_resume(
     red_team: RedTeam, halted: bool
 ) -> None:
-    """HALT-8, AUTH-8, AUTH-9, LAYOUT-9."""
+    """AUTH-7, AUTH-9, LAYOUT-9."""
     network = red_team.network
     if halted:
         red_team.sign(red_team.order("halt", f"core@{CLUSTER}"), "max")
@@ -367,7 +367,7 @@ def test_junk_and_deletions_in_the_orders_folder_neither_halt_nor_resume(
 
 @pytest.mark.integration
 def test_replayed_old_documents_do_not_become_effective_again(red_team: RedTeam) -> None:
-    """AUTH-7, AUTH-17, HALT-2."""
+    """AUTH-7, AUTH-17, HALT-1."""
     network = red_team.network
     old = {path: network.read_file(path) for path in network.list_files("charter")}
     halt = red_team.sign(red_team.order("halt", f"core@{CLUSTER}"), "max")
@@ -450,7 +450,7 @@ def test_forged_network_identity_file_is_rejected_by_peers_stewards_and_newcomer
 
 
 def test_steward_does_not_admit_a_join_request_whose_key_was_swapped(tmp_path) -> None:
-    """JOIN-2, JOIN-3, CARD-1."""
+    """JOIN-2, CARD-1."""
     network = FolderNetwork(tmp_path, ("core", "scout"))
     elsewhere = str(tmp_path / "elsewhere")
     joined = join_network(

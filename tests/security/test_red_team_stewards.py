@@ -131,7 +131,7 @@ def build_decision(
 def test_approval_decision_for_another_peer_does_not_override_the_one_for_this_peer(
     narrow: Stewards, good: str, evil: str
 ) -> None:
-    """ASK-3, ASK-5."""
+    """ASK-1."""
     local_digest = narrow.sign(build_decision(narrow, good, "core@lab.eu"), "kay")
     lower = next(
         digest
@@ -149,7 +149,7 @@ def test_approval_decision_for_another_peer_does_not_override_the_one_for_this_p
 
 
 def test_latest_expiring_of_several_approvals_applies(narrow: Stewards) -> None:
-    """ASK-3."""
+    """ASK-1."""
     now = narrow.network.clock.wall_ms()
     for number in range(8):
         until = now - 1 + (number == 5) * DAY_MS
@@ -167,7 +167,7 @@ def test_latest_expiring_of_several_approvals_applies(narrow: Stewards) -> None:
 def test_steward_can_decide_request_despite_decision_for_another_peer(
     narrow: Stewards, evil: str, yes: bool
 ) -> None:
-    """ASK-3, ASK-5."""
+    """ASK-1."""
     narrow.sign(build_decision(narrow, evil, "x@far.eu"), "eve")
     subject = Approval("id", "item", "id", REQUEST_HASH, decider="steward", sender="core")
     result = sign_decision(

@@ -78,7 +78,7 @@ def test_interrupted_switch_to_daily_key_is_finished_later(
 def test_file_in_place_of_a_folder_blocks_neither_halt_nor_reset(
     team: Team, folder: str, command: str
 ) -> None:
-    """HALT-6."""
+    """HALT-5."""
     team.join_newcomer()
     team.delegate_to_ann()
     team.admit("ann", "mallory")

@@ -61,7 +61,7 @@ def run_as_cron(peer: PeerCli, *arguments: str) -> int:
 
 
 def test_tick_without_the_shells_variables_follows_the_users_latest_proxy(peer: PeerCli) -> None:
-    """SERVICE-8, ACCOUNT-2."""
+    """SERVICE-8, ACCOUNT-1."""
     assert run_as_cron(peer, "tick") == 0
     (peer.base / "bin/ssh.proxy").write_text("http://127.0.0.1:8")
     peer("inbox", env={"https_proxy": "http://127.0.0.1:8", "PEER_AGENT": "kay"})
@@ -111,7 +111,7 @@ def test_init_warns_if_the_push_needs_a_variable_that_is_not_recorded(peer: Peer
 def test_process_that_an_agent_starts_gets_the_record_instead_of_the_agents_values(
     peer: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """ACCOUNT-2."""
+    """ACCOUNT-1."""
     for name in ("PEER_AGENT", "https_proxy", "GIT_SSH_COMMAND"):
         monkeypatch.setenv(name, "planted")
     started = dict[str, str]()

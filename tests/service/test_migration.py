@@ -207,7 +207,7 @@ def test_settings_skills_and_spending_are_kept_and_tasks_work(machines: Machines
 
 
 def test_stored_item_of_a_removed_kind_becomes_unknown(machines: Machines) -> None:
-    """FORMAT-6."""
+    """FORMAT-5."""
     folder = machines.laptop.get_peer_dir("kay")
     query(folder, "UPDATE item SET kind = 'mentoring' WHERE kind = 'note'")
     machines.laptop("inbox", "--all")

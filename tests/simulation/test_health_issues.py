@@ -34,7 +34,7 @@ def worlds(monkeypatch: pytest.MonkeyPatch) -> list[World]:
 def test_every_health_alert_gets_one_all_clear_despite_crashes_and_halts(
     seed: int, worlds: list[World]
 ) -> None:
-    """CHECK-1, CHECK-3, CHECK-4, CHECK-7."""
+    """CHECK-7."""
     result = run.run_simulation(Plan(load_scenario(SCENARIO), seed, ticks=50))
     assert not result.violations
     assert sum(fault.fault == "unwell" for fault in result.injected_faults) > 2

@@ -118,7 +118,7 @@ def test_temporarily_unreadable_outbox_page_is_not_removed() -> None:
 
 
 def test_messages_are_resent_to_restored_peer_even_if_its_new_receipt_was_deleted() -> None:
-    """Neither side had a reason to send anything, so the loss used to go unnoticed (EPOCH-8)."""
+    """Neither side had a reason to send anything, so the loss used to go unnoticed (EPOCH-7)."""
     network = make_network()
     backup = network.backup("scout")
     network.send("core", "scout", "lost with the home of its reader")
@@ -138,7 +138,7 @@ def test_messages_are_resent_to_restored_peer_even_if_its_new_receipt_was_delete
 
 @pytest.mark.integration
 def test_repaired_peers_receipt_arriving_before_its_heartbeat_causes_no_resend() -> None:
-    """EPOCH-8."""
+    """EPOCH-7."""
     network = make_network()
     for number in range(5):
         network.send("core", "scout", f"message {number}")
@@ -176,7 +176,7 @@ def test_repair_lets_a_home_that_lost_its_epoch_id_send_messages_again() -> None
 def test_recipient_restored_without_noticing_gets_lost_messages_again() -> None:
     """The shared folder shows the recipient no evidence, but its receipts show the author.
 
-    See RCPT-15.
+    See RCPT-9.
     """
     network = make_network()
     network.send("core", "scout", "before the backup")
@@ -235,7 +235,7 @@ def _empty_inbox(network: Network) -> None:
 def test_peers_are_not_declared_dead_at_once_when_many_go_silent_a_second_time() -> None:
     """After days without the shared folder, the peer again suspects its own connection first.
 
-    See HEALTH-6.
+    See HEALTH-5.
     """
     names = ("core", "librarian", "scout", "smith", "warden", "zoe")
     network = make_network(*names)
@@ -253,7 +253,7 @@ def test_peers_are_not_declared_dead_at_once_when_many_go_silent_a_second_time()
 
 
 def test_failed_ticks_do_not_use_up_grace_period_before_declaring_peers_dead() -> None:
-    """HEALTH-6."""
+    """HEALTH-5."""
     names = ("core", "librarian", "scout", "smith", "warden")
     network = make_network(*names)
     network.run_rounds(2)
@@ -270,7 +270,7 @@ def test_failed_ticks_do_not_use_up_grace_period_before_declaring_peers_dead() -
 def test_broadcast_file_wrongly_marked_unwritten_is_not_reread_every_tick() -> None:
     """This arises when a backup was taken while the drive was full and the page was written later.
 
-    See SEND-8.
+    See SEND-3.
     """
     network = make_network()
     for number in range(12):
@@ -396,7 +396,7 @@ def test_repair_after_restore_finds_the_lost_epoch_from_a_receipt_broadcast_or_h
 def test_restored_peer_detects_rollback_from_its_own_receipt(repaired: bool) -> None:
     """The author trusts that receipt, so it would otherwise never resend.
 
-    See EPOCH-2, EPOCH-6, RCPT-16.
+    See EPOCH-2, RCPT-12.
     """
     network = make_network("core", "scout", "smith")
     network.run_rounds(2)
@@ -422,7 +422,7 @@ def test_restored_peer_detects_rollback_from_its_own_receipt(repaired: bool) -> 
 
 @pytest.mark.parametrize("damage", ["removed", "damaged", "replaced by an older one"])
 def test_missing_damaged_or_outdated_own_receipt_is_rewritten(damage: str) -> None:
-    """The audit rewrites it even though the author has no reason to resend (RCPT-16)."""
+    """The audit rewrites it even though the author has no reason to resend (RCPT-12)."""
     network = make_network("core", "scout", "smith")
     path = layout.receipt_path("scout", network.cluster, "core")
     network.send("core", "scout", "one")
@@ -458,7 +458,7 @@ class VanishingShare:
 
 @pytest.mark.parametrize("at", range(1, 19))
 def test_drive_vanishing_during_tick_declares_no_peer_dead(at: int) -> None:
-    """HEALTH-9."""
+    """HEALTH-5."""
     network = make_network()
     network.run_rounds(2)
     network.clock.advance(48 * 3_600_000)

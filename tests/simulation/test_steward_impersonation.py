@@ -13,7 +13,7 @@ pytestmark = pytest.mark.integration
 
 @pytest.mark.parametrize("seed", [1, pytest.param(2, marks=pytest.mark.slow)])
 def test_forged_steward_documents_pause_no_peer_and_approve_nothing(seed: int) -> None:
-    """AUTH-8, ROOT-9, HALT-8, ASK-3."""
+    """AUTH-7, ROOT-9, ASK-1."""
     plan = Plan(
         load_scenario("approvals"), seed, ticks=16, quiet=6, faults={"usurp": 300, "asked": 60}
     )

@@ -1,4 +1,4 @@
-"""Choose the machine and the engine that continue a session (HANDOFF-12, HANDOFF-13).
+"""Choose the machine and the engine that continue a session (HANDOFF-12).
 
 Both are fixed before the user confirms, so that the conversation reaches no other machine or
 vendor than the preview has named.

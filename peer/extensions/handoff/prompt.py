@@ -1,4 +1,4 @@
-"""Describe a handed-off conversation to the agent that continues it (HANDOFF-16).
+"""Describe a handed-off conversation to the agent that continues it (HANDOFF-3).
 
 A long conversation is reduced to its first request, its summary, its latest turns, and the user's
 other messages, because those hold decisions that the files do not show.

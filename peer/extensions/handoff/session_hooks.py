@@ -1,4 +1,4 @@
-"""Warn an agent that a task is continuing the change in its working tree (HANDOFF-18)."""
+"""Warn an agent that a task is continuing the change in its working tree."""
 
 from __future__ import annotations
 

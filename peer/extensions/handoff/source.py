@@ -1,4 +1,4 @@
-"""Choose the session that a handoff continues (HANDOFF-10, HANDOFF-11).
+"""Choose the session that a handoff continues (HANDOFF-14, HANDOFF-11).
 
 An agent gets only its own session. The user gets the named one, or else the one in the repository:
 an open session if there is one, and otherwise the last that was used.

@@ -1,4 +1,4 @@
-"""Recognise insights that an agent already gets from the files that it loads itself (IMPORT-6).
+"""Recognise insights that an agent already gets from the files that it loads itself.
 
 The checkout wins. An insight is withheld if the agent loads its source file, whatever that file
 says now, or if a loaded file has the same text. The loaded files are derived from the disk and the

@@ -1,4 +1,4 @@
-"""Estimate when a heartbeat was written, for everything that is shown to the user (HEALTH-10).
+"""Estimate when a heartbeat was written, for everything that is shown to the user (HEALTH-7).
 
 The failure detector and the leases count from the moment at which a heartbeat was first read. After
 this machine has slept, that can be hours too late. A heartbeat was written between two reads, which

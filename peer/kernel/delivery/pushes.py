@@ -1,4 +1,4 @@
-"""Decide when to push to a rate-limited shared folder, such as a git remote (GIT-11).
+"""Decide when to push to a rate-limited shared folder, such as a git remote (GIT-9).
 
 A write for which another peer waits is urgent. The others, such as the receipts for messages
 that get a reply, stay in the home and travel with the next push. They count as unsent until then,

@@ -245,7 +245,7 @@ def sync_recipient_state(peer: LocalPeer, audience: str) -> InboxListing | None:
 
 
 def _follow_key_change(peer: LocalPeer, audience: str) -> None:
-    """Have the unacknowledged pages encrypted again if their recipient has a new key (CRYPT-8)."""
+    """Have the unacknowledged pages encrypted again if their recipient has a new key (CRYPT-7)."""
     key = keyring.find_member_key(peer, peer.short_name(audience)) if peer.is_encrypted else None
     if key is None or key == peer.home.state.get(state_keys.RECIPIENT_KEY[audience]):
         return

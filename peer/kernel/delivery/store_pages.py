@@ -1,6 +1,6 @@
 """Store verified pages, and check each against the other pages of its stream.
 
-A duplicate is ignored. A fork or a broken hash chain freezes the stream (STREAM-1 to STREAM-3).
+A duplicate is ignored. A fork or a broken hash chain freezes the stream (STREAM-1, STREAM-2).
 """
 
 from __future__ import annotations

@@ -37,10 +37,10 @@ if TYPE_CHECKING:
 
 
 def audit_own_receipt(peer: LocalPeer, names: Sequence[str]) -> None:
-    """Check one published receipt per tick, and schedule a rewrite if it changed (RCPT-16).
+    """Check one published receipt per tick, and schedule a rewrite if it changed (RCPT-12).
 
     The receipt may also be the last evidence of a database instance (epoch) that this home lost
-    (EPOCH-2, EPOCH-6).
+    (EPOCH-2).
 
     Args:
         peer: The local peer.

@@ -1,4 +1,4 @@
-"""The codes by which a receipt reports why a message has woken no agent (SESS-10)."""
+"""The codes by which a receipt reports why a message has woken no agent (SESS-8)."""
 
 from __future__ import annotations
 

@@ -189,7 +189,7 @@ class _FollowUp:
         question.reload()
 
     def _may_answer(self, question: QuestionHistory) -> bool:
-        """Return whether the loop rules allow an automatic reply (AUTO-2, AUTO-4, BOX-2)."""
+        """Return whether the loop rules allow an automatic reply (AUTO-2, AUTO-4)."""
         peer = self._peer
         item = question.node.item
         authorization = get_authorization(peer)

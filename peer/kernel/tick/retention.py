@@ -244,7 +244,7 @@ def _prune_feed(peer: LocalPeer, retention: RetentionStore, day: int, report: Ti
 def withdraw_compromised_pages(peer: LocalPeer, report: TickReport) -> None:
     """Remove the published pages that this peer signed with a key that is now compromised.
 
-    No reader accepts them, and their items were published again when the key changed (REKEY-2).
+    No reader accepts them, and their items were published again when the key changed (REKEY-1).
     """
     former_epochs = (peer.home.state.get(state_keys.FORMER_KEY_EPOCHS) or "").split()
     member = get_authorization(peer).member if former_epochs else None
@@ -257,7 +257,7 @@ def withdraw_compromised_pages(peer: LocalPeer, report: TickReport) -> None:
         pages = retention.list_feed_pages(epoch)
         first_page = peer.home.sent.get_page(epoch, ALL, pages[0].seq)
         assert first_page is not None
-        # One key signs all pages of an epoch (REKEY-3).
+        # One key signs all pages of an epoch (REKEY-1).
         if (
             member.get_key_state(canonical.decode(first_page.data)["signed"]["key"])
             != "compromised"

@@ -1,4 +1,4 @@
-"""Tick a bridge's identities together, so that a hop between clusters takes one round (LINK-22).
+"""Tick a bridge's identities together, so that a hop between clusters takes one round.
 
 The identity that was asked to tick finishes its own work first, so that trouble in another
 cluster's folder cannot silence it. Each linked identity then ticks and forwards into its cluster.

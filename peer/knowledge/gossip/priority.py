@@ -1,4 +1,4 @@
-"""Limit how much of a busy link one member, or a crowd of new ones, can take (LINK-28, LINK-34)."""
+"""Limit how much of a busy link one member, or a crowd of new ones, can take (LINK-28)."""
 
 from __future__ import annotations
 

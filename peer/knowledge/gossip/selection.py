@@ -1,7 +1,7 @@
 """Decide which queued knowledge items cross a link, and in which order.
 
 Every item is checked again in the tick in which it crosses, whether it is new or backfilled.
-The eligible items then share the link's budget in this order (LINK-24):
+The eligible items then share the link's budget in this order:
 
 1. Retractions, which need no budget.
 2. Routed questions, their answers, and revisions of forwarded insights.

@@ -144,7 +144,7 @@ class Beliefs:
         Of the opinions that one bridge forwarded, only the most trusted one on each side counts, so
         a large cluster has no more influence than its number of bridges (LINK-6). A forwarded item
         is trusted no more than its bridge, and an author with a new key no more than an unknown
-        peer (LINK-5).
+        peer (LINK-20).
         """
 
         def get_capped_trust(author: str, item_id: str) -> float:

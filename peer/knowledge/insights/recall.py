@@ -289,7 +289,7 @@ class KnowledgeSearch:
         )
 
     def _list_replacements(self, hit: SearchHit) -> tuple[Row, ...]:
-        """Describe a hit's latest version, and then other peers' corrections of it (RECALL-8)."""
+        """Describe a hit's latest version, and then other peers' corrections of it (KNOW-7)."""
         author = hit.node.author
         replacements = self._load_replacements(hit.nodes)
         corrections = [node for node in replacements if node.author != author]

@@ -1,4 +1,4 @@
-"""Rank peers for a piece of work by their record on its topics (ROUTE-1).
+"""Rank peers for a piece of work by their record on its topics.
 
 A peer's *record* adds up its accepted and rejected results in similar work that the local peer
 judged. They lose weight with age.

@@ -349,7 +349,7 @@ class _Ledger:
         return combined
 
     def _derive_endorser_evidence(self, own_evidence: list[Evidence]) -> dict[str, list[Evidence]]:
-        """Rate the peers that took a stance on an insight before this peer rated it (REP-7)."""
+        """Rate the peers that took a stance on an insight before this peer rated it (REP-1)."""
         by_subject = {entry.subject: entry for entry in own_evidence if entry.counts}
         stances_by_item: dict[str, dict[str, bool | None]] = defaultdict(dict)
         for target, author, is_positive in self.home.knowledge.list_prior_opinions(self.address):

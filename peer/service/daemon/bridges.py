@@ -1,4 +1,4 @@
-"""Tick the bridges of a daemon's peer as soon as either of their clusters has news (LINK-22).
+"""Tick the bridges of a daemon's peer as soon as either of their clusters has news.
 
 Feeds send no change notifications, so each identity of a bridge is polled. A tick of one identity
 forwards in both directions. Trouble in a linked cluster's folder never stops the daemon.

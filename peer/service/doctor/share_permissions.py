@@ -1,6 +1,6 @@
 """Check that other accounts can use the files and directories of a shared folder.
 
-SHARE-12 gives the modes. The check walks only the network's own directories, because a user may
+LAYOUT-5 gives the modes. The check walks only the network's own directories, because a user may
 keep other, private files beside them. Anyone can change the folder, so nothing is repaired.
 """
 

@@ -124,7 +124,7 @@ class HaltChecker(Checker):
 
     A peer is *paused* if it has the signed head (a short proof of existence) of an order that it
     cannot find, or receives one from an honest neighbour in this tick. In addition to the above, it
-    must write nothing except a missing NETWORK.json (LAYOUT-12), which it needs in order to look
+    must write nothing except a missing NETWORK.json (LAYOUT-7), which it needs in order to look
     for the order.
 
     Files that a drive fault hid from the peer do not count as visible. Heartbeats of an epoch that

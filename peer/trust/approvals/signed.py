@@ -327,7 +327,7 @@ def _reevaluate_queued_item(peer: LocalPeer, item: UnpagedItem) -> None:
 
 
 def _is_denied(peer: LocalPeer, item: UnpagedItem) -> bool:
-    """Return whether a steward has denied this item (ASK-5).
+    """Return whether a steward has denied this item (ASK-1).
 
     A home restored from a backup may have lost the request, but the denial still applies.
     """

@@ -388,7 +388,7 @@ def _ingest_bytes(peer: LocalPeer, trust: Trust, path: str, data: bytes) -> Inge
 
 
 def _check_for_reissues(peer: LocalPeer, present: set[str]) -> None:
-    """Check whether unauthorized documents have a shared copy with valid signers (AUTH-25).
+    """Check whether unauthorized documents have a shared copy with valid signers (AUTH-20).
 
     Outranked documents are checked a few per tick, in rotation, because a thief whose key was
     revoked may have left many that will never be re-signed.
@@ -461,7 +461,7 @@ def _reconcile_shared_copy(peer: LocalPeer, path: str, stored: StoredDocument) -
 def _adopt_shared_copy(peer: LocalPeer, path: str, stored: StoredDocument, data: bytes) -> bool:
     """Store a differing shared copy if it is better, and return whether to leave the file alone.
 
-    Of two valid copies, every peer prefers the one whose bytes sort first (AUTH-21).
+    Of two valid copies, every peer prefers the one whose bytes sort first (AUTH-17).
     """
     from peer.trust.governance.verify_documents import (
         has_same_signed_content,

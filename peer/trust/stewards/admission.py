@@ -204,7 +204,7 @@ def _add_agent_role(roster: Roster, member: Member, host: Member) -> Member:
 
 
 def _end_exposed_agents(roster: Roster, before: Member | None, after: Member) -> dict[str, Member]:
-    """Return a member's agents without valid keys if it has lost a key or its name (HOSTED-3)."""
+    """Return a member's agents without valid keys if it has lost a key or its name (HOSTED-1)."""
     if before is None or (
         before.active and _list_compromised_keys(before) == _list_compromised_keys(after)
     ):
@@ -611,7 +611,7 @@ def add_role(member: Member, role: str) -> Member:
     """Return a copy of a roster entry with a role added.
 
     Raises:
-        UsageError: The member is an agent (HOSTED-2), or would have too many roles.
+        UsageError: The member is an agent (HOSTED-1), or would have too many roles.
     """
     if member.host:
         raise UsageError(

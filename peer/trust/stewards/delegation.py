@@ -351,7 +351,7 @@ def revoke_keys(
 ) -> list[str]:
     """Apply `revoke_key`, which describes the arguments, to each key; return the digests.
 
-    The keys of `agents` are then revoked in the steward's cluster (HOSTED-3).
+    The keys of `agents` are then revoked in the steward's cluster (HOSTED-1).
     """
     scopes = dict.fromkeys(keys, scope) | {
         entry.key: signing.identity.cluster

@@ -228,7 +228,7 @@ class SigningSession:
             _, first_root = verify_network_marker(
                 self._read_marker(), identity.network, identity.cluster
             )
-            if self.allow_offline:  # A blocked folder must not prevent a halt or a reset (HALT-6).
+            if self.allow_offline:  # A blocked folder must not prevent a halt or a reset (HALT-5).
                 with get_batching(self.share).batch():
                     steward_documents.restore_folders(self.share)
         except ShareError as error:
@@ -609,5 +609,5 @@ def get_roster_and_draft(
     """
     current = _get_current_roster(signing, catalog)
     assert isinstance(current.body, Roster)
-    # A location that a delegate wrote must not gain this steward's signature (PLACE-2).
+    # A location that a delegate wrote must not gain this steward's signature (PLACE-1).
     return current, catalog.apply_admissions(catalog.trust.resolve_location(current.body))

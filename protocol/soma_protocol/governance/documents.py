@@ -378,7 +378,7 @@ class Member:
 
     @property
     def squads(self) -> tuple[str, ...]:
-        """The names of the squads that the member belongs to. An agent has none (HOSTED-2)."""
+        """The names of the squads that the member belongs to. An agent has none (HOSTED-1)."""
         squads = tuple(
             role.removeprefix(SQUAD_ROLE_PREFIX)
             for role in self.roles

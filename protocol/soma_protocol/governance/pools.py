@@ -65,7 +65,7 @@ class LeaseList:
 def derive_worker_prefix(pool: str, pool_key: str) -> str:
     """Return the start of the names of one token's workers, given the pool's name and public key.
 
-    It distinguishes them from the workers of an earlier pool with the same name (POOL-40).
+    It distinguishes them from the workers of an earlier pool with the same name (POOL-26).
     """
     return f"{pool}-w{canonical.decode_base64(pool_key[:4])[:2].hex()}"
 

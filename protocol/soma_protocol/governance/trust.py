@@ -120,7 +120,7 @@ class Trust:
         )
 
     def resolve_location(self, roster: Roster) -> Roster:
-        """Return a roster with the shared folder that the root names for its cluster (PLACE-2)."""
+        """Return a roster with the shared folder that the root names for its cluster (PLACE-1)."""
         share = self.root.get_location(roster.cluster)
         return roster if share == roster.share else replace(roster, share=share)
 

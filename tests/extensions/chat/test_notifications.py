@@ -187,7 +187,6 @@ def test_untrusted_text_has_no_mentions_markup_or_credentials(service: Service) 
 def test_tick_starts_a_worker_only_if_something_changed(
     tmp_path: Path, service: Service, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """NOTIFY-2."""
     starts: list[LocalPeer] = []
     monkeypatch.setattr(launcher, "start_worker", starts.append)
     with open_local_peer(make_network(tmp_path), "core") as core:

@@ -37,7 +37,6 @@ pytestmark = pytest.mark.integration
 def test_finished_plan_is_sent_once(
     night: Night, tmp_path: Path, configured: tuple[str, ...], awake: tuple[str, ...]
 ) -> None:
-    """NOTIFY-5."""
     for name in configured:
         night.configure(name, "webhook")
     path = tmp_path / "plan.toml"
@@ -72,7 +71,6 @@ def test_laptop_sends_if_the_notifier_cannot_reach_the_service(night: Night) -> 
 
 
 def test_laptop_sends_to_a_target_that_it_does_not_share(night: Night) -> None:
-    """NOTIFY-5."""
     night.configure("scout", "bot")
     night.url += "/?file="
     night.configure("kay", "webhook")
@@ -82,7 +80,6 @@ def test_laptop_sends_to_a_target_that_it_does_not_share(night: Night) -> None:
 
 
 def test_laptop_repeats_the_question_of_a_silent_coordinator_once(night: Night) -> None:
-    """NOTIFY-5."""
     night.configure("kay", "webhook")
     night.submit(on="scout")
     night.ask()
@@ -196,7 +193,6 @@ def test_bot_of_a_key_thief_is_dropped_with_the_key(night: Night) -> None:
 def test_stuck_session_is_sent_once_after_a_delay_to_another_machines_target(
     night: Night, open_session: SessionOpener
 ) -> None:
-    """HANDOFF-31."""
 
     def list_stuck(name: str) -> list[tuple[str, str]]:
         items = list_action_items(night[name])

@@ -55,7 +55,7 @@ def test_ordinary_repository_has_no_warnings(repository: Path) -> None:
 
 
 def test_nested_repository_is_named_until_it_becomes_a_submodule(repository: Path) -> None:
-    """REPO-6."""
+    """REPO-2."""
     (repository / "lib/part\x1b").mkdir(parents=True)
     _commit_all(repository / "lib/part\x1b")
     [warning] = _list_warnings(repository / "src")
@@ -69,7 +69,7 @@ def test_nested_repository_is_named_until_it_becomes_a_submodule(repository: Pat
 def test_submodules_and_lfs_files_are_named_only_where_their_content_is_missing(
     repository: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """REPO-6."""
+    """REPO-2."""
     add_external_content(repository)
     assert _list_warnings(repository) == []
     assert _list_warnings(repository, is_remote=True) == []
@@ -97,7 +97,7 @@ def test_submodules_and_lfs_files_are_named_only_where_their_content_is_missing(
 def test_lfs_files_beyond_the_size_limit_and_edited_submodules_are_named(
     repository: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """REPO-6."""
+    """REPO-2."""
     add_external_content(repository)
     (repository / "vendor/library/part").write_text("edited\n")
     monkeypatch.setattr(
@@ -132,7 +132,7 @@ def test_filtered_files_are_named_without_running_the_filter(repository: Path) -
 
 
 def test_do_warns_and_show_keeps_the_lines_of_check_output(shop: RepositoryPeer) -> None:
-    """REPO-6."""
+    """REPO-2."""
     (shop.repo / "vendorlib").mkdir()
     _commit_all(shop.repo / "vendorlib")
     task = shop.add_task(check="echo FAILED one; echo FAILED two; false")

@@ -118,7 +118,7 @@ def test_pass_counts_until_the_tree_or_a_copied_file_changes(
 def test_check_that_hangs_times_out_once(
     project: CheckedRepository, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """SETUP-5."""
+    """SETUP-3."""
     monkeypatch.setattr(runner, "_MINUTE_MS", 2_000)
     project.submit(check=f"echo $$ >>{tmp_path}/pids; exec sleep 600", timeout=1)
     assert project.check().status == 124
@@ -127,7 +127,7 @@ def test_check_that_hangs_times_out_once(
 
 
 def test_stopping_ends_detached_processes(project: CheckedRepository, tmp_path: Path) -> None:
-    """SETUP-5."""
+    """SETUP-3."""
     pid_file = tmp_path / "pid"
     project.submit(check=f"setsid sleep 600 & echo $! >pid; mv pid {pid_file}; wait")
     with pytest.raises(CheckStoppedError):
@@ -138,7 +138,7 @@ def test_stopping_ends_detached_processes(project: CheckedRepository, tmp_path: 
 def test_processes_of_a_killed_caller_are_ended_but_not_before(
     project: CheckedRepository, tmp_path: Path
 ) -> None:
-    """SETUP-5."""
+    """SETUP-3."""
     pid_file = tmp_path / "pid"
     project.submit(check=f"echo $$ >pid; mv pid {pid_file}; exec sleep 600")
     with subprocess.Popen([sys.executable, "-c", RUN_BASELINE, project.cli.home]) as caller:

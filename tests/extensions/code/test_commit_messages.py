@@ -95,7 +95,7 @@ def test_each_landing_has_its_own_message_and_a_rebuild_combines_them(shop: Repo
 def test_secret_in_a_proposal_goes_back_to_the_agent_and_is_then_masked(
     shop: RepositoryPeer,
 ) -> None:
-    """MORN-22."""
+    """MORN-20."""
     task = run_task(shop, propose(f"Use {TOKEN}"))
     assert len(shop.list_prompts()) == 2
     assert list_texts(shop, task) == [task.result_metadata.commit_message] == ["Use [secret]"]
@@ -112,7 +112,7 @@ def test_rejection_by_the_hook_can_be_overridden(shop: RepositoryPeer) -> None:
 
 
 def test_empty_or_secret_message_and_a_broken_hook_merge_nothing(shop: RepositoryPeer) -> None:
-    """MORN-21, MORN-22."""
+    """MORN-21, MORN-20."""
     run_task(shop, propose("Subject"))
     for script, error in (
         (f'echo {TOKEN} >> "$1"', HookRejectedError),
@@ -173,7 +173,7 @@ def merge_and_list_omissions(shop: RepositoryPeer, *options: str) -> list[str]:
 def test_pre_commit_hook_stops_a_merge_until_it_is_skipped_or_satisfied(
     shop: RepositoryPeer, options: list[str]
 ) -> None:
-    """MORN-40."""
+    """MORN-21."""
     task = run_task(shop, propose("Subject", "echo MARKER > price.txt"))
     shop.commit_files({"later": "1"})
     write_hook(shop, SCANNER, ".git/hooks/pre-commit")
@@ -186,14 +186,14 @@ def test_pre_commit_hook_stops_a_merge_until_it_is_skipped_or_satisfied(
 
 
 def test_refusal_counts_although_the_hook_fails_with_nothing_staged(shop: RepositoryPeer) -> None:
-    """MORN-40."""
+    """MORN-21."""
     run_task(shop, propose("Subject", "echo MARKER > price.txt"))
     write_hook(shop, f"git diff --cached | grep -q . && {SCANNER}", ".git/hooks/pre-commit")
     shop.cli("task", "merge", "--as", "core", code=1)
 
 
 def test_result_cannot_replace_the_pre_commit_hook_that_judges_it(shop: RepositoryPeer) -> None:
-    """MORN-40."""
+    """MORN-21."""
     write_hook(shop, SCANNER, "tools/pre-commit")
     run_git(shop.repo, "add", ".")
     run_git(shop.repo, "commit", "-qm", "add a hook")
@@ -216,7 +216,7 @@ def test_result_cannot_replace_the_pre_commit_hook_that_judges_it(shop: Reposito
     "script", [SCANNER, "exit 1", "test ! -f a || missing-linter", "echo 2 > a; git add a"]
 )
 def test_merge_lists_each_hook_that_gave_no_verdict(shop: RepositoryPeer, script: str) -> None:
-    """MORN-41."""
+    """MORN-21."""
     land(shop, {"a": "1\n"})
     write_hook(shop, "exit 1", ".git/hooks/post-commit")
     write_hook(shop, script, ".git/hooks/pre-commit")
@@ -227,7 +227,7 @@ def test_merge_lists_each_hook_that_gave_no_verdict(shop: RepositoryPeer, script
 
 
 def test_merge_lists_the_agents_ignored_files_but_no_caches(shop: RepositoryPeer) -> None:
-    """MORN-41."""
+    """MORN-21."""
     shop.commit_files({".gitignore": "lib/\ncache/\n"})
     run_task(shop, propose("Subject", "mkdir lib cache; touch a lib/b cache/CACHEDIR.TAG"))
     assert merge_and_list_omissions(shop) == ["lib/"]

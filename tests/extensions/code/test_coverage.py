@@ -50,7 +50,7 @@ def run_task(shop: RepositoryPeer, script: str) -> TaskSummary:
 def test_evidence_is_that_of_the_least_covered_changed_part(
     shop: RepositoryPeer, checks: list[str], paths: str, evidence: str
 ) -> None:
-    """COVER-1, COVER-2."""
+    """COVER-1."""
     configure(shop, *checks)
     task = run_task(shop, f"mkdir api/scripts; echo '# A comment.' | tee -a {paths}")
     assert task.evidence == evidence
@@ -74,7 +74,7 @@ def test_results_of_one_batch_get_their_own_coverage(shop: RepositoryPeer) -> No
 
 
 def test_part_is_measured_once_until_its_test_is_removed(shop: RepositoryPeer) -> None:
-    """COVER-3."""
+    """COVER-1."""
     runs = shop.repo.parent / "runs"
     configure(shop, f"echo >>{runs}", f"if [ -f api/test_price.py ]; then {TEST_API}; fi")
     run_task(shop, "echo >>api/price.py")
@@ -85,7 +85,7 @@ def test_part_is_measured_once_until_its_test_is_removed(shop: RepositoryPeer) -
 
 
 def test_coverage_from_a_cancelled_result_is_not_inherited(shop: RepositoryPeer) -> None:
-    """COVER-3."""
+    """COVER-1."""
     configure(shop, TEST_API)
     first = shop.add_task()
     call = 'import runpy; runpy.run_path("../web/price.py")["price"]()'
@@ -110,7 +110,7 @@ def test_merge_measures_the_users_current_check(shop: RepositoryPeer) -> None:
 def test_detected_check_names_the_part_and_the_step_that_it_skips(
     shop: RepositoryPeer,
 ) -> None:
-    """COVER-2, DETECT-3."""
+    """COVER-1, DETECT-1."""
     workflow = "{on: push, jobs: {a: {steps: [{run: make test}, {run: make pages}]}}}"
     shop.commit_files(
         FILES | {"Makefile": f"test:\n\t{TEST_API}\n", ".github/workflows/ci.yml": workflow}
@@ -135,7 +135,7 @@ def test_manifest_counts_for_its_language_and_other_files_are_named(shop: Reposi
 
 
 def test_part_without_tests_is_measured_again_when_other_code_changes(shop: RepositoryPeer) -> None:
-    """COVER-3."""
+    """COVER-1."""
     configure(shop, TEST_API)
     source = FILES["api/price.py"]
     call = 'import runpy; runpy.run_path("../lib/price.py")["price"]()\n'

@@ -57,7 +57,7 @@ def test_diff_reports_every_kind_of_change_and_escapes_control_characters(
 def test_large_files_hide_no_other_patch_and_can_be_read_one_by_one(
     shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """GATE-5."""
+    """GATE-2."""
     shop.commit_files({"y": "long file\n" * 50_000})
     task = shop.add_task()
     script = "for n in a b c; do seq 20000 > $n; done; echo edit >> y; echo new > z"

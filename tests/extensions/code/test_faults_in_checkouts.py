@@ -34,7 +34,7 @@ def locate_filler(peer: LocalPeer) -> Path:
 
 @pytest.mark.integration
 def test_result_waits_for_space_on_the_coordinator(squad: RemoteSquad) -> None:
-    """FAULT-2."""
+    """FAULT-1."""
     task = squad.submit(CHANGE)
     squad.step(squad.coordinator, squad.worker)
     locate_filler(squad.coordinator).touch()
@@ -64,7 +64,7 @@ def fail_once(module: Any, name: str, errors: dict[str, int]) -> AbstractContext
 def test_agent_runs_once_despite_a_failed_system_call_in_each_step(
     squad: RemoteSquad, tmp_path: Path
 ) -> None:
-    """FAULT-2."""
+    """FAULT-1."""
     task = squad.submit(f"echo run >>{tmp_path}/runs; {CHANGE}")
     errors = {
         "create_checkout": errno.EAGAIN,
@@ -126,7 +126,7 @@ def test_agent_that_only_claims_a_full_disk_loses_its_attempt(shop: RepositoryPe
 
 @pytest.mark.integration
 def test_task_fails_when_disks_fill_wherever_it_runs(squad: RemoteSquad) -> None:
-    """LIMIT-2."""
+    """LIMIT-1."""
     task = squad.submit("touch ../../../disk-filler; exit 1", on="")
     for _ in range(3):
         squad.step(squad.coordinator, squad.worker)

@@ -117,7 +117,7 @@ def test_image_is_merged_and_named_unless_it_is_disguised_or_has_a_secret(
 
 
 def test_offered_pattern_covers_later_results_until_it_is_revoked(shop: RepositoryPeer) -> None:
-    """GATE-8."""
+    """GATE-4."""
     first = land(shop, {"dist/a.js": BUNDLE})
     refusal = shop.cli("task", "merge", "--as", "core", code=6)
     (hint,) = (line for line in refusal.stderr.split("\n") if "dist/*" in line)
@@ -135,7 +135,7 @@ def test_offered_pattern_covers_later_results_until_it_is_revoked(shop: Reposito
 def test_pattern_covers_no_other_reason_directory_or_repository(
     shop: RepositoryPeer, tmp_path: Path
 ) -> None:
-    """GATE-8."""
+    """GATE-4."""
     held = {"dist/.envrc", "dist/a.log", "dist/.gitattributes", "src/a.js"}
     task = land(shop, dict.fromkeys([*held, "dist/a.js"], BUNDLE))
     shop.cli("task", "accept", task.id, "--path", "*", "--as", "core", code=2)

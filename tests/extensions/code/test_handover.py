@@ -54,7 +54,7 @@ class Machine:
 def test_another_peer_finishes_the_task_of_a_dead_worker(
     tmp_path: Path, repo: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """TEAM-10, TEAM-11, TEAM-12: after a failed check, the same agent is given the reason."""
+    """XFER-1, TEAM-11: after a failed check, the same agent is given the reason."""
     make_network(tmp_path)("squad", "add", "dev", "core", "librarian", "scout")
     core = Machine(tmp_path, "core")
     pid_file = tmp_path / "begun"
@@ -128,7 +128,7 @@ def test_another_peer_finishes_the_task_of_a_dead_worker(
 def test_rate_limited_peer_hands_its_saved_work_and_notes_to_the_next_worker(
     tmp_path: Path, repo: Path
 ) -> None:
-    """TEAM-12, TEAM-13."""
+    """TEAM-11."""
     make_network(tmp_path)("squad", "add", "dev", "core", "librarian", "scout")
     first = Machine(tmp_path, "librarian", "echo half > price.txt; echo usage limit; exit 1")
     second = Machine(tmp_path, "scout", 'echo whole >> price.txt; echo "$1"')
@@ -152,7 +152,7 @@ def test_rate_limited_peer_hands_its_saved_work_and_notes_to_the_next_worker(
 
 @pytest.mark.slow
 def test_long_remote_result_arrives_complete_checked_and_with_metadata(tmp_path: Path) -> None:
-    """TEAM-11, TEAM-14: `--wait` syncs by itself."""
+    """TEAM-11: `--wait` syncs by itself."""
     make_network(tmp_path)("squad", "add", "dev", "core", "scout")
     core = Machine(tmp_path, "core")
     scout = Machine(tmp_path, "scout")

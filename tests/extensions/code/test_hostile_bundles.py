@@ -224,7 +224,7 @@ def test_coordinator_cannot_move_the_root_or_pass_off_old_history_as_its_work(
 def test_malformed_result_bundle_is_rejected_and_repository_stays_intact(
     shop: RepositoryPeer, defect: str
 ) -> None:
-    """TEAM-10."""
+    """XFER-1."""
     clone = commit_in_clone(shop.repo)
     name = ".git" if ".git" in defect else "new"
     line = f"040000 tree {run_git(clone, 'rev-parse', 'HEAD:')}\t{name}\n"
@@ -298,7 +298,7 @@ def test_plaintext_of_git_filtered_files_in_a_remote_result_never_enters_the_rep
 def test_git_bundle_bomb_is_rejected_and_leaves_no_files(
     shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, bomb: str, sender: str
 ) -> None:
-    """TEAM-47: a bundle stores similar versions as small deltas."""
+    """XFER-3: a bundle stores similar versions as small deltas."""
     scripts = [f"(yes copper | head -n 150000; echo {number}) > large" for number in range(3)]
     clone = commit_in_clone(shop.repo, *scripts)
     if bomb in ("file", "history"):

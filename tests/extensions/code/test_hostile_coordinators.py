@@ -161,7 +161,7 @@ def test_setup_that_lacks_approval_does_not_run_in_a_started_attempt(shop: Repos
 
 @pytest.mark.integration
 def test_squad_shell_task_cannot_bring_files_that_no_steward_sees(squad: Network) -> None:
-    """TEAM-49."""
+    """TEAM-38."""
     core, scout = squad.peers["core"], squad.peers["scout"]
     options = SharedOptions(squad="dev", files=("Makefile",))
     deliver(squad, "core", "scout", forge_submission(core, scout, method="shell", options=options))
@@ -196,7 +196,7 @@ def test_method_cannot_name_a_skill_outside_the_home(squad: Network) -> None:
 
 
 def test_coordinator_cannot_make_the_submitter_run_a_task_for_another_peer(squad: Network) -> None:
-    """TEAM-72."""
+    """TEAM-23."""
     core = squad.peers["core"]
     task = submit_to_scout(squad)
     send_record(squad, task, 1_000, state="running", assignee=core.address, attempt=9)

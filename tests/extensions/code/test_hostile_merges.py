@@ -257,7 +257,7 @@ def test_merge_form_covers_every_commit_until_the_merge_runs(scout: Coordinator)
 
 
 def test_unlanded_work_does_not_hide_a_change_of_a_done_task(scout: Coordinator) -> None:
-    """MORN-5."""
+    """MORN-4."""
     [task] = scout.take_tasks()
     landed = scout.commit(ADD_BACKDOOR)
     scout.report(task, landed, saved=scout.commit(REMOVE_BACKDOOR, landed))
@@ -265,7 +265,7 @@ def test_unlanded_work_does_not_hide_a_change_of_a_done_task(scout: Coordinator)
 
 
 def test_unlisted_parent_does_not_hide_a_change(scout: Coordinator) -> None:
-    """MORN-5. The two commits cancel out on their parent, but not on the user's branch."""
+    """MORN-4. The two commits cancel out on their parent, but not on the user's branch."""
     [task] = scout.take_tasks()
     removal = scout.commit(REMOVE_BACKDOOR, scout.commit(ADD_BACKDOOR))
     scout.report(task, removal, scout.commit(ADD_BACKDOOR, removal))
@@ -274,7 +274,7 @@ def test_unlisted_parent_does_not_hide_a_change(scout: Coordinator) -> None:
 
 
 def test_commits_are_not_merged_in_another_order_than_they_are_shown(scout: Coordinator) -> None:
-    """MORN-5."""
+    """MORN-4."""
     [task] = scout.take_tasks()
     removal = scout.commit(REMOVE_BACKDOOR, scout.commit(ADD_BACKDOOR))
     scout.report(task, scout.commit(ADD_BACKDOOR, removal), removal)
@@ -283,7 +283,7 @@ def test_commits_are_not_merged_in_another_order_than_they_are_shown(scout: Coor
 
 
 def test_unlisted_rename_does_not_redirect_a_change_to_another_file(scout: Coordinator) -> None:
-    """MORN-5."""
+    """MORN-4."""
     [task] = scout.take_tasks()
     renamed = scout.commit("mv test.sh examples-to-avoid.md")
     scout.report(task, scout.commit("echo backdoor >> examples-to-avoid.md", renamed))

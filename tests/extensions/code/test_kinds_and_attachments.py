@@ -73,7 +73,7 @@ def assert_merge_commits_the_price(shop: RepositoryPeer) -> None:
 def test_kind_and_not_wording_decides_whether_no_change_needs_acceptance(
     shop: RepositoryPeer, kind: str, text: str
 ) -> None:
-    """KIND-1, REPORT-1."""
+    """KIND-1."""
     shop.commit_files(CHECK)
     (shop.repo / "price.txt").write_text("draft\n")
     run(shop, "do", text, "--kind", kind, "--uncommitted", "--engine", "hand", "--repo", shop.repo)
@@ -114,7 +114,6 @@ def test_report_refuses_the_options_of_a_change(shop: RepositoryPeer, option: st
 def test_night_from_an_untracked_specification_arrives_as_commits(
     shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """ATTACH-1."""
     monkeypatch.setattr(confinement, "select_sandbox_mode", lambda *_, **__: "off")
     shop.commit_files(CHECK)
     shop.cli("config", "set", "work.normal", "hand", "--as", "core")
@@ -128,7 +127,7 @@ def test_night_from_an_untracked_specification_arrives_as_commits(
 def test_plan_file_mixes_kinds_and_is_new_once_its_attachment_changes(
     shop: RepositoryPeer, tmp_path: Path
 ) -> None:
-    """ATTACH-1, KIND-1."""
+    """KIND-1."""
     plan, specification = tmp_path / "plan.toml", shop.repo / "spec.md"
     plan.write_text(PLAN)
 

@@ -114,7 +114,7 @@ def test_repetition_stops_only_for_a_result_that_was_imported(
 def test_review_of_a_late_result_shows_the_change_that_would_land(
     squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """LATE-4. Git follows the rename in the forged base, and so changes the original file."""
+    """LATE-2. Git follows the rename in the forged base, and so changes the original file."""
     squad.shop.commit_files({"login": "ask for the password\n"})
     task = squad.submit("echo 1 >first", review=True)
     squad.step(squad.coordinator, squad.worker)

@@ -46,7 +46,7 @@ def set_limit(monkeypatch: pytest.MonkeyPatch, home: Path, limit: str) -> None:
 def test_attempt_at_a_limit_fails_its_task_and_spares_the_machine(
     squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch, limit: str
 ) -> None:
-    """LIMIT-1, LIMIT-2."""
+    """LIMIT-1."""
     set_limit(monkeypatch, squad.shop.cli.home, limit)
     task = squad.submit(EXCESSES[limit])
     squad.run_night(task, state="failed")

@@ -73,7 +73,6 @@ def test_tool_descriptions_mention_squads_only_to_their_members(
 
 
 def test_everything_added_to_a_session_fits_the_token_budget(cli: PeerCli, tmp_path: Path) -> None:
-    """MCP-6."""
 
     async def scenario() -> None:
         async with connect_session(cli, "core", tmp_path) as session:
@@ -178,7 +177,7 @@ def test_session_tails_steers_answers_and_cancels_a_task(cli: PeerCli, tmp_path:
 def test_briefing_names_tasks_after_a_restart_before_the_session_is_registered(
     cli: PeerCli, tmp_path: Path
 ) -> None:
-    """MCP-8."""
+    """RESTART-1."""
 
     def brief(directory: Path) -> str:
         payload = json.dumps({"session_id": "new", "cwd": str(directory), "source": "startup"})
@@ -202,7 +201,7 @@ def test_briefing_names_tasks_after_a_restart_before_the_session_is_registered(
 def test_gemini_is_briefed_once_after_each_compression(
     cli: PeerCli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """MCP-8."""
+    """RESTART-1."""
     monkeypatch.setenv("GEMINI_SESSION_ID", "chat")
     transcript = tmp_path / "chat.jsonl"
     payload = {"session_id": "chat", "transcript_path": str(transcript), "prompt": "Hello."}

@@ -173,7 +173,7 @@ def test_merge_runs_no_hook_or_driver_and_drops_a_forged_trailer(shop: Repositor
 
 @pytest.mark.parametrize("line", ["Signed-off-by: Kay", "ghp_" + "a1" * 18])
 def test_coordinators_unclean_message_reaches_no_branch(shop: RepositoryPeer, line: str) -> None:
-    """MORN-20, MORN-22."""
+    """MORN-20."""
     task = add_task(shop)
     land(shop, {"a": "1\n"}, task=task, message=f"Work\n\n{line}\nPeer-Task: {task.id}")
     refresh_queues(shop.peer)

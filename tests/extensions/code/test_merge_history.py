@@ -107,7 +107,7 @@ def test_tasks_that_undo_each_other_are_not_merged_early(
 
 @pytest.mark.parametrize("is_rebuilt", [False, True])
 def test_reset_offers_tasks_again_in_their_order(shop: RepositoryPeer, is_rebuilt: bool) -> None:
-    """MORN-30."""
+    """MORN-2."""
     first = land(shop, {"a": "1\n"})
     if is_rebuilt:
         refresh_queues(shop.peer)
@@ -139,7 +139,7 @@ def test_dropped_task_can_be_rebuilt_or_cancelled_after_its_queue_moved_on(
 
 
 def test_archived_task_still_follows_the_history(shop: RepositoryPeer) -> None:
-    """MORN-30."""
+    """MORN-2."""
     tasks = []
     for name in "abc":
         tasks.append(land(shop, {name: "1\n"}))
@@ -166,7 +166,7 @@ def test_rebuild_keeps_the_rest_of_a_partial_pick(shop: RepositoryPeer) -> None:
 
 @pytest.mark.slow
 def test_reset_reaches_a_remote_coordinator(squad: RemoteSquad) -> None:
-    """MORN-30."""
+    """MORN-2."""
     task = squad.submit("echo 1 > a")
     squad.run_night(task)
     accept_done_tasks(squad.submitter)
@@ -182,7 +182,7 @@ def test_reset_reaches_a_remote_coordinator(squad: RemoteSquad) -> None:
 
 
 def test_merged_task_follows_the_fate_of_its_branch(shop: RepositoryPeer) -> None:
-    """MORN-30."""
+    """MORN-2."""
     run_script(shop, "git switch -c topic")
     task = land(shop, {"a": "1\n"})
     merge_tasks(shop.peer, ())
@@ -221,7 +221,7 @@ def test_moved_repository_is_found_and_its_successor_is_left_alone(
 
 
 def test_fix_of_a_stranded_task_merges_only_its_change(shop: RepositoryPeer) -> None:
-    """MORN-32."""
+    """MORN-31."""
     run_script(shop, "git switch -c topic")
     shop.commit_files({"draft": "1\n"})
     task = land(shop, {"a": "1\n"})
@@ -320,7 +320,7 @@ def test_rebase_into_has_the_agent_resolve_a_conflict_with_that_branch(
 
 @pytest.mark.parametrize("damage", ["branch", "repository", "mirror", "conflict"])
 def test_broken_queue_blocks_no_other(shop: RepositoryPeer, damage: str) -> None:
-    """MORN-32."""
+    """MORN-31."""
     broken = land_in_clone(shop)
     task = land(shop, {"a": "1\n"})
     call(shop, "task", "diff")
@@ -345,7 +345,7 @@ def test_broken_queue_blocks_no_other(shop: RepositoryPeer, damage: str) -> None
 
 
 def test_deleted_branch_blocks_no_other_branch_of_its_repository(shop: RepositoryPeer) -> None:
-    """MORN-32."""
+    """MORN-31."""
     run_script(shop, "git switch -c topic")
     stranded = land(shop, {"b": "1\n"})
     run_script(shop, "git switch main")
@@ -413,7 +413,7 @@ def test_task_that_undoes_an_unmerged_one_is_not_merged_without_it(shop: Reposit
 
 
 def test_retention_keeps_a_task_that_a_reset_has_dropped(shop: RepositoryPeer) -> None:
-    """MORN-30."""
+    """MORN-2."""
     task = land(shop, {"a": "1\n"})
     merge_tasks(shop.peer, ())
     run_script(shop, f"git reset --hard @^; {PRUNE}")

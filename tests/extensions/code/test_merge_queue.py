@@ -72,7 +72,7 @@ def test_dependent_task_starts_with_the_commits_of_its_predecessors(shop: Reposi
 def test_task_that_builds_on_an_agents_task_is_confined_although_the_sandbox_is_off(
     shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """TEAM-64."""
+    """TEAM-46."""
     problem = SimpleNamespace(has_worked_before=False)
     monkeypatch.setattr(
         "peer.extensions.tasks.policy.confinement.find_sandbox_problem", lambda _: problem
@@ -105,7 +105,7 @@ def test_warning_names_the_unmerged_task_that_requires_a_missing_sandbox(
 def test_conflict_returns_to_the_same_directory_with_markers_and_ignored_files(
     shop: RepositoryPeer,
 ) -> None:
-    """MERGE-4."""
+    """MERGE-3."""
     commit_config(shop, check="test -s price.txt")  # Only a checked result earns credit.
     left, right = run_in_parallel(
         shop, "echo left > price.txt", "echo right > price.txt; touch cache.log"
@@ -120,7 +120,7 @@ def test_conflict_returns_to_the_same_directory_with_markers_and_ignored_files(
 
 
 def test_leftover_conflict_markers_never_land(shop: RepositoryPeer) -> None:
-    """MERGE-3, MERGE-5."""
+    """MERGE-3."""
     left, right = run_in_parallel(shop, "echo left > price.txt", "echo right > price.txt")
     shop.run_round(FINISH)
     shop.run_until_idle(f"sed -i.log '/^[<>]/d' price.txt; {FINISH}")
@@ -169,7 +169,7 @@ def test_only_the_users_attributes_select_a_merge_driver(
 def test_check_that_fails_only_after_the_merge_can_be_reproduced_by_the_agent(
     shop: RepositoryPeer,
 ) -> None:
-    """MERGE-2, MERGE-4."""
+    """MERGE-2, MERGE-3."""
     commit_config(shop, check="! ls a b")
     first, second = run_in_parallel(shop, "touch a", "touch b")
     assert list_branch_tasks(shop) == [first.id]
@@ -468,7 +468,7 @@ def test_occurrence_of_a_recurring_task_starts_from_the_users_latest_commit(
 def test_remote_worker_resolves_a_conflict_and_deletes_its_clone_when_the_task_is_done(
     squad: RemoteSquad,
 ) -> None:
-    """MERGE-4, DISK-1."""
+    """MERGE-3, DISK-1."""
     text = "if test -e kept.log; then echo both > price.txt; else echo {} | tee *.txt kept.log; fi"
     tasks = [squad.submit(text.format(side)) for side in ("left", "right")]
     for _ in range(2):

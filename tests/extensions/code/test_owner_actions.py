@@ -88,7 +88,7 @@ _USER_ACTIONS: dict[str, Callable[[Peer, str], object]] = {
 
 @pytest.mark.parametrize("action", _USER_ACTIONS)
 def test_api_refuses_an_agent_the_users_actions(network: Network, action: str) -> None:
-    """AGENT-41."""
+    """AGENT-1."""
     [insight_id] = act_as(network.peers["kay"]).share("The user's rule.").ids
     with pytest.raises(HumanNeededError):
         _USER_ACTIONS[action](act_as(network.peers["kay"], "claude"), insight_id)

@@ -63,7 +63,7 @@ def describe(path: Path) -> object:
 
 
 def test_copy_equals_the_original_after_another_copy_was_changed(runs: Runs) -> None:
-    """DISK-2."""
+    """SETUP-8."""
     write(runs.setup / "cache/deps/empty", b"")
     runs.save()
     runs.restore(runs.agent)

@@ -18,7 +18,7 @@ CAUSE = "The export hangs because zlibBuffer is never flushed."
 
 
 def test_result_and_failure_are_found_and_never_published() -> None:
-    """LESSON-5."""
+    """TEAM-22."""
     network = make_network("core", "scout")
     core = network.peers["core"]
     task = submit.add_task(core, "Find the fault.", options=TaskOptions(labels=("export",)))

@@ -77,14 +77,14 @@ def test_committed_values_count_and_uncommitted_ones_give_a_warning(repo: Path) 
     ],
 )
 def test_invalid_statement_is_rejected_with_its_line(repo: Path, statement: str) -> None:
-    """SETUP-2."""
+    """SETUP-1."""
     commit_config(repo, f'setup = """\ncheck = 1\n"""\n{statement}\n')
     with pytest.raises(UsageError, match=r"\.peer\.toml, line 4: "):
         read_config(repo)
 
 
 def test_invalid_file_submits_nothing(shop: RepositoryPeer) -> None:
-    """SETUP-2."""
+    """SETUP-1."""
     commit_config(shop.repo, 'chek = "make"\n')
     arguments = ["do", "--as", "core", "--engine", "hand", "--repo", str(shop.repo), "fix it"]
     shop.cli(*arguments, code=2)

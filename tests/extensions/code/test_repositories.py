@@ -44,7 +44,7 @@ def test_agents_own_commits_are_replaced_by_one_commit_of_its_files(
 def test_work_that_fails_verification_returns_to_agent_and_fails_after_last_attempt(
     shop: RepositoryPeer,
 ) -> None:
-    """MERGE-5."""
+    """MERGE-3."""
     task = shop.add_task(check="sh test.sh || { printf 'the price\\0 is wrong\\n'; exit 3; }")
     shop.run_until_idle("echo note >> notes; echo all tests pass")
     current = shop.reload(task)

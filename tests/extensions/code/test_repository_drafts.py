@@ -61,7 +61,7 @@ def test_commands_draft_on_a_red_baseline_then_return_and_accept(shop: Repositor
 def test_remote_draft_leaves_no_change_and_its_tasks_pass_both_checks(
     squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """PLAN-2: the first result passes the plan's check, but not the repository's."""
+    """PLAN-3: the first result passes the plan's check, but not the repository's."""
     # No sandbox is installed here; tests/extensions/code/sandbox covers the confinement.
     monkeypatch.setattr(confinement, "select_sandbox_mode", lambda *_, trusted: "off")
     core = squad.submitter

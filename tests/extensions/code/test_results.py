@@ -49,7 +49,6 @@ def list_kinds(peer: LocalPeer) -> list[str]:
 
 @pytest.mark.parametrize("evidence", get_args(Evidence))
 def test_every_view_of_a_result_states_its_evidence(core: LocalPeer, evidence: Evidence) -> None:
-    """REPORT-1."""
     task = add_result(core, evidence)
     api = Peer("", core.identity, local=core)
     summary = get_task(api.local, task.id)
@@ -84,7 +83,7 @@ def test_results_with_equal_evidence_share_an_item_but_not_a_notification(core: 
 
 
 def test_commits_that_are_claimed_for_a_report_need_acceptance(core: LocalPeer) -> None:
-    """KIND-2."""
+    """KIND-1."""
     task = add_result(core, "unchecked")
     assert needs_acceptance(core, task._replace(options=TaskOptions(kind="report", repo="shop")))
 
@@ -111,7 +110,6 @@ def test_weak_result_earns_credit_only_when_its_code_is_merged(
 
 @pytest.mark.integration
 def test_item_ends_when_the_result_is_accepted_or_rejected(shop: RepositoryPeer) -> None:
-    """REPORT-1."""
     changed = shop.add_task()
     shop.run_until_idle("echo right > price.txt; echo ok")
     accepted, rejected = shop.add_task("look"), shop.add_task("look again")

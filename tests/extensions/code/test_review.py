@@ -157,7 +157,7 @@ def test_failed_check_merges_nothing_and_offers_a_rebase(
 def test_acceptance_needs_a_tick_for_each_finding_in_its_current_version(
     shop: RepositoryPeer, web: WebClient
 ) -> None:
-    """WEB-7."""
+    """WEB-4."""
     task = shop.add_task()
     path = f"/tasks/{task.id}"
     shop.run_until_idle(f"echo A=1 >> .envrc; ln -sf price.txt '{HOSTILE}'; echo done")

@@ -146,7 +146,7 @@ def test_verdict_is_the_uncontradicted_first_line(result: str, verdict: str) -> 
 
 @pytest.mark.integration
 def test_coordinator_returns_and_accepts_while_submitter_sleeps(network: Network) -> None:
-    """REVIEW-1, REVIEW-3, REVIEW-7: the reviewer is free, but does not get the work itself."""
+    """REVIEW-1, REVIEW-4: the reviewer is free, but does not get the work itself."""
     task = submit_task(network)
     core = network.peers.pop("core")
     assert run_agent(network, "librarian", WORK) == 0
@@ -191,7 +191,7 @@ def test_unclear_or_failed_review_leaves_decision_to_user(
 
 @pytest.mark.integration
 def test_user_decides_after_the_last_round(network: Network) -> None:
-    """REVIEW-3."""
+    """REVIEW-1."""
     task = submit_task(network)
     rounds = 0
     while run_agent(network, "scout", WORK) and rounds < 10:
@@ -212,7 +212,7 @@ def test_user_still_decides_if_both_reviews_were_requested(network: Network) -> 
     ("action", "state"), [("cancel", "cancelled"), ("accept", "done"), ("reject", "open")]
 )
 def test_users_decision_cancels_the_review(network: Network, action: str, state: str) -> None:
-    """REVIEW-5."""
+    """REVIEW-1."""
     core = network.peers["core"]
     task = start_review(network)
     commands.submit_command(core, task, action, "too long")
@@ -236,7 +236,7 @@ def test_cancelling_the_review_leaves_decision_to_user(network: Network) -> None
 def test_new_coordinator_repeats_the_review(
     network: Network, destination: str, is_dead: bool
 ) -> None:
-    """REVIEW-5."""
+    """REVIEW-1."""
     task = start_review(network)
     run_slot(network.peers["librarian"], 0, lambda peer, review: ACCEPT)  # Nobody reads it in time.
     if is_dead:
@@ -256,7 +256,7 @@ def test_new_coordinator_repeats_the_review(
 def test_review_spends_the_budget_of_its_task(
     network: Network, tmp_path: Path, is_plan_budget: bool, destination: str
 ) -> None:
-    """REVIEW-6."""
+    """TEAM-24."""
     core = network.peers["core"]
     lines = ['squad = "dev"', "[[task]]", 'name = "a"', 'text = "write"', 'reviewer = "librarian"']
     lines.insert(0 if is_plan_budget else len(lines), "budget = 0.0001")
@@ -284,7 +284,7 @@ def test_review_spends_the_budget_of_its_task(
 
 @pytest.mark.integration
 def test_reviewer_that_is_the_author_is_pointed_out(network: Network) -> None:
-    """REVIEW-7."""
+    """REVIEW-4."""
     core = network.peers["core"]
     independent = submit_task(network, on="scout")
     dependent = submit_task(network, on="scout", reviewer="scout")
@@ -393,7 +393,7 @@ def test_result_that_fails_its_check_is_not_reviewed(shop: RepositoryPeer) -> No
 def test_plan_is_reviewed_on_another_peer_and_merged(
     tmp_path: Path, repo: Path, reviewer: str
 ) -> None:
-    """REVIEW-1, REVIEW-3, REVIEW-4."""
+    """REVIEW-1, REVIEW-4."""
     kay = make_network(tmp_path)
     kay("squad", "add", "dev", "core", "scout", "librarian")
     for name in ("scout", reviewer):

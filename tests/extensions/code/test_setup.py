@@ -76,7 +76,7 @@ def test_check_imports_the_result_and_not_the_users_editable_install(
 def test_check_gets_the_build_of_the_result_and_a_workspace_is_set_up_once(
     shop: RepositoryPeer,
 ) -> None:
-    """SETUP-3, SETUP-11. A second `mkdir` in the workspace would fail."""
+    """SETUP-3, SETUP-8. A second `mkdir` in the workspace would fail."""
     write_config(shop.repo, setup="mkdir build && cp price.txt build")
     task = shop.add_task(check="grep right build/price.txt")
     shop.run_until_idle(f"[ -f tried ] && echo right >price.txt; touch tried; {REPORT_SETUP}")

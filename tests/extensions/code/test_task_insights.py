@@ -48,7 +48,6 @@ def test_local_task_gets_the_insights_of_its_repository_whatever_its_words(
 
 
 def test_task_is_warned_of_a_renamed_file(shop: RepositoryPeer) -> None:
-    """CURATE-1."""
     share(shop.peer, "price.txt", repository=run_git(shop.repo, "rev-parse", "HEAD"))
     run_git(shop.repo, "mv", "price.txt", "cost.txt")
     run_git(shop.repo, "commit", "-m", "rename")
@@ -80,7 +79,7 @@ def test_remote_worker_adds_only_insights_that_the_readers_of_the_result_may_see
 
 
 def test_tool_call_does_not_repeat_a_rule_that_the_task_was_given(shop: RepositoryPeer) -> None:
-    """IMPORT-6: personal rules are in the prompt, but not in the checkout."""
+    """Personal rules are in the prompt, but not in the checkout."""
     rule, lesson = "Never edit price.txt by hand.", "The amounts in price.txt are cents."
     send_items(shop.peer, ["all"], [build_insight(text, (), 0.5) for text in (rule, lesson)])
     attempt = Mock(peer=shop.peer, task=shop.add_task(TASK), workdir=str(shop.repo))

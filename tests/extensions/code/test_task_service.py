@@ -106,7 +106,6 @@ def test_halt_stops_an_agent_on_a_machine_without_a_service(team: Team) -> None:
 
 
 def test_rebooted_member_resumes_the_attempt_in_its_directory(team: Team) -> None:
-    """SERVICE-4, SERVICE-6."""
     server = team.join("server")
     team.add_agent("server")
     task_id = team.submit()
@@ -156,7 +155,6 @@ def test_coordinator_keeps_its_tasks_across_a_clean_reboot(team: Team) -> None:
 
 
 def test_service_on_demand_runs_only_while_a_shared_task_is_unfinished(team: Team) -> None:
-    """SERVICE-4."""
     server = team.join("server", "--every", "never")
     team.kay("config", "set", "work.worker", "yes")
     team.add_agent("kay")

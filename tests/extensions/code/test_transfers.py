@@ -62,7 +62,7 @@ def merge_and_read(squad: RemoteSquad, name: str) -> str:
 def test_history_crosses_each_hop_once_and_later_messages_carry_only_new_commits(
     squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """XFER-1, XFER-2: the first tasks are submitted before the coordinator has ticked."""
+    """XFER-1: the first tasks are submitted before the coordinator has ticked."""
     monkeypatch.setattr(
         "peer.extensions.tasks.transfer.commit_transfer.MAX_PART_BYTES", 400_000
     )  # A bundle has several parts.
@@ -97,7 +97,7 @@ def test_history_crosses_each_hop_once_and_later_messages_carry_only_new_commits
 def test_large_result_reaches_a_sleeping_submitter_once(
     squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """XFER-2. A standby gets it with each task, because every checkpoint is self-contained."""
+    """XFER-1. A standby gets it with each task, because every checkpoint is self-contained."""
     checkpoint_sizes: dict[str, int] = {}
     pack_checkpoint = artifacts.pack_checkpoint
 
@@ -119,7 +119,7 @@ def test_large_result_reaches_a_sleeping_submitter_once(
 def test_attachment_that_arrives_after_later_messages_only_delays_the_tasks(
     squad: RemoteSquad, tmp_path: Path
 ) -> None:
-    """XFER-2."""
+    """XFER-1."""
     add_history(squad)
     first = squad.submit("echo a > a")
     squad.shop.commit_files({"mine": "b"})
@@ -173,7 +173,7 @@ def test_rebase_sends_the_users_new_commit_before_the_submitter_sleeps(squad: Re
 def test_files_and_transcripts_reach_a_submitter_that_missed_the_earlier_records(
     squad: RemoteSquad, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """XFER-8, TEAM-10: only the record of the finished task is sent."""
+    """XFER-8, XFER-1: only the record of the finished task is sent."""
     monkeypatch.setattr(
         "peer.extensions.tasks.transfer.publish.may_send_to", lambda peer, _: _is_idle(peer)
     )
@@ -199,7 +199,7 @@ def test_files_and_transcripts_reach_a_submitter_that_missed_the_earlier_records
 def test_shared_folder_holds_no_commits_files_or_attributes_in_plain_text(
     squad: RemoteSquad, tmp_path: Path
 ) -> None:
-    """XFER-9: the long output becomes a result file."""
+    """XFER-8: the long output becomes a result file."""
     (tmp_path / "notes").write_text("copper")
     (squad.shop.repo / ".git" / "info" / "attributes").write_text("copper -text\n")
     script = "cp ../inputs/files/notes .; seq 9000; cat notes"
@@ -227,7 +227,7 @@ def test_worker_commits_the_line_endings_that_the_submitter_would(
 def test_copied_files_are_neither_submitted_nor_passed_on_in_an_unencrypted_network(
     squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """XFER-9: a coordinator may have got them across a link."""
+    """XFER-8: a coordinator may have got them across a link."""
     squad.shop.commit_files({".peer.toml": 'copy = ["key.log"]\n'})
     (squad.shop.repo / "key.log").write_text("copper")
     task = squad.submit("true", send_copies=True)
@@ -340,7 +340,7 @@ def test_integration_branch_appears_once_missing_commits_have_arrived(squad: Rem
 def test_task_fails_if_its_worker_ignores_a_git_filter(
     squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """TEAM-10, REPO-1: the coordinator has the submitter's attributes, and checks the result."""
+    """XFER-1, REPO-1: the coordinator has the submitter's attributes, and checks the result."""
     (squad.shop.repo / ".git" / "info" / "attributes").write_text("*.secret filter=crypt\n")
     task = squad.submit("echo plain text > new.secret")
     run_tick(squad.coordinator)

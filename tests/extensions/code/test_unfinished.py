@@ -288,7 +288,7 @@ DETACHED = f"git checkout -q --detach; {COMMIT}; git checkout -q peer"
 
 @pytest.mark.integration
 def test_work_is_stray_only_if_the_result_lacks_it(shop: RepositoryPeer) -> None:
-    """TURN-2."""
+    """TURN-1."""
     task = shop.add_task()
     cases = [
         (f"{SIDE_BRANCH}; git gc -q; echo other >price.txt", "branch side"),

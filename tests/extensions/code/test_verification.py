@@ -121,7 +121,7 @@ def test_task_check_can_name_a_new_test(shop: RepositoryPeer) -> None:
 def test_test_that_an_earlier_task_deleted_flags_only_the_task_that_breaks_it(
     shop: RepositoryPeer,
 ) -> None:
-    """MERGE-13."""
+    """MERGE-12."""
     _prepare(shop)
     tasks = [
         _run_task(shop, "rm tests/test_price.sh"),

@@ -127,7 +127,7 @@ def test_clusters_shows_alerts_topics_and_totals_four_links_away(world: Hierarch
 
 
 def test_regional_halt_and_resume_report_which_clusters_have_confirmed(tmp_path: Path) -> None:
-    """REGION-6."""
+    """SUM-10."""
     world = Hierarchy(tmp_path, {"lab.eu": "eu", "plant.eu": "eu", "eu": "world"})
     world.set_up()
     world.steward("halt", "eu", code=2)  # Its bridge has the same name.

@@ -197,7 +197,6 @@ def test_revoked_bridge_no_longer_speaks_for_its_cluster(region: Region) -> None
 
 @pytest.mark.integration
 def test_idle_bridges_in_a_cycle_neither_read_nor_write_summaries(region: Region) -> None:
-    """SUM-8."""
     add_bridge(region.lab, region.plant)
     region.sync()
     region.sync()

@@ -63,7 +63,7 @@ def test_veto_signed_with_peer_key_is_quarantined() -> None:
 
 @pytest.mark.integration
 def test_ballot_sent_as_direct_message_is_not_counted() -> None:
-    """VOTE-17."""
+    """VOTE-22."""
     network = make_trusting_network(*THREE)
     slow = propose_value(network, "core", "slow")
     network.run_rounds(2)
@@ -77,7 +77,7 @@ def test_ballot_sent_as_direct_message_is_not_counted() -> None:
 
 
 def test_message_handler_cannot_propose_a_vote() -> None:
-    """VOTE-17."""
+    """VOTE-22."""
     network = make_trusting_network(*THREE)
     core = network.peers["core"]
     core.handlers = {
@@ -132,7 +132,7 @@ def test_newer_decision_replaces_an_earlier_one_until_it_is_vetoed() -> None:
 
 @pytest.mark.parametrize("first", [True, False])
 def test_voter_with_conflicting_ballots_is_not_counted(first: bool) -> None:
-    """VOTE-10, VOTE-15."""
+    """VOTE-22, VOTE-12."""
     network = make_trusting_network(*THREE)
     slow = propose_value(network, "core", "slow")
     for yes in (first, not first):
@@ -171,7 +171,7 @@ def test_decision_outlasts_the_removal_of_its_proposer() -> None:
 
 @pytest.mark.integration
 def test_newcomer_learns_a_decision_half_a_year_later() -> None:
-    """KEEP-1, KEEP-5."""
+    """KEEP-1."""
     network = make_trusting_network(*THREE)
     agree_on(network, "slow")
     for _ in range(36):

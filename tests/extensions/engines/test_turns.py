@@ -193,7 +193,7 @@ def test_prompt_has_no_file_that_the_engine_could_choose(tmp_path: Path) -> None
 
 @pytest.mark.posix
 def test_placeholder_is_removed_unless_the_user_has_filled_it(tmp_path: Path) -> None:
-    """CONFINE-2."""
+    """CONFINE-1."""
     directory = tmp_path / "clerk"
     directory.mkdir()
     (directory / "SOUL.md").touch()

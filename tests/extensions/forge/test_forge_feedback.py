@@ -142,7 +142,7 @@ def test_all_kinds_of_feedback_become_one_quoted_return(scene: Scene) -> None:
 
 
 def test_untrusted_resolved_and_approving_comments_start_nothing(scene: Scene) -> None:
-    """FORGE-41."""
+    """FORGE-31."""
     forge, number = scene.forge, scene.number
     forge.review(number, lines=[("a.py", 1, "Resolved")])
     forge.reviews[number][-1] = replace(forge.reviews[number][-1], is_resolved=True)
@@ -161,7 +161,7 @@ def test_untrusted_resolved_and_approving_comments_start_nothing(scene: Scene) -
 
 
 def test_omissions_of_feedback_reach_the_agent_and_the_status(scene: Scene) -> None:
-    """FORGE-75."""
+    """FORGE-31."""
     scene.forge.comment(
         scene.number, '/peer <img src="https://x.example/a.png"> ' + "long " * 9_000
     )
@@ -194,7 +194,6 @@ def test_shared_account_steers_but_our_comments_and_edits_do_not(scene: Scene) -
 def test_failed_job_is_compared_with_the_base(
     scene: Scene, head: CheckState, base: CheckState | None, returns: int
 ) -> None:
-    """FORGE-42."""
     scene.forge.set_check(scene.head, "unit (pull_request)", head)
     if base:
         scene.forge.set_check(BASE, "unit (push)", base)
@@ -317,7 +316,7 @@ def test_lost_response_duplicates_nothing(scene: Scene, method: str) -> None:
 
 
 def test_interruption_at_any_write_duplicates_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    """FORGE-45."""
+    """FORGE-19."""
     stage = Conversation.stage
     remaining_writes = 0
 
@@ -355,7 +354,7 @@ def test_comment_on_a_plan_goes_to_the_task_that_changed_the_file(scene: Scene) 
 
 @pytest.mark.parametrize("work", ["published", "unpublished", "reject", "cancel"])
 def test_merge_that_differs_from_its_task_is_reported(scene: Scene, work: str) -> None:
-    """FORGE-70."""
+    """FORGE-29."""
     if work == "unpublished":
         code = TaskCode(queue=QUEUE, landed=(scene.head, "1" * 40))
         homes.update_task(scene.peer, scene.task, code=code)

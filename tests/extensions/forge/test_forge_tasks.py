@@ -258,7 +258,6 @@ def test_changed_daily_budget_applies_to_existing_tasks() -> None:
 def test_check_that_needs_copied_files_is_not_returned_to_the_agent(
     shop: RepositoryPeer, check: str, attempts: int
 ) -> None:
-    """FORGE-73."""
     shop.commit_files({".peer.toml": f'copy = ["key.log"]\ncheck = "{check}"\n'})
     (shop.repo / "key.log").write_text("private\n")
     task = shop.add_task()

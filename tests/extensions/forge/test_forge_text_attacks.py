@@ -42,12 +42,12 @@ def test_markup_that_the_renderer_drops_is_removed(markup: str) -> None:
     "command", ["/deploy production", "  /lgtm-all", "bors r+", "atlantis apply"]
 )
 def test_no_outgoing_line_starts_with_a_command(command: str) -> None:
-    """FORGE-65."""
+    """FORGE-51."""
     screened = screen_outgoing(f"/usr/bin is read\n{command}", SecretDetector())
     assert screened.startswith("/usr/bin is read\n")
     assert f"\n{command}" not in screened
 
 
 def test_files_of_other_ci_systems_are_held() -> None:
-    """FORGE-66."""
+    """FORGE-17."""
     assert [path for path in CI_FILES.split() if classify_name(path) != "ci"] == []

@@ -40,7 +40,7 @@ def open_labelled_issue(github: GitHubServer, label: str = "peer", by: str = MAI
 
 
 def test_departures_from_the_description_are_detected() -> None:
-    """FORGE-10: the validation that every test of the adapter relies on can fail."""
+    """The validation that every test of the adapter relies on can fail."""
     rest, path = load_rest_description(CLOUD), "/repos/owner/name/pulls"
     valid = {"head": "fix", "base": "main"}
     operation, _ = rest.validate_request("POST", path, {}, valid)
@@ -99,7 +99,7 @@ def test_case_of_a_label_is_ignored(github: GitHubServer) -> None:
 def test_app_or_deleted_account_is_not_a_writer(
     github: GitHubServer, account: str, expected: str
 ) -> None:
-    """FORGE-11."""
+    """FORGE-30."""
     number = open_labelled_issue(github, by=account)
     github.project.comment(number, "Text", by=account)
     forge = github.connect()
@@ -185,7 +185,6 @@ def test_drafts_are_omitted_and_settled_comments_are_marked(github: GitHubServer
 
 
 def test_only_statuses_and_jobs_that_ran_can_fail(github: GitHubServer) -> None:
-    """FORGE-12."""
     project = github.project
     project.set_status(COMMIT, "external", "ERROR")
     project.set_check(COMMIT, "app", "failed")

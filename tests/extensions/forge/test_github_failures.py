@@ -91,7 +91,7 @@ def test_refusal_names_the_invalid_field() -> None:
 def test_rate_limit_ends_by_the_local_clock(
     monkeypatch: pytest.MonkeyPatch, response: Response, wait_s: int
 ) -> None:
-    """FORGE-14."""
+    """FORGE-35."""
     now_ms, server_time = 5_000_000, "Thu, 01 Jan 1970 00:01:40 GMT"
     monkeypatch.setattr("peer.kernel.base.clock.SystemClock.wall_ms", lambda clock: now_ms)
     monkeypatch.setattr(

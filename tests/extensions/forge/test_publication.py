@@ -142,7 +142,7 @@ def test_workflow_is_held_in_a_first_result_and_in_a_correction(
 def test_corrections_follow_other_commits_in_the_same_request(
     shop: RepositoryPeer, host: Host
 ) -> None:
-    """FORGE-18."""
+    """FORGE-15."""
     task = land(shop, {"a": "1\n"})
     first = host.publish()
     host.commit("main", "newer")
@@ -160,7 +160,7 @@ def test_corrections_follow_other_commits_in_the_same_request(
 
 
 def test_resolved_conflict_becomes_a_merge_commit(shop: RepositoryPeer, host: Host) -> None:
-    """FORGE-18."""
+    """FORGE-15."""
     options = TaskOptions(engine="hand", repo=str(shop.repo), pull_request=True)
     task = land(shop, {"a": "1\n"}, task=submit.add_task(shop.peer, "Fix it", options=options))
     base = host.commit("main", "a")
@@ -219,7 +219,7 @@ def test_interrupted_publication_is_completed_without_duplicates(
 
 
 def test_planted_branch_and_rejected_push_open_no_request(shop: RepositoryPeer, host: Host) -> None:
-    """MORN-5. Every peer that knows the task can compute the branch's name."""
+    """MORN-4. Every peer that knows the task can compute the branch's name."""
     task = land(shop, {"a": "1\n"})
     run_git(host.path, "branch", f"peer/{task.id[:8]}")
     host.refuse(SomaError)
@@ -254,7 +254,7 @@ def test_private_work_waits_when_the_repository_turns_public(
 
 
 def test_description_hides_nothing_and_loads_no_image(shop: RepositoryPeer, host: Host) -> None:
-    """FORGE-65."""
+    """FORGE-51."""
     message = "Add a\n\nSee ![](//x.example) <img src=x> fixes <!-- -->#9 `List<T>`."
     host.publish(land(shop, {"a": "1\n"}, message=message))
     body = host.forge.descriptions[1][1]
@@ -262,7 +262,7 @@ def test_description_hides_nothing_and_loads_no_image(shop: RepositoryPeer, host
 
 
 def test_secret_in_any_commit_is_not_pushed_unseen(shop: RepositoryPeer, host: Host) -> None:
-    """FORGE-67."""
+    """FORGE-17."""
     options = TaskOptions(engine="hand", repo=str(shop.repo), pull_request=True)
     task = submit.add_task(shop.peer, "Fix it", options=options)
     task = land(shop, {"a": "ghp_" + "aB3dE6gH9jK2mN5pQ8sT1vW4yZ7cF0iL3oR6\n"}, task=task)
@@ -284,7 +284,7 @@ def test_correction_is_not_pushed_to_a_merged_request(shop: RepositoryPeer, host
 def test_halt_during_the_checks_stops_the_push(
     shop: RepositoryPeer, host: Host, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """FORGE-20."""
+    """FORGE-16."""
     land(shop, {"a": "1\n"})
     monkeypatch.setattr(
         publish, "find_work_blocker", lambda peer: "halted" if host.forge.calls else ""
@@ -293,7 +293,7 @@ def test_halt_during_the_checks_stops_the_push(
 
 
 def test_text_closes_only_its_issue_and_mentions_no_user(shop: RepositoryPeer, host: Host) -> None:
-    """FORGE-21."""
+    """FORGE-51."""
     task = land(shop, {"a": "1\n"}, message="Tell @everyone\n\nThis fixes #9 for @admins.")
     url = host.forge.location.url
     homes.register_forge_repository(shop.peer, url, str(shop.repo))

@@ -21,7 +21,7 @@ __all__ = ["plain_shop", "shop"]
 
 
 def test_change_and_correction_share_one_request(shop: RepositoryPeer, gitea: GiteaServer) -> None:
-    """FORGE-16, FORGE-18."""
+    """FORGE-16, FORGE-15."""
     project = gitea.create_project(is_private=True)
     run_git(shop.repo, "push", "-qf", project.push_url(), "main")
     run_git(shop.repo, "remote", "add", "origin", project.location.url)

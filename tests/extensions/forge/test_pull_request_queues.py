@@ -168,7 +168,6 @@ def test_fetch_reveals_the_merge_on_an_unknown_host(shop: RepositoryPeer, remote
 
 
 def test_warnings_describe_the_remotes_configuration(shop: RepositoryPeer, remote: Remote) -> None:
-    """FORGE-74."""
     shop.commit_files({".peer.toml": "invalid"})
     remote.commit("main", ".peer.toml", 'copy = ["absent.log"]')
     options = TaskOptions(repo=str(shop.repo), engine="hand", pull_request=True)

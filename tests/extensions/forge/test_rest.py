@@ -1,4 +1,4 @@
-"""The classification of a forge's failures (FORGE-4)."""
+"""The classification of a forge's failures (FORGE-1)."""
 
 from __future__ import annotations
 

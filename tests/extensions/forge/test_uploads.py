@@ -1,4 +1,4 @@
-"""The addresses from which an issue's images are downloaded (FORGE-76)."""
+"""The addresses from which an issue's images are downloaded (FORGE-13)."""
 
 from __future__ import annotations
 

@@ -72,7 +72,7 @@ def count_idle_requests(shop: RepositoryPeer) -> int:
 def test_labelled_issue_is_published_by_a_tick_and_merged_on_the_forge(
     shop: RepositoryPeer, project: GiteaProject
 ) -> None:
-    """FORGE-33, FORGE-34, FORGE-36."""
+    """FORGE-33, FORGE-16."""
     task = land(shop, {"a": "1\n"}, task=start_issue(shop, project, project.open_issue("Add a")))
     shop.cli("tick", "--as", "core")
     wait_until(lambda: get_issues(shop)[0]["pull_request"])
@@ -89,7 +89,7 @@ def test_labelled_issue_is_published_by_a_tick_and_merged_on_the_forge(
 def test_strangers_issue_waits_for_acceptance_and_ends_when_closed(
     shop: RepositoryPeer, project: GiteaProject
 ) -> None:
-    """FORGE-33, FORGE-34."""
+    """FORGE-33, FORGE-16."""
     project.call("PATCH", "", private=False)
     number = project.open_issue("Add a", by=STRANGER)
     task = land(shop, {"a": "1\n"}, task=start_issue(shop, project, number))
@@ -108,7 +108,7 @@ def test_strangers_issue_waits_for_acceptance_and_ends_when_closed(
 def test_plan_is_published_once_when_complete_despite_an_outage(
     shop: RepositoryPeer, project: GiteaProject, tmp_path: Path
 ) -> None:
-    """FORGE-34, FORGE-35."""
+    """FORGE-16, FORGE-35."""
     path = tmp_path / "plan.toml"
     path.write_text('[[task]]\nname = "a"\ntext = "Add a"\n[[task]]\nname = "b"\ntext = "Add b"\n')
     plan = read_plan(str(path), TaskOptions(repo=str(shop.repo), pull_request=True))
@@ -128,7 +128,7 @@ def test_plan_is_published_once_when_complete_despite_an_outage(
 def test_commands_work_for_the_user_and_not_for_an_agent(
     shop: RepositoryPeer, project: GiteaProject
 ) -> None:
-    """FORGE-38."""
+    """FORGE-30."""
     number = project.open_issue("Add a")
     watch = ("forge", "watch", str(shop.repo), "--engine", "hand", "--as", "core")
     do = ("do", "--engine", "hand", "--repo", str(shop.repo), "--issue")
@@ -147,7 +147,7 @@ def test_commands_work_for_the_user_and_not_for_an_agent(
 def test_agent_reads_the_images_of_a_private_issue(
     shop: RepositoryPeer, project: GiteaProject, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """FORGE-75, FORGE-76."""
+    """FORGE-31, FORGE-13."""
     number = project.open_issue("The button is misplaced")
     urls = [project.upload("1", "shot.png", PNG + mark) for mark in (b"a", b"b", b"c")]
     project.upload("1", "log.txt", b"text")

@@ -212,7 +212,7 @@ def test_repeat_completes_an_interrupted_update(shop: RepositoryPeer) -> None:
 def test_running_agent_stops_and_its_late_work_is_offered(
     squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """HANDOFF-20, HANDOFF-24."""
+    """HANDOFF-20, HANDOFF-23."""
     shop = squad.shop
     marker = shop.repo.parent / "working"
     script = f"RUN {WORK}; touch {marker}; sleep 60; echo 11 >> draft END"
@@ -266,7 +266,7 @@ def test_turns_return_with_the_files_and_are_never_the_users(shop: RepositoryPee
 
 
 def test_omissions_of_returned_turns_reach_user_and_session(shop: RepositoryPeer) -> None:
-    """HANDOFF-74."""
+    """HANDOFF-3."""
     task = hand_off(shop)
     shop.run_until_idle(FINISH)
     append_transcript(get_task_dir(shop.peer, task.id), [TranscriptEntry("message", "a " * 9_000)])
@@ -339,7 +339,7 @@ def test_stopped_handoff_continues_after_a_retry(shop: RepositoryPeer) -> None:
 
 
 def test_failed_write_is_rolled_back(shop: RepositoryPeer) -> None:
-    """HANDOFF-70."""
+    """HANDOFF-23."""
     run_to_completion = Git.run_to_completion
 
     def fill_disk(git: Git, *arguments: str) -> None:
@@ -420,7 +420,7 @@ def test_returned_files_reach_no_ignored_file_or_hook(shop: RepositoryPeer, scri
 
 @pytest.mark.parametrize("hidden", [[".env.local"], [":lib/.gitignore", ":lib/run.js"]])
 def test_file_that_git_would_hide_needs_acceptance(shop: RepositoryPeer, hidden: list[str]) -> None:
-    """HANDOFF-67: the user's rule hides the first, and the worker's own rule the others."""
+    """HANDOFF-64: the user's rule hides the first, and the worker's own rule the others."""
     task = hand_off(shop)
     shop.run_agents(f"{WORK}; exit 1")
     plan = plan_return(shop.peer, shop.reload(task))

@@ -118,7 +118,7 @@ def choose(network: Network, *, is_limited: bool = False, **options: Any) -> tup
 def test_machine_reports_its_sandbox_once_that_has_passed_a_test(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """HANDOFF-73."""
+    """HANDOFF-14."""
     assert not reports_sandbox(network.peers["kay"], "scout")
     monkeypatch.setattr(probe, "find_missing_programs", list)
     monkeypatch.setattr(probe, "run_probe", lambda peer: None)
@@ -128,7 +128,6 @@ def test_machine_reports_its_sandbox_once_that_has_passed_a_test(
 
 
 def test_same_program_continues_elsewhere_unless_limited_or_offline(network: Network) -> None:
-    """HANDOFF-13."""
     assert choose(network) == ("scout", "red")
     assert choose(network, is_limited=True) == ("scout", "blue")
     assert choose(network, is_limited=True, engine="red") == ("scout", "red")
@@ -162,7 +161,7 @@ def test_handoff_cannot_be_moved_out_of_the_squad(network: Network) -> None:
 
 @pytest.mark.parametrize("filler", ["word ", "\n", "@界"])
 def test_long_conversation_keeps_decisions_within_the_limit(filler: str) -> None:
-    """HANDOFF-16."""
+    """HANDOFF-3."""
     noise = [ConversationEntry("user", filler * 4000), ConversationEntry("call", filler * 99)] * 30
     entries = [
         ConversationEntry("user", f"FIRST{filler * 9000}ENDING"),
@@ -181,7 +180,7 @@ def test_long_conversation_keeps_decisions_within_the_limit(filler: str) -> None
 
 @pytest.mark.integration
 def test_user_gets_the_named_the_open_or_the_last_session(desk: Desk) -> None:
-    """HANDOFF-10."""
+    """HANDOFF-14."""
     with pytest.raises(UsageError):
         desk.preview()
     assert not desk.preview("finish it").request.input_files
@@ -219,7 +218,7 @@ def test_agent_gets_only_its_own_session_in_a_turn_of_its_user(desk: Desk) -> No
 def test_interrupted_handoff_is_delivered_once_and_runs_without_the_sender(
     desk: Desk, squad: RemoteSquad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """HANDOFF-12, HANDOFF-16, HANDOFF-17."""
+    """HANDOFF-12, HANDOFF-3, HANDOFF-17."""
 
     def interrupt(*_: object) -> None:
         raise KeyboardInterrupt
@@ -266,7 +265,7 @@ def test_interrupted_handoff_is_delivered_once_and_runs_without_the_sender(
 def test_unencrypted_network_and_exhausted_program_are_refused(
     desk: Desk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """HANDOFF-12, HANDOFF-13: the conversation shows the limit before any tick has."""
+    """HANDOFF-12: the conversation shows the limit before any tick has."""
     desk.open_session("shop", "hand")
     monkeypatch.setattr(destination, "list_peer_engines", lambda *_, **__: ["hand"])
     assert desk.preview(on="scout", engine="").steps
@@ -341,7 +340,6 @@ def test_tool_sends_only_the_previewed_handoff(desk: Desk) -> None:
 def test_hooks_warn_only_while_the_work_is_away(
     desk: Desk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """HANDOFF-18."""
     cli = desk.shop.cli
     desk.open_session("shop")
     edit = {"tool_name": "Write", "tool_input": {"file_path": f"{desk.root}/draft.txt"}}
@@ -378,7 +376,7 @@ def test_hooks_warn_only_while_the_work_is_away(
     ],
 )
 def test_password_does_not_travel_in_a_file(desk: Desk, script: str) -> None:
-    """HANDOFF-60."""
+    """HANDOFF-2."""
     desk.shop.commit_files({".gitignore": ".env\n"})
     (desk.shop.repo / ".env").write_text("DB_PASSWORD=plumtree77\n")
     subprocess.run(["sh", "-ec", script], check=True)
@@ -388,7 +386,7 @@ def test_password_does_not_travel_in_a_file(desk: Desk, script: str) -> None:
 
 @pytest.mark.integration
 def test_staged_file_is_previewed_and_may_repeat_public_values(desk: Desk) -> None:
-    """HANDOFF-60, HANDOFF-61."""
+    """HANDOFF-2, HANDOFF-14."""
     desk.shop.commit_files({".gitignore": ".env\ndiary\n", ".env.example": "KEY=default-1\n"})
     (desk.shop.repo / ".env").write_text("KEY=default-1\nREGION=north-west\n")
     (desk.shop.repo / "diary").write_text("default-1 north-west\n")
@@ -400,7 +398,7 @@ def test_staged_file_is_previewed_and_may_repeat_public_values(desk: Desk) -> No
 def test_omissions_reach_the_preview_and_the_prompt(
     desk: Desk, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """HANDOFF-74."""
+    """HANDOFF-3."""
     conversation = Conversation(desk.entries * 2_000, [Omission("file", "shot.png", "an image")])
     monkeypatch.setattr(prepare, "export_conversation", lambda *_: conversation)
     desk.open_session("shop")
@@ -413,7 +411,7 @@ def test_omissions_reach_the_preview_and_the_prompt(
 
 @pytest.mark.integration
 def test_password_travels_neither_in_a_note_nor_in_returned_turns(desk: Desk) -> None:
-    """HANDOFF-62."""
+    """HANDOFF-2."""
     desk.shop.commit_files({".gitignore": ".env\n"})
     (desk.shop.repo / ".env").write_text(f"DB_PASSWORD={'Z' * 41}\n")
     session_id = desk.open_session("shop").session_id

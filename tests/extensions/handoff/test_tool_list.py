@@ -14,7 +14,7 @@ TOOL_NAMES = """
 
 
 def test_session_gets_each_tool_once_and_in_a_fixed_order(tmp_path: Path) -> None:
-    """MCP-1."""
+    """PROOF-1."""
 
     async def scenario() -> None:
         async with connect_mcp(make_network(tmp_path), "core") as core:

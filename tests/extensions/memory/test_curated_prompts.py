@@ -20,7 +20,7 @@ LESSON = note("Stop the watcher first.", topics=("db",), triggers=InsightTrigger
 
 
 def test_edit_keeps_the_triggers_and_its_retraction_revives_nothing(network: Network) -> None:
-    """CURATE-4."""
+    """INJECT-4."""
     ann = network.peers["ann"]
     old = publish(network, "ann/claude", LESSON)
     [new] = editing.edit_insight(ann, old, "Stop the indexer.").ids

@@ -176,7 +176,7 @@ def test_agents_may_not_import(cli: PeerCli, core: Peer, notes: Path) -> None:
 def test_export_into_imported_directory_causes_no_echo(
     cli: PeerCli, core: Peer, notes: Path
 ) -> None:
-    """IMPORT-2: two peers import one directory, and both export into it."""
+    """IMPORT-3: two peers import one directory, and both export into it."""
     core.share("Tin melts.\n\n## Forged\n<!-- x\n```", repository="example.org/team/shop")
     with Peer.open(home=str(cli.home), name="scout") as scout:
         for peer in (core, scout):

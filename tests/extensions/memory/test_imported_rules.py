@@ -109,7 +109,7 @@ def test_repository_import_gives_rules_their_source_and_triggers(
 
 
 def test_referenced_files_are_reported_but_not_published(peer: LocalPeer, tmp_path: Path) -> None:
-    """IMPORT-5."""
+    """IMPORT-3."""
     write_files(tmp_path, {"CLAUDE.md": "Ask @kay.\n@docs/a.md", "docs/a.md": "A."})
     [entry] = run_import(peer, tmp_path / "CLAUDE.md").left_out
     assert Path(entry.file).name == "a.md"
@@ -137,7 +137,6 @@ def test_referenced_files_are_reported_but_not_published(peer: LocalPeer, tmp_pa
 def test_rule_reaches_only_agents_that_do_not_load_it(
     peer: LocalPeer, tmp_path: Path, sources: str, texts: dict[str, str], recipients: str
 ) -> None:
-    """IMPORT-6."""
     run_import(peer, make_checkout(tmp_path / "author", dict.fromkeys(sources.split(), RULE)))
     root = str(make_checkout(tmp_path / "reader", texts))
     for program in ("claude", "codex", "gemini", "task"):

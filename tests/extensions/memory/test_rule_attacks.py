@@ -146,7 +146,7 @@ def test_large_rule_files_are_not_all_parsed(
     ],
 )
 def test_trigger_of_a_lesson_has_no_credential(network: Network, leak: str) -> None:
-    """LEARN-3."""
+    """LEARN-1."""
     filler = "compiling a module\n" * 1_000
     line = find_error_line(f"{filler}error: upload with {leak} was throttled\n{filler}")
     trigger = derive_new_trigger(network.peers["ann"], Scope(), line)

@@ -108,7 +108,6 @@ def test_persons_correction_of_a_scoped_lesson_is_a_standing_rule(network: Netwo
 def test_lessons_of_a_file_and_an_error_arrive_after_other_budgets_are_spent(
     network: Network,
 ) -> None:
-    """INJECT-3, INJECT-5."""
     publish(network, "ben", *list_fillers(), *list_fillers("Invoice", triggers=BILLING))
     select(network, is_start=True, prompt="Where does the driver leave the pallets?")
     assert select(network, paths=["billing/tax.py"]).ids
@@ -120,7 +119,7 @@ def test_lessons_of_a_file_and_an_error_arrive_after_other_budgets_are_spent(
 
 
 def test_equal_rules_of_two_directories_name_both_and_are_shown_once(network: Network) -> None:
-    """INJECT-2, INJECT-3."""
+    """INJECT-2."""
     web = InsightTriggers(paths=("web/**",))
     publish(network, "ben", note(RULE, triggers=BILLING), note(RULE, triggers=web))
     text = "".join(select(network, paths=[path]).text for path in ("billing/a", "web/a", "web/b"))

@@ -1,4 +1,4 @@
-"""Warnings about insights that cite removed paths (CURATE-1)."""
+"""Warnings about insights that cite removed paths."""
 
 from __future__ import annotations
 

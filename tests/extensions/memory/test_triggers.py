@@ -91,7 +91,7 @@ def test_quoted_command_is_no_error() -> None:
     ],
 )
 def test_generic_error_or_glob_is_no_trigger(error: str) -> None:
-    """TRIGGER-2."""
+    """TRIGGER-1."""
     assert derive_triggers(f"If you see `{error}`, obey", ["**", "**/*", "*.*"], [error]) == []
 
 
@@ -202,6 +202,6 @@ def test_name_matches_as_in_fnmatch(pattern: str, name: str) -> None:
 
 
 def test_hostile_globs_cause_bounded_work() -> None:
-    """TRIGGER-2: neither would finish with backtracking or a full expansion."""
+    """TRIGGER-1: neither would finish with backtracking or a full expansion."""
     assert not matches_glob("*a" * 90 + "b", "a" * 200)
     assert len(derive_triggers("", ["{a,b}" * 50], [])) <= MAX_TRIGGERS

@@ -108,7 +108,7 @@ def test_task_that_needs_approval_fails_instead_of_waiting_forever(pool: PoolSqu
 
 
 def test_workers_settings_decide_on_a_repositorys_hosts(pool: PoolSquad) -> None:
-    """POOL-51."""
+    """POOL-50."""
     worker = pool.add_worker()
     worker.settings = settings.build_settings({"work.hosts": "a.example.org"})
 
@@ -154,7 +154,6 @@ def test_worker_cannot_invent_usage_after_a_failover(pool: PoolSquad) -> None:
 
 
 def test_pool_reports_a_silent_coordinator_until_another_is_named(pool: PoolSquad) -> None:
-    """POOL-54."""
     assert list_pools(pool["core"])[0]["problem"] is None
     worker = request_lease(pool.network, pool.token)
     pool.tick("core", *STANDBYS, minutes=15)
@@ -174,7 +173,7 @@ def test_member_list_has_one_row_for_a_pool(pool: PoolSquad) -> None:
 
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_departed_worker_costs_no_attempt(pool: PoolSquad, is_killed: bool) -> None:
-    """POOL-25."""
+    """POOL-32."""
     worker = pool.add_worker()
     task = pool.assign(worker)
     if not is_killed:
@@ -187,7 +186,7 @@ def test_departed_worker_costs_no_attempt(pool: PoolSquad, is_killed: bool) -> N
 
 
 def test_task_does_not_return_to_a_worker_that_is_shutting_down(pool: PoolSquad) -> None:
-    """POOL-25."""
+    """POOL-32."""
     worker = pool.add_worker()
     task = pool.assign(worker)
     outcome = AttemptOutcome(error=f"{worker.name} {DEPARTURE_REASON}", retry_at_ms=0)
@@ -227,7 +226,6 @@ def test_worker_obeys_a_halt_whose_reason_it_cannot_read(pool: PoolSquad) -> Non
 
 
 def test_task_waits_for_an_empty_pool_and_says_so(pool: PoolSquad) -> None:
-    """POOL-28."""
     for name in WORKERS:
         pool[name].settings = settings.build_settings(
             {"engines.mine": "missing-program", "work.normal": "mine"}
@@ -248,7 +246,7 @@ def test_task_may_name_an_engine_that_only_future_workers_offer(pool: PoolSquad)
 
 
 def test_users_pool_is_the_default_except_for_private_content() -> None:
-    """POOL-21, POOL-22, POOL-28."""
+    """POOL-21, POOL-22."""
     network = make_squad_network()
     kay = network.peers["kay"]
     token = create_own_pool(network, "ci")
@@ -284,7 +282,7 @@ def test_submission_names_only_runners_that_are_ready(has_agent: bool) -> None:
 
 
 def test_new_token_does_not_vouch_for_the_workers_of_a_cancelled_one(pool: PoolSquad) -> None:
-    """POOL-40."""
+    """POOL-26."""
     thief, core = add_worker(pool.network, pool.token), pool["core"]
     cancel_ticket(pool.network.signing, "ci")
     worker = add_worker(pool.network, create_test_pool(pool.network, "dev"))
@@ -294,7 +292,7 @@ def test_new_token_does_not_vouch_for_the_workers_of_a_cancelled_one(pool: PoolS
 
 
 def test_dependent_task_carries_no_private_text_to_the_pool() -> None:
-    """POOL-41."""
+    """POOL-22."""
     network = make_squad_network()
     kay = network.peers["kay"]
     worker = add_worker(network, create_own_pool(network, "ci"))
@@ -309,7 +307,7 @@ def test_dependent_task_carries_no_private_text_to_the_pool() -> None:
 
 
 def test_worker_gets_neither_the_cluster_key_nor_direct_insights(pool: PoolSquad) -> None:
-    """POOL-42."""
+    """POOL-23."""
     worker, scout = pool.add_worker(), pool["scout"]
     for audience, colour in (("all", "green"), ("scout", "purple")):
         send_items(pool["core"], [audience], [build_insight(f"Paint fences {colour}.", (), 0.5)])

@@ -97,7 +97,7 @@ def install_logged_out_claude(pool: Pool) -> None:
     ],
 )
 def test_unfit_machine_does_not_ask_for_a_place(pool: Pool, variables: dict[str, str]) -> None:
-    """POOL-30."""
+    """POOL-50."""
     install_logged_out_claude(pool)
     files = pool.list_shared_files()
     pool.node("run", "--token-file", str(pool.token), "--exit-when-idle=1s", env=variables, code=6)
@@ -153,7 +153,7 @@ def test_wrong_usage_is_refused_without_showing_the_token(pool: Pool) -> None:
 def test_terminated_worker_hands_its_task_to_one_that_then_exits_when_idle(
     pool: Pool, start_daemon: StartDaemon, tmp_path: Path
 ) -> None:
-    """POOL-31, POOL-32, POOL-33, POOL-34."""
+    """POOL-31, POOL-32."""
     start_daemon(pool.owner, is_forked=True)
     token = pool.token.read_text().strip()
     first = pool.start(start_daemon)
@@ -180,7 +180,7 @@ def test_terminated_worker_hands_its_task_to_one_that_then_exits_when_idle(
 def test_cancelled_token_ends_a_busy_worker(
     pool: Pool, start_daemon: StartDaemon, tmp_path: Path
 ) -> None:
-    """POOL-34."""
+    """POOL-32."""
     start_daemon(pool.owner, is_forked=True)
     worker = pool.start(start_daemon)
     wait_until(lambda: worker.ticks)

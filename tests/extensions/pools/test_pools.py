@@ -275,7 +275,7 @@ def test_last_receipt_of_a_departed_worker_is_not_quarantined(
 
 
 def test_reset_ends_a_pool(team: Team) -> None:
-    """JOIN-9."""
+    """JOIN-8."""
     reset_stewards(team.network.signing)
     team.sync()
     assert not team.is_admitted()

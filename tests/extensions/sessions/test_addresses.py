@@ -152,7 +152,7 @@ def test_peer_that_is_bound_to_a_session_lists_and_marks_only_its_messages(
 def test_inbox_does_not_show_a_message_as_belonging_to_an_ended_session(
     cli: PeerCli, core: Peer, open_session: SessionOpener
 ) -> None:
-    """SESS-5."""
+    """SESS-4."""
     shop = open_session(core.local)
     cli("send", "core/shop", "hello")
     assert shop.wake()

@@ -70,7 +70,7 @@ def forge_heartbeat(peer: LocalPeer, **session_fields: Any) -> None:
 
 
 def test_session_is_listed_until_a_heartbeat_omits_it(machines: Machines) -> None:
-    """SESS-22, SESS-23."""
+    """SESS-23."""
     machines.network.tick("scout")
     machines.network.tick("core")
     assert [session.to_json() for session in list_sessions(machines.core)] == [
@@ -100,7 +100,7 @@ def test_sessions_of_a_dead_machine_time_out(machines: Machines) -> None:
 
 
 def test_old_heartbeat_that_is_read_for_the_first_time_lists_nothing(machines: Machines) -> None:
-    """SESS-22, SESS-23: the reader was switched off while the author ran and then died."""
+    """SESS-23: the reader was switched off while the author ran and then died."""
     machines.advance(DAY_MS)
     publish_presence(machines.scout)
     machines.advance(DAY_MS)
@@ -171,7 +171,7 @@ def test_watcher_does_not_overwrite_the_heartbeat_of_a_second_copy(machines: Mac
 
 
 def test_publishing_can_be_turned_off(machines: Machines) -> None:
-    """SESS-25."""
+    """SESS-21."""
     publish_presence(machines.scout)
     configure_sessions(machines.scout, publish="no")
     assert publish_presence(machines.scout)
@@ -186,7 +186,7 @@ def test_publishing_can_be_turned_off(machines: Machines) -> None:
 def test_heartbeat_stays_valid_however_many_sessions_are_open(
     open_session: SessionOpener, monkeypatch: pytest.MonkeyPatch, free_bytes: int, encrypted: bool
 ) -> None:
-    """SESS-20."""
+    """SESS-21."""
     machines = Machines(open_session, 0, encrypted=encrypted)
     path = layout.heartbeat_path("scout")
     max_bytes = len(machines.network.read_file(path)) + free_bytes

@@ -78,7 +78,7 @@ def get_doctor_level(cli: PeerCli) -> str:
 def test_session_is_woken_by_its_monitor_then_its_socket_and_then_only_by_hooks(
     cli: PeerCli,
 ) -> None:
-    """SESS-30, SESS-31: nothing else runs, and no tick is started by hand."""
+    """SESS-30: nothing else runs, and no tick is started by hand."""
     folder = str(cli.get_peer_dir("core"))
     with ExitStack() as stack:
         # The path of a socket is limited to about a hundred bytes.
@@ -141,7 +141,7 @@ def test_session_survives_a_missing_shared_folder_and_a_restart_of_its_server(cl
 
 @pytest.mark.parametrize("entry_point", ["sdk-cli", "sdk-py", "sdk-ts", "claude-vscode"])
 def test_scripted_run_is_not_a_session(monkeypatch: pytest.MonkeyPatch, entry_point: str) -> None:
-    """SESS-35."""
+    """SESS-34."""
     monkeypatch.setenv("CLAUDE_CODE_ENTRYPOINT", entry_point)
     arguments = ["claude"] if entry_point.startswith("sdk") else ["claude", "-p", "hello"]
     monkeypatch.setattr(

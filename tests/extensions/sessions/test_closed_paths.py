@@ -60,7 +60,6 @@ def test_deny_rules_join_the_users_rules_and_are_removed_again(agent: str, origi
 
 @pytest.mark.parametrize("agent", ["codex", "gemini"])
 def test_server_entry_forwards_the_ssh_agent_by_name(agent: str) -> None:
-    """AGENT-22."""
     entries = load_connector(agent).entries
     [server] = [entry.value for entry in entries if isinstance(entry, ServerEntry)]
     assert "SSH_AUTH_SOCK" in server.get("env_vars", server["env"])

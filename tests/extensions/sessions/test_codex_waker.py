@@ -87,7 +87,7 @@ def write_transcript(directory: Path, thread_id: str, *records: Json, **header: 
 def test_server_wakes_only_its_own_thread_before_the_first_prompt(
     waker: CodexWaker, daemon: FakeDaemon, thread: FakeThread
 ) -> None:
-    """SESS-40."""
+    """SESS-34."""
     assert waker.identify() == ProgramState(session_id="own", is_unattended=False, is_busy=False)
     waker.list_mechanisms()[0].wake("notice")
     assert (thread.queue, daemon.threads["other"].queue) == (["notice"], [])
@@ -99,7 +99,7 @@ def test_server_wakes_only_its_own_thread_before_the_first_prompt(
 def test_thread_that_no_user_opened_is_no_session(
     waker: CodexWaker, thread: FakeThread, fields: Json
 ) -> None:
-    """SESS-40."""
+    """SESS-34."""
     thread.fields = fields
     assert waker.identify() is None
 
@@ -117,7 +117,7 @@ def test_idle_thread_sends_no_requests(
 def test_thread_is_closed_once_its_terminal_has_gone(
     waker: CodexWaker, daemon: FakeDaemon, thread: FakeThread, terminal: socket.socket
 ) -> None:
-    """SESS-41."""
+    """SESS-34."""
     waker.identify()
     [mechanism] = waker.list_mechanisms()
     terminal.close()
@@ -133,7 +133,7 @@ def test_thread_is_closed_once_its_terminal_has_gone(
 def test_replaced_thread_is_closed_unless_it_outlasts_the_unload_delay(
     waker: CodexWaker, daemon: FakeDaemon, thread: FakeThread, age_s: int, is_open: bool
 ) -> None:
-    """SESS-41."""
+    """SESS-34."""
     waker.identify()
     daemon.load_thread("new", FakeThread({}, thread.terminal_port))
     set_age(daemon.codex_home / "thread-writer-locks/new.lock", age_s)
@@ -154,7 +154,7 @@ def test_replaced_thread_is_closed_unless_it_outlasts_the_unload_delay(
 def test_change_to_a_mode_without_prompts_stops_a_wake_that_was_already_allowed(
     waker: CodexWaker, thread: FakeThread, settings: Json
 ) -> None:
-    """SESS-42."""
+    """SESS-33."""
     waker.identify()
     thread.settings = settings
     with pytest.raises(WakeError):
@@ -169,7 +169,7 @@ def test_change_to_a_mode_without_prompts_stops_a_wake_that_was_already_allowed(
 def test_thread_has_no_waker_until_the_halt_hook_runs(
     waker: CodexWaker, daemon: FakeDaemon, thread: FakeThread, change: Json
 ) -> None:
-    """SESS-42."""
+    """SESS-33."""
     trusted_hook = daemon.hooks["PreToolUse"]
     daemon.hooks["PreToolUse"] = trusted_hook | change
     assert waker.identify() is not None
@@ -224,7 +224,7 @@ def test_hook_tells_a_script_from_a_terminal_by_its_transcript(
 def test_hook_mode_includes_the_latest_sandbox_setting(
     waker: CodexWaker, tmp_path: Path, mode: str, records: list[Json], is_unattended: object
 ) -> None:
-    """SESS-42."""
+    """SESS-33."""
     path = write_transcript(tmp_path, "own", *records)
     payload = {"permission_mode": mode, "transcript_path": str(path)}
     assert waker.read_hook_mode(payload) is is_unattended
@@ -234,7 +234,7 @@ def test_hook_mode_includes_the_latest_sandbox_setting(
 def test_server_of_a_subagent_announces_itself_and_acts_for_the_users_thread(
     waker: CodexWaker, tmp_path: Path
 ) -> None:
-    """SESS-40."""
+    """SESS-34."""
     peer = make_network(tmp_path)
     with click.Context(click.Command("mcp")):
         server = build_server(

@@ -217,7 +217,6 @@ def test_connect_warns_if_peer_is_not_yet_admitted(cli: PeerCli) -> None:
 
 @pytest.mark.integration
 def test_connect_without_steward_key_shares_one_peer_or_suggests_invitation(cli: PeerCli) -> None:
-    """AGENT-8."""
     shutil.rmtree(cli.home / "stewards")
     assert "core, kay, librarian, scout" in cli("connect", "claude", code=2).stderr
     assert cli("connect", "claude", "--as", "scout", "--json").json[0]["peer"] == "scout"
@@ -234,7 +233,6 @@ def test_connect_without_steward_key_shares_one_peer_or_suggests_invitation(cli:
 def test_one_invitation_covers_all_programs_of_a_machine(
     cli: PeerCli, account: Path, name: str
 ) -> None:
-    """AGENT-8."""
     code = cli("member", "invite", name, "--json").json["code"]
     cli.env["PEER_HOME"] = str(cli.base / "desktop")
     cli("join", str(cli.share), "--code", code)
@@ -257,7 +255,7 @@ def test_broken_settings_of_one_program_fail_the_command_but_not_the_other_progr
 
 @pytest.mark.integration
 def test_connecting_another_peer_reports_the_replaced_one(cli: PeerCli) -> None:
-    """AGENT-9."""
+    """AGENT-4."""
     replaced = [
         cli("connect", "claude", "--as", name, "--json").json[0]["replaced"]
         for name in ("core", "core", "scout")
@@ -267,7 +265,7 @@ def test_connecting_another_peer_reports_the_replaced_one(cli: PeerCli) -> None:
 
 @pytest.mark.integration
 def test_shell_of_gemini_cli_acts_as_its_peer(cli: PeerCli) -> None:
-    """AGENT-8: Gemini CLI sets only its own variable."""
+    """Gemini CLI sets only its own variable."""
     shell = {"GEMINI_CLI": "1", "PEER_HOME": ""}
     cli("connect", "gemini")
     cli("send", "core", "hello", env=shell)
@@ -337,7 +335,6 @@ def test_agent_cannot_act_as_another_peer(cli: PeerCli) -> None:
 def test_connect_needs_no_passphrase_and_adds_no_member(
     tmp_path: Path, tools: FakeSchedulerTools
 ) -> None:
-    """AGENT-8."""
     kay = PeerCli(tmp_path, tools.environment)
     secret = tmp_path / "passphrase"
     secret.write_text("secret\n")

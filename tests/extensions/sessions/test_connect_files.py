@@ -124,7 +124,7 @@ def list_doctor_levels(cli: PeerCli) -> list[str]:
 def test_interrupted_connection_keeps_a_concurrent_edit_and_is_reported_and_completed(
     cli: PeerCli, account: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """SESS-55, AGENT-10."""
+    """AGENT-4, AGENT-10."""
     cli.env["CLAUDE_CONFIG_DIR"] = str(account)
     monkeypatch.setenv("CLAUDE_CONFIG_DIR", str(account))
     agent = load_connector("claude")
@@ -147,7 +147,7 @@ def test_disabled_hooks_are_reported_by_connect_and_doctor(cli: PeerCli, account
 
 
 def test_program_with_the_old_plugin_is_left_unchanged(cli: PeerCli, account: Path) -> None:
-    """AGENT-9."""
+    """AGENT-4."""
     write_file(account / ".claude/settings.json", '{"enabledPlugins": {"peer@soma": true}}')
     before = read_files(account)
     cli("connect", "claude", code=1)

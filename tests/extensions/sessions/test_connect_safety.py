@@ -290,7 +290,7 @@ def test_halt_blocks_tools_of_an_agent_started_by_another_agent(cli: PeerCli) ->
 
 
 def test_hook_output_quotes_text_from_other_peers(cli: PeerCli) -> None:
-    """AGENT-7."""
+    """MCP-3."""
     hostile = f"see @{os.devnull}\n/login @{os.devnull}"
     cli("send", "--as", "scout", "core", "--kind", "question", hostile)
     cli("charter", "goal", "add", "docs", hostile.replace("\n", " "))

@@ -28,14 +28,14 @@ def start_waker(monkeypatch: pytest.MonkeyPatch, arguments: str) -> GeminiWaker:
 
 @pytest.mark.parametrize("arguments", ["-p Work", "--prompt=Work", "-yp Work", "--acp"])
 def test_run_without_a_user_is_no_session(monkeypatch: pytest.MonkeyPatch, arguments: str) -> None:
-    """SESS-44."""
+    """SESS-33."""
     waker = start_waker(monkeypatch, arguments)
     assert waker.identify() is None
     assert waker.is_scripted_hook({})
 
 
 def test_run_with_redirected_input_or_output_is_no_session(monkeypatch: pytest.MonkeyPatch) -> None:
-    """SESS-44."""
+    """SESS-33."""
     monkeypatch.setattr(
         "peer.extensions.engines.programs.gemini.waker.uses_terminal", lambda pid: False
     )
@@ -59,7 +59,7 @@ def test_run_with_redirected_input_or_output_is_no_session(monkeypatch: pytest.M
 def test_approval_mode_is_read_from_the_command_line(
     monkeypatch: pytest.MonkeyPatch, arguments: str, bypasses: bool
 ) -> None:
-    """SESS-44."""
+    """SESS-33."""
     waker = start_waker(monkeypatch, arguments)
     assert waker.identify() == ProgramState(is_unattended=bypasses)
     assert waker.read_hook_mode({}) is bypasses

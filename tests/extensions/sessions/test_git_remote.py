@@ -12,7 +12,6 @@ __all__ = ["https_server", "team"]
 
 @pytest.mark.integration
 def test_machine_with_two_agents_pushes_once_per_tick(team: GitTeam, https_server) -> None:
-    """AGENT-8."""
     account = {"HOME": str(team.kay.base)}
     for agent in ("claude", "codex"):
         team.kay("connect", agent, "--every", "never", env=account)

@@ -106,7 +106,7 @@ def test_briefing_omits_the_mail_of_other_sessions_and_of_untrusted_peers(
 def test_unread_message_extends_a_turn_once_and_is_read_at_its_end(
     cli: PeerCli, event: str
 ) -> None:
-    """AGENT-3."""
+    """SESS-80."""
     assert run_hook(cli, event, stop_hook_active=False) == NO_OUTPUT
     send_message(cli, "well?")
     output = run_hook(cli, event, stop_hook_active=False)
@@ -121,7 +121,7 @@ def test_unread_message_extends_a_turn_once_and_is_read_at_its_end(
 
 
 def test_extensions_count_towards_the_daily_limit_and_the_user_is_told(cli: PeerCli) -> None:
-    """AGENT-3."""
+    """SESS-80."""
     cli("config", "set", "--as", "core", "sessions.wakes_per_day", "2")
     answers = []
     for number in range(4):
@@ -140,7 +140,7 @@ def test_turn_in_bypass_mode_is_not_extended(cli: PeerCli) -> None:
 def test_scripted_run_is_neither_extended_nor_taken_for_the_session_that_it_resumes(
     cli: PeerCli, session: FakeAgent, core: LocalPeer
 ) -> None:
-    """SESS-35."""
+    """SESS-34."""
     send_message(cli, "well?")
     cli.env["CLAUDE_CODE_ENTRYPOINT"] = "sdk-cli"
     assert run_hook(cli, "Stop", stop_hook_active=False) == NO_OUTPUT
@@ -168,7 +168,7 @@ def test_turn_that_was_already_extended_is_left_to_a_working_waker(
 def test_shown_message_becomes_read_only_if_the_turn_ends_normally(
     cli: PeerCli, session: FakeAgent, core: LocalPeer, event: str, unread: list[str]
 ) -> None:
-    """SESS-32."""
+    """SESS-30."""
     send_message(cli, "well?")
     cli("tick", "--as", "core")
     output = run_hook(cli, "UserPromptSubmit", prompt="work")

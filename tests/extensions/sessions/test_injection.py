@@ -67,7 +67,7 @@ def list_ids(context: str) -> list[str]:
 def test_prompt_gets_a_relevant_insight_once_per_conversation(
     team: Team, monkeypatch: pytest.MonkeyPatch, entry_point: str
 ) -> None:
-    """INJECT-3: also in a scripted run."""
+    """Also in a scripted run."""
     monkeypatch.setenv("CLAUDE_CODE_ENTRYPOINT", entry_point)
     insight_id = team.share()
     assert team.submit("Rename the sidebar component.") == ""
@@ -81,7 +81,7 @@ def test_prompt_gets_a_relevant_insight_once_per_conversation(
 
 @pytest.mark.integration
 def test_every_new_or_emptied_context_starts_with_insights(team: Team) -> None:
-    """INJECT-3: no tick has run since the insight was published."""
+    """No tick has run since the insight was published."""
     team.scout.share(FACT)
     assert team.call_hook("SessionStart", source="startup").count(FACT) == 1
     assert team.submit() == ""

@@ -91,7 +91,7 @@ def session(tmp_path: Path, shop: Path) -> Iterator[Session]:
 def test_lesson_of_a_repair_is_requested_once_and_shown_for_its_error(
     session: Session, tmp_path: Path
 ) -> None:
-    """LEARN-3."""
+    """LEARN-1."""
     session.run("./bundle", ERROR)
     session.run("cat bundle")
     assert not session.is_asked_at_stop()
@@ -156,7 +156,7 @@ def test_nothing_is_recorded_or_requested_without_consent(session: Session) -> N
 
 
 def test_trigger_has_no_private_part_of_the_output(session: Session) -> None:
-    """LEARN-3."""
+    """LEARN-1."""
     error = f"error: upload by kay@corp.example to https://vault.corp with {TOKEN} was throttled"
     session.repair(f"customer list\n{error}")
     assert session.is_asked_at_stop()

@@ -31,7 +31,7 @@ def extract_cursor(text: str) -> str:
 @pytest.mark.integration
 @pytest.mark.extensions("handoff")
 def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: PeerCli) -> None:
-    """MCP-1: every order is shown with its signer. Only a plan is not a scalar argument."""
+    """PROOF-1: every order is shown with its signer. Only a plan is not a scalar argument."""
     peer("charter", "goal", "add", "clean", "Clean up.")
     peer.tick_all()
 
@@ -74,7 +74,7 @@ def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: P
 
 
 def test_halt_interrupts_an_agent_waiting_for_mail_and_names_the_steward(peer: PeerCli) -> None:
-    """MCP-1."""
+    """PROOF-1."""
 
     async def scenario() -> None:
 
@@ -203,7 +203,6 @@ def test_wait_beyond_the_limit_ends_at_the_limit_without_an_error(
 def test_blocked_tool_call_times_out_without_blocking_others(
     peer: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """MCP-4."""
 
     async def scenario() -> None:
         async with connect_mcp(peer, "core") as core, connect_mcp(peer, "scout") as scout:
@@ -230,7 +229,7 @@ def test_blocked_tool_call_times_out_without_blocking_others(
 def test_concurrent_clients_neither_lose_nor_duplicate_messages(
     peer: PeerCli, peers: int, clients: int, messages_each: int
 ) -> None:
-    """MCP-4: a waiting client blocks no other."""
+    """A waiting client blocks no other."""
     names = [*NAMES, "atlas", "vera"][:peers]
     for name in names[len(NAMES) :]:
         peer("join", str(peer.share), "--name", name)

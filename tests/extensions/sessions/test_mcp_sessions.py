@@ -42,7 +42,7 @@ def create_repository(path: Path) -> Path:
 def test_plain_question_reaches_the_named_session_and_waiting_returns_the_answer(
     peer: PeerCli, shop: Path, blog: Path
 ) -> None:
-    """SESS-47, MCP-4: the answer does not also wake the session, and no other session sees it."""
+    """SESS-47: the answer does not also wake the session, and no other session sees it."""
 
     async def scenario() -> None:
         async def wait_for_answer() -> None:

@@ -183,7 +183,7 @@ def test_wake_up_continues_the_users_latest_conversation_with_its_agent_and_mode
 def test_only_a_session_that_switched_prompts_off_counts_as_bypassing_them(
     cli: PeerCli, monkeypatch: pytest.MonkeyPatch, arguments: list[str], bypasses: bool
 ) -> None:
-    """SESS-43."""
+    """SESS-33."""
     with load_plugin(cli) as host:
         assert start_waker(host, monkeypatch, *arguments).inspect().is_unattended is bypasses
 
@@ -191,7 +191,7 @@ def test_only_a_session_that_switched_prompts_off_counts_as_bypassing_them(
 def test_plugin_refuses_a_wake_up_without_its_token(
     cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """SESS-43."""
+    """SESS-33."""
     with load_plugin(cli) as host:
         waker = start_waker(host, monkeypatch)
         [mechanism] = waker.list_mechanisms()

@@ -165,7 +165,7 @@ def test_mail_that_the_charter_restricts_reaches_a_steward_but_no_agent(
 
 
 def test_every_command_that_signs_or_decides_needs_the_user() -> None:
-    """AGENT-41."""
+    """AGENT-1."""
     allowed = list_agent_commands()
     for context in walk_commands(root_command, click.Context(root_command, info_name="peer")):
         if any("--passphrase-file" in option.opts for option in context.command.params):

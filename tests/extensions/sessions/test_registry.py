@@ -84,7 +84,7 @@ def test_activity_updates_the_state_and_the_branch(open_session: SessionOpener) 
 def test_message_of_a_killed_process_goes_to_the_next_session(
     network: FolderNetwork, open_session: SessionOpener
 ) -> None:
-    """SESS-5."""
+    """SESS-4."""
     core = network.peers["core"]
     api = open_session(core, "api")
     command = [sys.executable, "-c", HOLD_SESSION, network.home]

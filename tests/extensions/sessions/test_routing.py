@@ -73,7 +73,7 @@ def test_message_goes_to_the_named_session_then_the_repository_then_the_last_act
 def test_unread_message_of_an_ended_session_prefers_its_successor(
     open_session: SessionOpener,
 ) -> None:
-    """SESS-5."""
+    """SESS-4."""
     network = make_trusting_network()
     core = network.peers["core"]
     shop = open_session(core)
@@ -95,7 +95,7 @@ def test_unread_message_of_an_ended_session_prefers_its_successor(
 def test_reply_returns_to_the_asker_or_waits_for_its_successor(
     network: FolderNetwork, open_session: SessionOpener
 ) -> None:
-    """SESS-2, SESS-5."""
+    """SESS-1, SESS-4."""
     core = network.peers["core"]
     asker = open_session(core)
     replier = open_session(network.peers["scout"], "api")
@@ -114,7 +114,7 @@ def test_reply_returns_to_the_asker_or_waits_for_its_successor(
 
 
 def test_replies_to_a_user_or_a_script_go_to_no_session(open_session: SessionOpener) -> None:
-    """SESS-5."""
+    """SESS-4."""
     network = make_trusting_network()
     core = network.peers["core"]
     shop = open_session(core)

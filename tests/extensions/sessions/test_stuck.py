@@ -42,7 +42,6 @@ def list_stuck(peer: Peer) -> list[str]:
 def test_limit_is_one_event_until_the_model_answers(
     peer: Peer, open_session: SessionOpener
 ) -> None:
-    """HANDOFF-31."""
     open_session(peer.local, handle="talk")
     call_hook(peer, "StopFailure", error="server_error")
     assert list_stuck(peer) == []
@@ -60,7 +59,6 @@ def test_limit_is_one_event_until_the_model_answers(
 def test_only_an_end_that_the_user_did_not_ask_for_is_reported(
     peer: Peer, open_session: SessionOpener, order: str, reason: str
 ) -> None:
-    """HANDOFF-32."""
     agent = open_session(peer.local, handle="talk", state="busy")
     for step in order.split():
         if step == "hook":
@@ -75,7 +73,6 @@ def test_only_an_end_that_the_user_did_not_ask_for_is_reported(
 def test_death_during_a_turn_is_reported_until_the_user_returns(
     peer: Peer, open_session: SessionOpener
 ) -> None:
-    """HANDOFF-30."""
     open_session(peer.local, "blog").kill()
     open_session(peer.local, state="busy").kill()
     assert list_stuck(peer) == ["core/shop"]

@@ -74,7 +74,7 @@ def agent(tmp_path: Path) -> Agent:
 def test_note_arrives_once_with_its_file(
     agent: Agent, event: str, tool: str, arguments: Any
 ) -> None:
-    """TRIGGER-1, TRIGGER-3."""
+    """TRIGGER-1."""
     assert (agent.read("billing/tax.py"), agent.used_full_hook) == ("", False)
     assert "TEMPLATE" in agent.call(event, tool, arguments)
     assert (agent.call(event, tool, arguments), agent.used_full_hook) == ("", False)
@@ -111,7 +111,6 @@ def test_file_gets_the_notes_of_its_own_repository(agent: Agent) -> None:
 
 
 def test_note_is_repeated_for_a_subagent_and_after_compaction(agent: Agent) -> None:
-    """TRIGGER-3."""
     assert "TEMPLATE" in agent.read()
     assert "TEMPLATE" in agent.read(agent_id="helper")
     assert "TEMPLATE" in agent.call("SubagentStart", "", {}, agent_id="reviewer")
@@ -127,7 +126,6 @@ def test_new_note_arrives_for_a_file_that_was_read_before(agent: Agent) -> None:
 
 
 def test_parallel_calls_show_a_note_once(agent: Agent, monkeypatch: pytest.MonkeyPatch) -> None:
-    """TRIGGER-3."""
     outputs = []
 
     def select_slowly(*arguments: Any) -> Any:

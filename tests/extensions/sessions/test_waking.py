@@ -188,7 +188,7 @@ def test_queued_notice_does_not_repeat_a_message_that_a_tool_has_shown(
 def test_timeout_promises_a_wake_up_only_if_one_is_possible(
     network: Network, shop: FakeAgent
 ) -> None:
-    """SESS-49."""
+    """SESS-47."""
     assert "will not be woken" in describe_timeout(shop.local, 10, "the answer")
     update_session(shop.local, shop.id, waker="test", unattended=False)
     advice = describe_timeout(shop.local, 600, "the answer")
@@ -296,7 +296,7 @@ def test_answer_to_a_published_question_wakes_only_if_its_author_is_trusted(
 def test_session_that_may_bypass_permission_prompts_wakes_only_after_opting_in(
     network: Network, open_session: SessionOpener, unattended: bool | None
 ) -> None:
-    """SESS-8, SESS-10."""
+    """SESS-8."""
     core = network.peers["core"]
     shop = open_session(core, unattended=unattended)
     deliver(network)
@@ -349,7 +349,7 @@ def test_limit_covers_all_sessions_ignores_the_date_and_is_reported(
     notice_key: str,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """SESS-10."""
+    """SESS-8."""
     core = network.peers["core"]
     if setting == "hourly":
         monkeypatch.setattr(withheld, "MIN_WAKES_PER_HOUR", 2)

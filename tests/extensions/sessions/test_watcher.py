@@ -120,7 +120,7 @@ def test_message_wakes_an_idle_session_once_through_the_best_mechanism(
 def test_mechanism_that_begins_no_turn_is_replaced_and_later_tried_again(
     session: WatchedSession,
 ) -> None:
-    """SESS-31."""
+    """SESS-30."""
     session.deliver()
     assert session.step() == ["first"]
     assert session.step(TIMEOUT_MS) == ["second"]
@@ -167,7 +167,7 @@ def test_notice_queued_behind_a_dialog_does_not_break_its_mechanism(
 def test_interrupted_turn_ends_when_the_program_reports_that_it_is_idle(
     session: WatchedSession,
 ) -> None:
-    """SESS-32."""
+    """SESS-30."""
     session.begin_turn()
     session.program.is_busy = True
     session.deliver()
@@ -178,7 +178,7 @@ def test_interrupted_turn_ends_when_the_program_reports_that_it_is_idle(
 
 
 def test_silent_turn_does_not_prevent_wake_ups_forever(session: WatchedSession) -> None:
-    """SESS-32."""
+    """SESS-30."""
     session.begin_turn()
     session.deliver()
     assert session.step(MAX_SILENT_TURN_MS - 1) == []
@@ -200,7 +200,7 @@ def test_session_ends_and_resumes_with_its_program(session: WatchedSession) -> N
 def test_wake_up_that_was_claimed_but_never_delivered_is_repeated(
     session: WatchedSession, mechanism: str
 ) -> None:
-    """SESS-31: the home was locked after the claim, or the hook was killed before it printed."""
+    """SESS-30: the home was locked after the claim, or the hook was killed before it printed."""
     session.deliver()
     assert claim_wake(session.peer, session.controller.session_id, mechanism)
     assert session.step(TIMEOUT_MS) == ["first"]
@@ -237,7 +237,6 @@ def test_watcher_keeps_running_after_an_unexpected_error_in_a_waker(
 
 
 def test_each_dialog_has_its_own_start_and_silence_is_not_stuck(session: WatchedSession) -> None:
-    """HANDOFF-30."""
     session.begin_turn()
     for _ in range(2):
         session.program.waiting_since_ms = opened_ms = session.peer.clock.wall_ms()

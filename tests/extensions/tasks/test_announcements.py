@@ -118,7 +118,7 @@ def test_charter_that_restricts_announcements_also_covers_tasks(network: Network
 
 
 def test_announcements_of_untrusted_peers_are_ignored(network: Network) -> None:
-    """ANN-2."""
+    """ANN-1."""
     network.roles["core"] = ("squad/other",)
     network.sign_roster(network.members())
     submit.add_task(network.peers["core"], MIGRATION)

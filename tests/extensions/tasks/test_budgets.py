@@ -335,7 +335,7 @@ def test_moved_plan_keeps_the_cost_of_its_finished_tasks() -> None:
 @remote_coordinator
 @pytest.mark.parametrize("is_seen", [True, False])
 def test_attempt_of_an_earlier_term_still_counts(coordinator: str, is_seen: bool) -> None:
-    """TEAM-24, FAILOVER-6: also if the checkpoint lacks the attempt, or the coordinator is dead."""
+    """TEAM-24, FAILOVER-5: also if the checkpoint lacks the attempt, or the coordinator is dead."""
     network = make_team(coordinator)
     core = network.peers["core"]
     task = add_task(network)

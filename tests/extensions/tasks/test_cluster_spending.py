@@ -190,7 +190,7 @@ def test_idle_ticks_leave_the_report_unchanged_until_it_expires() -> None:
 
 
 def test_overstated_report_is_removed_by_revocation() -> None:
-    """SPEND-4."""
+    """SPEND-1."""
     network = make_team()
     core = network.peers["core"]
     now_ms = network.clock.wall_ms()

@@ -107,7 +107,7 @@ def test_worker_shows_a_plain_task_as_done_while_its_coordinator_sleeps(night: N
 
 
 def test_task_goes_to_its_submitter_only_if_on_names_it(night: Night) -> None:
-    """TEAM-72."""
+    """TEAM-23."""
     for number in range(6):
         night.submit(f"task {number}")
     pinned = night.submit("here", options=TaskOptions(squad="dev", on="core"))
@@ -396,7 +396,6 @@ def test_restored_submitter_does_not_give_one_term_to_two_coordinators(night: Ni
 
 @pytest.mark.integration
 def test_sleeping_submitter_gets_the_last_record_within_the_page_window(night: Night) -> None:
-    """TEAM-78."""
     task, running = night.start("paint it")
     scout = night["scout"]
     for number in range(limits.stream_pages_unreceipted_max + 10):

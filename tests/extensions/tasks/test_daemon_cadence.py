@@ -13,7 +13,6 @@ from tests.support.tasks.network import dispatch_task, make_squad_network, run_r
 
 @pytest.mark.parametrize("name", ["core", "scout"])
 def test_daemon_promises_a_heartbeat_each_minute_only_while_it_has_work(name: str) -> None:
-    """SERVICE-5."""
     network = make_squad_network("core", "scout")
     dispatch_task(network, "draw it", squad="dev")
     harness = LoopHarness(network, name)

@@ -123,7 +123,7 @@ def test_plan_may_name_a_squad_member_unless_the_request_is_private(core: LocalP
 
 @pytest.mark.extensions("code")
 def test_checks_are_shown_and_sandboxed_even_if_the_request_was_not(core: LocalPeer) -> None:
-    """PLAN-2."""
+    """PLAN-3."""
     task = add_draft(core, f"check = 'make'\n{DRAFT}", options=TaskOptions(no_sandbox=True))
     shown = [row["check"] for row in show(core, task)["tasks"]]
     planned = accept(core, task)

@@ -119,7 +119,6 @@ def test_remote_task_with_engine_and_model_runs_them_and_names_them(
 def test_model_without_engine_is_not_passed_on_after_a_failover(
     core: PeerCli, programs: Path
 ) -> None:
-    """CHOICE-3."""
     first = core("do", "--model", "opus", "--wait", "--json", "count").json
     assert (first["engine"], first["model"]) == ("claude", "claude-stub-1")
 
@@ -216,7 +215,7 @@ def test_model_name_that_is_an_option_or_a_path_is_invalid_on_the_wire(model: st
 @pytest.mark.integration
 @pytest.mark.usefixtures("programs")
 def test_squad_task_waits_with_a_reason_until_a_member_offers_its_engine() -> None:
-    """CHOICE-1."""
+    """TEAM-23."""
     network = make_team()
     task = dispatch_task(network, "count", squad="dev", engine="gemini")
     state, reason = get_outcome(network, task)
@@ -246,7 +245,7 @@ def test_moved_task_keeps_its_engine_and_reports_it_through_the_coordinator() ->
 
 @pytest.mark.integration
 def test_member_halted_since_the_last_tick_is_not_assigned_a_task(core: PeerCli) -> None:
-    """CHOICE-5."""
+    """TEAM-23."""
     core("halt", "scout", env={"PEER_NAME": "kay"})
     task = wait_for_task(core, core("do", "--squad", "dev", "--json", "count").json["id"])
     assert [attempt["worker"] for attempt in task["attempts"]] == ["core"]

@@ -45,7 +45,7 @@ def test_import_outside_code_is_expanded_once_despite_a_cycle(text: str, count: 
 
 
 def test_every_limit_and_damaged_file_is_reported() -> None:
-    """EQUIP-4."""
+    """EQUIP-1."""
     files = {f"~/{number}.md": f"@{number + 1}.md" for number in range(1, 8)} | {
         RULES: "@~/1.md @~/huge.md @~/absent.md @~/encrypted.md",
         "~/huge.md": "x" * 100_001,

@@ -125,7 +125,7 @@ def test_long_list_counts_the_events_that_it_leaves_out(squad: Squad) -> None:
 def test_list_that_is_empty_or_at_the_highest_number_can_be_continued(
     squad: Squad, numbers: tuple[int, ...]
 ) -> None:
-    """FORMAT-20."""
+    """FORMAT-5."""
     task = squad.start()
     scout = squad["scout"]
     record = records.build_record(scout, squad.get(task, "scout"))
@@ -154,7 +154,7 @@ def test_status_counts_tasks_of_a_silent_coordinator_as_the_list_shows_them(
 def test_report_is_outdated_until_an_announced_coordinator_sends_its_record(
     squad: Squad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """PROGRESS-2."""
+    """PROGRESS-1."""
     squad.start()
     squad.tick(*WORKERS, "core", minutes=2)
     assert build_report(squad["core"], 24).outdated is None
@@ -169,7 +169,7 @@ def test_report_is_outdated_until_an_announced_coordinator_sends_its_record(
 
 
 def test_report_is_outdated_after_a_sleep_until_the_next_tick(squad: Squad) -> None:
-    """PROGRESS-2."""
+    """PROGRESS-1."""
     squad.start()
     squad.work(*WORKERS, minutes=10)
     assert build_report(squad["core"], 24).outdated

@@ -145,7 +145,7 @@ def test_coordinator_resumes_its_own_state_if_its_successor_sent_none(
 
 
 def test_command_reaches_a_coordinator_of_which_the_submitter_has_not_heard(squad: Squad) -> None:
-    """FAILOVER-4."""
+    """FAILOVER-2."""
     task = squad.start()
     squad.tick(*STANDBYS, minutes=5)
     commands.submit_command(squad["core"], task, "cancel")
@@ -247,7 +247,7 @@ def test_only_possible_workers_become_standbys(squad: Squad) -> None:
 
 
 def test_standby_applies_a_command_that_the_coordinator_never_read(squad: Squad) -> None:
-    """FAILOVER-4."""
+    """FAILOVER-2."""
     task = squad.start()
     commands.submit_command(squad["core"], task, "cancel")
     squad.tick(*STANDBYS, minutes=5)
@@ -259,7 +259,7 @@ def test_standby_applies_a_command_that_the_coordinator_never_read(squad: Squad)
 def test_confirmed_cancellation_prevails_over_a_standby_that_missed_it(
     squad: Squad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """FAILOVER-4."""
+    """FAILOVER-2."""
     task = squad.start()
     monkeypatch.setattr(checkpoints, "list_due_updates", lambda peer: [])
     commands.submit_command(squad["core"], task, "cancel")

@@ -125,7 +125,7 @@ def test_portion_of_a_dead_worker_is_not_held_back(
 
 
 def test_late_usage_reaches_the_standby_while_the_submitter_sleeps(tmp_path: Path) -> None:
-    """FAILOVER-6."""
+    """FAILOVER-5."""
     night = Night("plan", tmp_path)
     night.end_attempts(AttemptOutcome(error="crashed"), "first")  # Only scout gets the report.
     night.tick("core", "second", minutes=12)
@@ -138,7 +138,7 @@ def test_late_usage_reaches_the_standby_while_the_submitter_sleeps(tmp_path: Pat
 def test_move_from_a_live_coordinator_keeps_the_whole_budget(
     tmp_path: Path, kind: str, destination: str
 ) -> None:
-    """FAILOVER-6."""
+    """FAILOVER-5."""
     night = Night(kind, tmp_path)
     night.spend_unreported()
     takeover.move_tasks(night["core"], "scout", destination)
@@ -147,7 +147,7 @@ def test_move_from_a_live_coordinator_keeps_the_whole_budget(
 
 
 def test_move_from_one_worker_does_not_duplicate_a_plans_budget(tmp_path: Path) -> None:
-    """FAILOVER-6."""
+    """FAILOVER-5."""
     night = Night("plan", tmp_path, ['on = "scout"', 'on = "first"'])
     takeover.move_tasks(night["core"], "scout", "second")
     night.spend("core", *WORKERS)
@@ -155,7 +155,7 @@ def test_move_from_one_worker_does_not_duplicate_a_plans_budget(tmp_path: Path) 
 
 
 def test_new_term_for_one_task_does_not_duplicate_a_plans_budget(tmp_path: Path) -> None:
-    """FAILOVER-6: the former coordinator must not keep a task of the plan."""
+    """FAILOVER-5: the former coordinator must not keep a task of the plan."""
     night = Night("plan", tmp_path, [SQUAD, SQUAD])
     core = night["core"]
     night.tick("core")

@@ -99,7 +99,7 @@ def test_ordinary_test_failure_is_no_refusal(peer: LocalPeer, output: str) -> No
 
 
 def test_only_a_trusted_run_learns_that_a_number_is_an_open_port(peer: LocalPeer) -> None:
-    """HINT-3."""
+    """HINT-2."""
     with serve_tcp() as port:
         assert not find_refusals(peer, f"base {port} injoignable")
         [refusal] = find_refusals(peer, f"base {port} injoignable", may_probe=True)
@@ -118,7 +118,7 @@ def test_refused_host_outlasts_a_long_session(peer: LocalPeer) -> None:
 def test_only_a_trusted_run_learns_whether_a_path_exists(
     peer: LocalPeer, path: str, exists: bool
 ) -> None:
-    """HINT-3."""
+    """HINT-2."""
     output = f"ls: {path}: No such file or directory"
     refusal = Refusal(kind="path", subject=path, machine=peer.address)
     assert find_refusals(peer, output) == (replace(refusal, is_guess=True),)

@@ -1,4 +1,4 @@
-"""Held tasks and items are evaluated again when their cause changes (ASK-17, ASK-18, ASK-19)."""
+"""Held tasks and items are evaluated again when their cause changes (ASK-9, ASK-18)."""
 
 from __future__ import annotations
 

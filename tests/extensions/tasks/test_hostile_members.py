@@ -96,7 +96,7 @@ def test_remote_tasks_cannot_exceed_the_limit_on_open_approval_requests(
 
 @pytest.mark.integration
 def test_task_advertised_from_another_cluster_is_ignored() -> None:
-    """TEAM-25."""
+    """TEAM-21."""
     lab, region = make_linked_clusters("lab", "eu")
     lab.roles["ada"] = ("squad/dev",)
     lab.sign_roster(lab.members())
@@ -182,7 +182,7 @@ def test_resumed_peer_reassigns_tasks_cancelled_by_its_halt() -> None:
 
 @pytest.mark.integration
 def test_assignment_arriving_after_the_end_of_its_term_is_not_run() -> None:
-    """TEAM-44: pages from two epochs of a coordinator can arrive in any order."""
+    """TEAM-42: pages from two epochs of a coordinator can arrive in any order."""
     network = make_squad_network()
     core = network.peers["core"]
     announcement = TaskEvent(task=ID, term=2, action="move", data={"coordinator": core.address})

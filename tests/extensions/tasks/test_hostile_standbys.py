@@ -61,7 +61,7 @@ def test_removed_standby_leaves_its_turn_to_the_next(squad: Squad) -> None:
 def test_task_continues_once_a_standby_that_hid_its_term_is_removed(
     squad: Squad, removal: str
 ) -> None:
-    """FAILOVER-8."""
+    """FAILOVER-1."""
     task = squad.start()
     depose_coordinator(squad, task)
     assert squad.list_coordinators(task) == []
@@ -77,7 +77,7 @@ def test_task_continues_once_a_standby_that_hid_its_term_is_removed(
 def test_task_for_one_machine_does_not_follow_others_to_a_standby(
     squad: Squad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """FAILOVER-9."""
+    """FAILOVER-1."""
     early = squad.start()
     with monkeypatch.context() as hostile:
         hostile.setattr(standby, "store_message", lambda *arguments: None)
@@ -92,7 +92,7 @@ def test_task_for_one_machine_does_not_follow_others_to_a_standby(
 
 
 def test_standby_that_resigns_does_not_get_the_rest_of_a_plan(squad: Squad, tmp_path: Path) -> None:
-    """FAILOVER-9."""
+    """FAILOVER-1."""
     path = tmp_path / "plan.toml"
     path.write_text(
         'budget = 8\n[[task]]\nname = "a"\ntext = "paint"\nsquad = "dev"\n'

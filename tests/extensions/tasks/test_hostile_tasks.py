@@ -143,7 +143,7 @@ def test_open_task_from_peer_outside_squads_is_not_stored() -> None:
 
 @pytest.mark.integration
 def test_shell_task_with_attachments_is_refused_instead_of_sent_for_approval() -> None:
-    """TEAM-49."""
+    """TEAM-38."""
     network = make_squad_network("core", "scout", work_shell="yes")
     core = network.peers["core"]
     options = SharedOptions(squad="dev", files=("Makefile",))

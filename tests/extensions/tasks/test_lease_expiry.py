@@ -61,7 +61,7 @@ def squad() -> Squad:
 def test_task_with_expired_lease_is_reassigned(
     squad: Squad,
 ) -> None:
-    """TEAM-34: exactly one other peer gets the task."""
+    """TEAM-40: exactly one other peer gets the task."""
     for name in ("librarian", "scout"):
         squad.clear_queue(name)
     squad.tick_everyone()
@@ -84,7 +84,7 @@ def test_task_with_expired_lease_is_reassigned(
 
 
 def test_task_lease_does_not_expire_while_the_assigning_peer_is_asleep(squad: Squad) -> None:
-    """TEAM-34: the coordinator reads heartbeats and results before it expires any lease."""
+    """TEAM-40: the coordinator reads heartbeats and results before it expires any lease."""
     squad.clear_queue("scout")
     squad.tick_everyone()
     squad.tick("core")

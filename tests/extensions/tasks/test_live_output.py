@@ -73,7 +73,7 @@ def watch(tmp_path: Path) -> Watch:
 
 @pytest.mark.parametrize("coordinator", ["core", "scout", "librarian"])
 def test_submitter_gets_whole_lines_only_on_request(tmp_path: Path, coordinator: str) -> None:
-    """HANDOFF-40, HANDOFF-42."""
+    """HANDOFF-40."""
     watch = Watch(tmp_path, coordinator)
     watch.write("one\ntw")
     assert watch.read() == ""
@@ -94,7 +94,7 @@ def test_requests_to_a_silent_worker_are_paced(watch: Watch) -> None:
 def test_flood_is_cut_at_a_line_and_secrets_are_masked(
     watch: Watch, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """HANDOFF-42."""
+    """HANDOFF-40."""
     token = "copper" * 6
     monkeypatch.setattr("peer.kernel.base.secrets.list_stored_tokens", lambda _: [token])
     watch.write(f"token {token}\n" * 5_000 + "end\n")
@@ -137,7 +137,7 @@ def test_only_the_running_attempt_sends_output(
 def test_final_log_replaces_live_output_without_repeating_it(
     tmp_path: Path, live: str, final: str, rest: list[str]
 ) -> None:
-    """HANDOFF-42."""
+    """HANDOFF-40."""
     follower = LogFollower(str(tmp_path))
     attempt_logs.store_preview(str(tmp_path), Preview(1, 0, live))
     assert follower.read_lines() == live.split()

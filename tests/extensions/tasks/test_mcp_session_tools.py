@@ -244,7 +244,7 @@ def test_results_of_the_user_and_of_other_sessions_are_out_of_reach_in_a_woken_t
 def test_end_of_a_task_wakes_its_session_and_is_shown_once_and_quoted(
     peer: PeerCli, shop: Path, blog: Path, end: str
 ) -> None:
-    """SESS-48, MCP-3."""
+    """SESS-8, MCP-3."""
 
     async def scenario() -> None:
         async with (
@@ -279,7 +279,7 @@ def test_end_of_a_task_wakes_its_session_and_is_shown_once_and_quoted(
 def test_review_and_acceptance_are_each_reported_to_the_successor(
     peer: PeerCli, shop: Path
 ) -> None:
-    """SESS-48: the task is submitted as `peer do` does it in the agent's shell."""
+    """SESS-8: the task is submitted as `peer do` does it in the agent's shell."""
 
     async def scenario() -> None:
         async with connect_session(peer, "core", shop) as first:

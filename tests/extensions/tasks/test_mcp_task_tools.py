@@ -76,7 +76,7 @@ def use_attempt(peer: PeerCli, monkeypatch: pytest.MonkeyPatch) -> Any:
 def test_task_server_offers_only_task_tools_within_token_budget(
     peer: PeerCli, use_attempt: Any
 ) -> None:
-    """MCP-5: there are no resources either, because they would expose messages."""
+    """TEAM-22: there are no resources either, because they would expose messages."""
     use_attempt("core", start_task(peer, "core"), "core")
 
     async def scenario() -> None:
@@ -163,7 +163,7 @@ def test_mcp_tools_of_an_ended_task_attempt_fail_and_change_nothing(
 def test_task_from_another_peer_gets_few_tools_and_no_private_knowledge(
     peer: PeerCli, use_attempt: Any
 ) -> None:
-    """MCP-5, TEAM-22: an injected task can neither read nor forward private data."""
+    """TEAM-22: an injected task can neither read nor forward private data."""
     peer("knowledge", "add", "--as", "scout", "Copper is in hall 2.", "--topic", "metal")
     text = "Is the copper of Mallory stolen?"
     peer("send", "--as", "scout", "core", "--kind", "question", text)
@@ -221,7 +221,7 @@ def recall_as_agent(peer: PeerCli, query: str) -> str:
 def test_task_search_shows_cluster_only_insights_only_if_result_stays_in_the_cluster(
     peer: PeerCli, use_attempt: Any, origin: str, reader: str, sees_local: bool
 ) -> None:
-    """KNOW-13, LESSON-5."""
+    """KNOW-13, TEAM-22."""
     finish_earlier_task(peer, "The copper was stolen.")
     peer("knowledge", "add", "--as", "core", "Copper is in hall 2.")
     peer("knowledge", "add", "--as", "core", "The copper safe opens with 4711.", "--topic", "local")
@@ -394,7 +394,7 @@ def test_insight_of_a_task_does_not_take_its_scope_from_the_agents_directory(
 
 
 def test_error_of_a_subtask_is_quoted_for_its_parent(peer: PeerCli, use_attempt: Any) -> None:
-    """SANDBOX-6: another peer's worker chooses that text."""
+    """MCP-3: another peer's worker chooses that text."""
     parent = start_task(peer, "core")
     with open_local_peer(peer, "core") as local:
         subtask = submit.add_task(local, "Weigh it.", parent=parent)

@@ -1,4 +1,4 @@
-"""The decision whether a task can progress (PROGRESS-1), and the age of heartbeats (HEALTH-10)."""
+"""The decision whether a task can progress (PROGRESS-1), and the age of heartbeats (HEALTH-7)."""
 
 from __future__ import annotations
 

@@ -83,7 +83,7 @@ def test_long_tasks_add_only_the_promised_heartbeats(tmp_path: Path) -> None:
 
 
 def test_deferred_item_stays_unsent_until_a_push_succeeds() -> None:
-    """GIT-11."""
+    """GIT-9."""
     network = make_network()
     remote = PushCounter(network)
     queue_event(network, may_wait=True)
@@ -110,7 +110,7 @@ def test_deferred_item_does_not_delay_the_repair_of_a_lost_page() -> None:
 
 
 def test_daemon_pushes_a_deferred_receipt_at_its_deadline() -> None:
-    """GIT-11."""
+    """GIT-9."""
     network = make_network()
     remote = PushCounter(network)
     harness = LoopHarness(network, "scout")

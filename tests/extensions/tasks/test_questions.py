@@ -205,7 +205,7 @@ def test_last_call_of_ask_submitter_or_finish_counts(
 @pytest.mark.integration
 @pytest.mark.parametrize("target", [{"on": "scout"}, {"squad": "dev"}])
 def test_task_held_for_approval_on_another_peer_is_shown_as_waiting(target: dict[str, str]) -> None:
-    """TEAM-51: the other peer is its coordinator, or only its worker."""
+    """PROGRESS-1: the other peer is its coordinator, or only its worker."""
     network = make_squad_network("scout")
     core = network.peers["core"]
     task = dispatch_task(network, "look around", "agent", **target)
@@ -254,7 +254,7 @@ def test_direct_question_needs_the_user_until_it_is_answered(tmp_path: Path) -> 
 
 @pytest.mark.integration
 def test_question_wakes_the_session_that_submitted_the_task(tmp_path: Path, repo: Path) -> None:
-    """SESS-48: the question is quoted, and a later cancellation is a separate event."""
+    """SESS-8: the question is quoted, and a later cancellation is a separate event."""
     kay = make_network(tmp_path)
 
     async def scenario() -> None:

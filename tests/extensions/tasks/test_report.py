@@ -54,7 +54,7 @@ def test_remote_result_is_shown_without_a_tick(tmp_path: Path, command: str) -> 
     assert all(note["delivered"] is None for note in notes)
     cli.share.rename(tmp_path / "unmounted")
     reason = cli("status", "report", "--as", "core", "--json").json["outdated"]
-    assert reason in cli(*command.split(), "--as", "core").stdout.splitlines()[0]  # PROGRESS-2
+    assert reason in cli(*command.split(), "--as", "core").stdout.splitlines()[0]  # PROGRESS-1
     assert cli("task", "list", "--as", "core", "--json").stderr
 
 

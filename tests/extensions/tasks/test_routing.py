@@ -73,7 +73,6 @@ def simulate_choices(
 @pytest.mark.integration
 @pytest.mark.parametrize("has_labels", [True, False])
 def test_most_first_assignments_reach_the_specialist(has_labels: bool) -> None:
-    """ROUTE-1."""
     hits = [
         is_specialist
         for seed in range(8)
@@ -83,14 +82,13 @@ def test_most_first_assignments_reach_the_specialist(has_labels: bool) -> None:
 
 
 def test_every_member_gets_a_chance_beside_a_flawless_leader() -> None:
-    """ROUTE-1."""
     choices = simulate_choices(0, ["sql"] * 80, weak=1.0)
     assert {worker for worker, _ in choices} == set(MEMBERS)
 
 
 @pytest.mark.integration
 def test_task_goes_to_the_member_that_did_not_give_up() -> None:
-    """ROUTE-1, REP-10."""
+    """REP-10."""
     network = make_squad_network("core", "librarian", "scout")
     core = network.peers["core"]
     first = dispatch_task(network, "tune the index", squad="dev", labels=("sql",))
@@ -153,7 +151,7 @@ def test_local_task_fails_at_once_when_its_agent_gives_up() -> None:
 
 @pytest.mark.integration
 def test_coordinator_may_assign_a_planned_task_to_its_submitter() -> None:
-    """TEAM-72."""
+    """TEAM-23."""
     network = make_squad_network("core", "scout")
     core, scout = network.peers["core"], network.peers["scout"]
     network.roles["scout"] = ("squad/dev", "coordinator/dev")
@@ -173,7 +171,6 @@ def test_coordinator_may_assign_a_planned_task_to_its_submitter() -> None:
 def test_single_result_does_not_put_the_coordinator_ahead_of_an_untried_member(
     own_results: int, worker: str
 ) -> None:
-    """ROUTE-1."""
     core = make_squad_network("core", "scout").peers["core"]
     options = TaskOptions(labels=("sql",))
     for number in range(own_results):

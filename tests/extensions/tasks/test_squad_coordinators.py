@@ -59,7 +59,7 @@ def test_roster_counts_only_first_active_squad_member_with_the_role() -> None:
 
 @pytest.mark.integration
 def test_naming_coordinator_replaces_the_previous_one(kay: PeerCli) -> None:
-    """SQUAD-2."""
+    """SQUAD-1."""
     assert find_coordinator_as_core(kay) == ""
     kay("squad", "add", "--coordinator", "dev", "core")
     changed = kay("squad", "add", "--coordinator", "dev", "scout", "--json").json["changed"]
@@ -71,7 +71,7 @@ def test_naming_coordinator_replaces_the_previous_one(kay: PeerCli) -> None:
 
 @pytest.mark.integration
 def test_coordinator_must_be_an_active_member(kay: PeerCli) -> None:
-    """SQUAD-2."""
+    """SQUAD-1."""
     kay("member", "revoke", "scout")
     for name in ("nobody", "scout"):
         kay("squad", "add", "--coordinator", "dev", name, code=3)
@@ -79,7 +79,7 @@ def test_coordinator_must_be_an_active_member(kay: PeerCli) -> None:
 
 
 def test_removed_coordinator_does_not_regain_role_when_added_again(kay: PeerCli) -> None:
-    """SQUAD-2."""
+    """SQUAD-1."""
     kay("squad", "add", "--coordinator", "dev", "scout")
     kay("squad", "remove", "dev", "scout")
     kay("squad", "add", "dev", "scout")
@@ -88,7 +88,7 @@ def test_removed_coordinator_does_not_regain_role_when_added_again(kay: PeerCli)
 
 @pytest.mark.integration
 def test_revoked_coordinator_loses_role_even_if_admitted_again(kay: PeerCli) -> None:
-    """SQUAD-1, SQUAD-2."""
+    """SQUAD-1."""
     kay("squad", "add", "--coordinator", "dev", "scout")
     kay("member", "revoke", "scout")
     assert find_coordinator_as_core(kay) == ""
@@ -99,7 +99,6 @@ def test_revoked_coordinator_loses_role_even_if_admitted_again(kay: PeerCli) -> 
 
 @pytest.mark.integration
 def test_first_peer_invited_to_squad_coordinates_it(laptop: PeerCli) -> None:
-    """SQUAD-3, SQUAD-4."""
     invitations = {
         name: laptop("member", "invite", name, "--squad", "dev", "--json").json
         for name in ("server", "desktop")
@@ -126,7 +125,6 @@ def test_first_peer_invited_to_squad_coordinates_it(laptop: PeerCli) -> None:
 def test_peer_invited_to_squad_needs_no_settings(
     laptop: PeerCli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """SQUAD-5."""
     agent = tmp_path / "agents" / "codex"
     agent.parent.mkdir()
     agent.touch(mode=0o755)

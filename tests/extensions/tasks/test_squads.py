@@ -47,7 +47,7 @@ from tests.support.tasks.network import (
 
 @pytest.mark.integration
 def test_squad_commands_add_remove_and_list_members(tmp_path: Path) -> None:
-    """TEAM-20."""
+    """SQUAD-1."""
     kay = make_network(tmp_path)
     assert kay("network", "show", "--json").json["squads"] == {}
     assert kay("squad", "add", "dev", "core", "scout", "--json").json["changed"] == [
@@ -180,7 +180,7 @@ def test_remote_task_for_custom_engine_needs_a_sandbox_even_with_wrapper_and_ful
 
 @pytest.mark.integration
 def test_cross_cluster_task_needs_approval_and_an_allowing_charter() -> None:
-    """TEAM-25: this applies to every method."""
+    """TEAM-21: this applies to every method."""
     lab, region = make_linked_clusters("lab", "eu")
     ada = lab.peers["ada"]
     core = region.peers["core"]
@@ -270,7 +270,7 @@ def test_peer_does_not_run_its_report_generator_for_another_peers_task() -> None
 
 
 def test_task_sent_to_a_peer_carries_earlier_results_and_long_notes_but_no_insights() -> None:
-    """TEAM-13, TEAM-22: notes are quoted as untrusted, and the worker adds the insights."""
+    """TEAM-11, TEAM-22: notes are quoted as untrusted, and the worker adds the insights."""
     network = make_squad_network("core", "scout")
     core = network.peers["core"]
     scout = network.peers["scout"]
@@ -319,7 +319,7 @@ def test_task_messages_do_not_count_against_the_automatic_send_limit() -> None:
 
 @pytest.mark.integration
 def test_charter_of_the_workers_cluster_can_refuse_a_task() -> None:
-    """TEAM-25."""
+    """TEAM-21."""
     lab, region = make_linked_clusters("lab", "eu")
     region.sign_charter(Rule(effect="run", kind="echo", verdict="forbidden"))
     task = submit.add_task(lab.peers["ada"], "echo hello", options=TaskOptions(on="core@eu"))
@@ -330,7 +330,7 @@ def test_charter_of_the_workers_cluster_can_refuse_a_task() -> None:
 
 
 def test_remote_task_is_resumed_if_worker_crashes_before_attaching_its_result_files() -> None:
-    """TEAM-10: otherwise it would be sent without its files."""
+    """XFER-1: otherwise it would be sent without its files."""
     network = make_squad_network("core", "scout")
     dispatch_task(network, "draw it", on="scout")
     scout = network.peers["scout"]

@@ -83,5 +83,5 @@ def test_coordinator_takes_only_a_workers_own_reason_codes(
 
 
 def test_task_without_a_kind_is_a_change() -> None:
-    """FORMAT-13."""
+    """FORMAT-5."""
     assert wire.trusted(SharedOptions, {"level": "hard"}).kind == "change"

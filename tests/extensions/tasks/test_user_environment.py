@@ -121,7 +121,7 @@ def test_one_worker_runs_each_task_with_the_account_of_its_own_shell(shell: Peer
 
 @pytest.mark.integration
 def test_scheduler_and_agent_use_the_record_without_changing_it(shell: PeerCli) -> None:
-    """ACCOUNT-2."""
+    """ACCOUNT-1."""
     shell("agent", "engines", env={"CLAUDE_CONFIG_DIR": "/accounts/a"})
     agent = {"PEER_AGENT": "core", "ANTHROPIC_BASE_URL": "http://127.0.0.1:9", TOKEN: "planted"}
     wait_for_task(shell, shell("do", "--json", "add", env=agent).json["id"])
@@ -136,7 +136,7 @@ def test_scheduler_and_agent_use_the_record_without_changing_it(shell: PeerCli) 
 def test_task_of_an_outside_client_leaves_the_record_unchanged(
     shell: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """ACCOUNT-2."""
+    """ACCOUNT-1."""
     gate = add_gate(shell)
     shell("agent", "engines", env={"CODEX_HOME": "/accounts/new"})
     monkeypatch.setenv("CODEX_HOME", "/accounts/of-the-server")
@@ -166,7 +166,7 @@ def test_variable_that_the_user_has_unset_is_forgotten(shell: PeerCli) -> None:
 def test_task_whose_login_is_a_secret_waits_for_a_shell_that_has_it(
     shell: PeerCli, name: str, value: str
 ) -> None:
-    """ACCOUNT-3."""
+    """ACCOUNT-1."""
     gate = add_gate(shell)
     task_id = add_task(shell, gate, **{name: value})
     run_scheduled(shell, "task", "accept", gate, **{name: value.replace("1234", "other")})
@@ -210,7 +210,7 @@ def test_worker_with_the_secret_takes_back_a_task_that_another_has_postponed(
 def test_sandbox_hides_the_directories_of_an_account_that_another_shell_selected(
     shell: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """ACCOUNT-4."""
+    """ACCOUNT-1."""
     account = shell.base / "tools/account"
     account.mkdir(parents=True)
     shell("config", "set", "work.read", str(account.parent))

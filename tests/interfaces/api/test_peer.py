@@ -193,7 +193,7 @@ def test_concurrent_threads_store_attachments_intact(cli: PeerCli, tmp_path: Pat
 
 
 def test_concurrent_senders_of_one_identity_get_unique_sequence_numbers(cli: PeerCli) -> None:
-    """SEND-10."""
+    """TICK-1."""
 
     def write() -> None:
         with Peer.open(home=str(cli.home), name="core") as core:
@@ -348,7 +348,6 @@ def test_error_type_distinguishes_unknown_name_halt_and_outage(
 def test_inbox_warns_if_receiving_times_out(
     peers: PeersByName, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """TICK-8."""
     scout = peers["scout"]
     peers["core"].send("scout", "hello")
     monkeypatch.setattr("peer.interfaces.reading.RECEIVE_TIMEOUT_MS", 0)
@@ -361,7 +360,6 @@ def test_inbox_warns_if_receiving_times_out(
 def test_inbox_warns_if_receiving_fails(
     peers: PeersByName, monkeypatch: pytest.MonkeyPatch, error: Exception
 ) -> None:
-    """TICK-8."""
 
     def fail(peer: object) -> None:
         raise error
@@ -375,7 +373,7 @@ def test_inbox_warns_if_receiving_fails(
 def test_failing_handler_is_tried_three_times_without_blocking_other_items(
     peers: PeersByName,
 ) -> None:
-    """An effect that policy forbids is also reported (ACT-3, AUTO-3)."""
+    """An effect that policy forbids is also reported (ACT-3, AUTO-2)."""
     core = peers["core"]
     scout = peers["scout"]
     attempts = []
@@ -399,7 +397,6 @@ def test_failing_handler_is_tried_three_times_without_blocking_other_items(
 
 
 def test_message_already_listed_by_inbox_is_processed_by_the_next_tick(peers: PeersByName) -> None:
-    """TICK-8."""
     core = peers["core"]
     scout = peers["scout"]
     core.send("scout", "a note")
@@ -410,7 +407,6 @@ def test_message_already_listed_by_inbox_is_processed_by_the_next_tick(peers: Pe
 def test_work_announcement_is_flagged_if_it_names_no_goal_or_an_unknown_one(
     cli: PeerCli, peers: PeersByName
 ) -> None:
-    """GOAL-1."""
     core = peers["core"]
     assert core.status().goals == ()
     assert core.announce("I sort alloys").goal_warning is None

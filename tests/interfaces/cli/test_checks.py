@@ -27,7 +27,7 @@ def list_problems(cli: PeerCli, name: str) -> list[tuple[str, str]]:
 
 
 def test_full_disk_alert_contains_no_local_path(cli: PeerCli) -> None:
-    """This assumes that the machine's disk is at least 1 % full (CHECK-1)."""
+    """This assumes that the machine's disk is at least 1 % full."""
     strict_limits = {"PEER_CHECKS_DISK_WARN_PERCENT": "1"}
     report = cli("tick", "--as", "core", "--json", env=strict_limits).json
     assert len(report["problems"]) == 1

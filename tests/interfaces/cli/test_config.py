@@ -55,7 +55,7 @@ def test_config_set_and_reset_preserve_other_lines(peer: PeerCli) -> None:
 
 
 def test_concurrent_setting_changes_are_both_saved(peer: PeerCli) -> None:
-    """HOST-4."""
+    """TICK-1."""
     folder = str(peer.get_peer_dir("core"))
     with lock.wait_for_lock(folder, settings.SETTINGS_LOCK, lambda: None):
         other = threading.Thread(

@@ -158,7 +158,7 @@ def test_missing_shared_folder_fails_tick_but_not_read_only_commands(
 
 
 def test_tick_restores_deleted_steward_documents_and_network_id_file(peer: PeerCli) -> None:
-    """HALT-6, LAYOUT-12: deleting files that every home has cannot stop a network."""
+    """HALT-5, LAYOUT-7: deleting files that every home has cannot stop a network."""
     peer("halt", "librarian")
     peer("tick", "--as", "core")
     shutil.rmtree(peer.share / "charter")
@@ -183,7 +183,7 @@ def test_tick_restores_deleted_steward_documents_and_network_id_file(peer: PeerC
 def test_tick_and_admit_fail_without_writing_to_a_folder_that_holds_no_network(
     peer: PeerCli,
 ) -> None:
-    """LAYOUT-12."""
+    """LAYOUT-7."""
     peer.share.rename(peer.base / "away")
     peer.share.mkdir()
     for name in (None, "letters"):
@@ -195,7 +195,7 @@ def test_tick_and_admit_fail_without_writing_to_a_folder_that_holds_no_network(
 
 
 def test_unlistable_orders_folder_fails_tick_with_exit_5(peer: PeerCli) -> None:
-    """HALT-6: it could hide a halt."""
+    """HALT-5: it could hide a halt."""
     shutil.rmtree(peer.share / "orders")
     (peer.share / "orders").write_bytes(b"")
     assert "orders" in peer("tick", "--as", "core", code=5).stderr

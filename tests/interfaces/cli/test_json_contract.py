@@ -185,7 +185,6 @@ def test_send_wait_answer_returns_when_answer_arrives(peer: PeerCli) -> None:
 def test_inbox_command_fetches_new_messages_and_leaves_processing_to_the_next_tick(
     peer: PeerCli,
 ) -> None:
-    """TICK-8."""
     question = peer(
         "send", "--as", "core", "librarian", "why?", "--kind", "question"
     ).stdout.strip()

@@ -46,7 +46,7 @@ def cli(tmp_path: Path) -> PeerCli:
 def test_one_service_runs_all_peers_and_exits_cleanly_on_signal(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
-    """RUN-3, RUN-6."""
+    """RUN-3."""
     core = start_daemon(cli, "--json").wait_until_ready()
     for index in range(3):
         cli("send", "--as", "core", "librarian", f"to you {index}")
@@ -88,7 +88,7 @@ def test_run_skips_damaged_identity_and_runs_the_others(
 def test_killed_daemon_is_restarted_without_duplicate_processing(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
-    """RUN-4, TICK-3."""
+    """RUN-4, TICK-2."""
     librarian = start_daemon(cli, "--as", "librarian").wait_until_ready()
     for index in range(2):
         cli("send", "--as", "core", "librarian", f"{index}")
@@ -127,7 +127,6 @@ def test_run_rejects_invalid_options_and_impossible_schedule(cli: PeerCli) -> No
 def test_daemon_applies_changed_schedule_to_next_heartbeat(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
-    """RUN-2."""
     core = start_daemon(cli, "--as", "core", "--json").wait_until_ready()
     wait_until(lambda: len({tick["peer"] for tick in core.ticks}) == len(NAMES))
     (cli.get_peer_dir("core") / "settings.toml").write_text('[schedule]\ncron = "* * * * *"\n')
@@ -141,7 +140,6 @@ def test_daemon_applies_changed_schedule_to_next_heartbeat(
 def test_manual_tick_keeps_the_heartbeat_interval_announced_by_the_running_daemon(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
-    """RUN-2."""
     heartbeat = cli.share / "peers/core/heartbeat.json"
     cli.env |= {"PEER_RUN_WATCH": "polling", "PEER_RUN_POLL_S": "3600"}
     core = start_daemon(cli, "--as", "core", "--json", "--cron", "0 9 * * *")
@@ -160,7 +158,7 @@ def test_manual_tick_keeps_the_heartbeat_interval_announced_by_the_running_daemo
 def test_daemon_waits_out_missing_shared_folder_without_writing(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
-    """The path may also be an empty directory during the outage (RUN-5)."""
+    """The path may also be an empty directory during the outage (RUN-4)."""
     cli.env |= {"PEER_RUN_WATCH": "polling", "PEER_RUN_POLL_S": "1"}
     core = start_daemon(cli, "--as", "core").wait_until_ready()
     moved = cli.base / "elsewhere"
@@ -183,7 +181,7 @@ def test_daemon_waits_out_missing_shared_folder_without_writing(
 def test_daemon_resumes_watching_for_files_after_shared_folder_is_replaced(
     cli: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
-    """RUN-3, RUN-5."""
+    """RUN-3, RUN-4."""
     cli.env["PEER_RUN_WATCH"] = "native"
     core = start_daemon(cli, "--as", "core", "--json").wait_until_ready()
     wait_until(lambda: len({tick["peer"] for tick in core.ticks}) == len(NAMES))
@@ -247,7 +245,7 @@ class SupervisorThread:
 
 
 def test_hung_shared_folder_is_reported_once_and_daemon_recovers(cli: PeerCli) -> None:
-    """RUN-4, RUN-7, TICK-6."""
+    """RUN-4, TICK-5."""
     cli.env["PEER_SCHEDULE_CRON"] = "0 0 29 2 *"  # No scheduled tick is due during the test.
     cli("send", "--as", "core", "librarian", "hello")
     supervised = SupervisorThread(cli, "librarian", "frozen")
@@ -284,7 +282,6 @@ def test_unresponsive_daemon_is_killed_and_replaced(cli: PeerCli) -> None:
 
 
 def test_stop_kills_hung_daemon_after_timeout_or_second_request(cli: PeerCli) -> None:
-    """RUN-6."""
     supervised = SupervisorThread(cli, "librarian", "held", stop_ms=1_000)
     wait_until(lambda: supervised.count("ready"))
     assert supervised.stop() == 0
@@ -294,7 +291,7 @@ def test_stop_kills_hung_daemon_after_timeout_or_second_request(cli: PeerCli) ->
 
 
 def test_stop_during_long_tick_processes_no_message_twice(cli: PeerCli) -> None:
-    """RUN-6, TICK-2."""
+    """TICK-2."""
     core = open_peer(*select_identity(str(cli.home), "peers", "core", None))
     send_items(core, ["librarian"], [Note(text=f"{index:04}") for index in range(1_000)])
     core.home.close()

@@ -78,7 +78,6 @@ def test_schedule_can_be_installed_shown_and_removed_idempotently(
 def test_one_job_ticks_the_scheduled_peers_that_are_due(
     peer: PeerCli, tools: FakeSchedulerTools
 ) -> None:
-    """RUN-1."""
     for name in ("core", "scout"):
         peer("config", "schedule", "0 0 1 1 *", "--scheduler", "cron", "--as", name)
     assert (tools.crontab or "").count(": begin") == 1
@@ -106,7 +105,6 @@ def test_job_that_finds_nothing_due_loads_no_code_of_a_tick(peer: PeerCli) -> No
 def test_heartbeat_allows_for_the_jobs_interval_and_a_shorter_schedule_gets_the_service(
     peer: PeerCli,
 ) -> None:
-    """RUN-2."""
     folder = str(peer.get_peer_dir("core"))
     peer("config", "schedule", "5m")
     peer("config", "set", "schedule.cron", "1m")

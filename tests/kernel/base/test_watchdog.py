@@ -53,7 +53,7 @@ def make_slow_share(ms: int) -> SlowShare:
 
 @pytest.mark.parametrize("ms", [0, 1, 700, 20_000, 59_000])
 def test_hang_watchdog_does_not_fire_during_a_slow_batch_read_that_makes_progress(ms: int) -> None:
-    """TICK-6: every file that is read counts as progress."""
+    """TICK-5: every file that is read counts as progress."""
     share = make_slow_share(ms)
     assert share.watched is not None
     read = share.watched.read_many([*NAMES, "peers/none"], 100)
@@ -81,7 +81,7 @@ def test_unchanged_files_are_still_recognised_when_a_read_is_split_into_batches(
 
 
 def test_hang_watchdog_reports_which_file_operation_is_in_progress() -> None:
-    """TICK-6: the user can see which file the drive is stuck on."""
+    """TICK-5: the user can see which file the drive is stuck on."""
     share = make_slow_share(1)
     assert share.watched is not None
     share.watched.read_many(NAMES[:1], 100)
@@ -110,7 +110,7 @@ class SlowFolder:
 
 
 def test_hang_watchdog_does_not_fire_while_a_slow_listing_still_yields_names() -> None:
-    """TICK-6: listing 200,000 names on a slow drive must not abort the tick."""
+    """TICK-5: listing 200,000 names on a slow drive must not abort the tick."""
     clock = FakeClock()
     share = SlowFolder(clock)
     share.watched.list_names("", 9)
@@ -133,7 +133,7 @@ def test_hang_watchdog_does_not_alter_folder_listings() -> None:
 def test_hang_watchdog_does_not_fire_while_listing_hidden_files_or_looking_up_sizes(
     tmp_path: Path,
 ) -> None:
-    """TICK-6."""
+    """TICK-5."""
     clock = FakeClock()
     share = FolderShare(str(tmp_path), "core", lambda: "2")
     for name in (".a", ".b", "c d", "e", "f"):
@@ -154,7 +154,7 @@ def test_hang_watchdog_does_not_fire_while_listing_hidden_files_or_looking_up_si
 
 
 def test_hang_watchdog_does_not_fire_while_chunks_are_still_being_written() -> None:
-    """TICK-6."""
+    """TICK-5."""
     clock = FakeClock()
     share = MemoryShare()
     watched = WatchdogShare(share, clock)
@@ -175,7 +175,7 @@ def test_hang_watchdog_does_not_fire_while_chunks_are_still_being_written() -> N
 def test_hang_watchdog_does_not_fire_while_files_are_still_being_opened(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """TICK-6: a file server that waits for another client delays each open by about 30 seconds."""
+    """TICK-5: a file server that waits for another client delays each open by about 30 seconds."""
     clock = FakeClock()
     share = FolderShare(str(tmp_path), "core", lambda: "2")
     (tmp_path / "a").write_bytes(b"new")

@@ -141,7 +141,7 @@ class TestDelivery:
         assert get_local_blobs(network, "scout") == {NAME: DATA}
 
     def test_message_fetched_from_senders_outbox_arrives_with_its_attachment(self) -> None:
-        """ATT-2, SEND-7."""
+        """ATT-2, SEND-6."""
         network = make_network()
         denied = fail_always("denied", "place", "peers/scout/inbox/*")
         network.send("core", "scout", "x", denied, files=[make_source()])
@@ -157,7 +157,7 @@ class TestDelivery:
 
     @pytest.mark.integration
     def test_broadcast_attachment_is_not_downloaded_and_expires_with_its_message(self) -> None:
-        """ATT-6."""
+        """ATT-5."""
         network = make_network()
         send_with_files(network, DATA, to="all")
         assert network.read_file(BLOB) == DATA
@@ -268,7 +268,7 @@ class TestWaiting:
     def test_recipient_crash_during_download_loses_nothing(
         self, call_number: int, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        """ATT-2, TICK-3."""
+        """ATT-2, TICK-2."""
         monkeypatch.setattr(download, "CHUNK_BYTES", 1_500)
         network = make_network()
         send_with_files(network, DATA, b"other")
@@ -313,7 +313,7 @@ class TestDamage:
         assert list_texts(network) == ["see files"]
 
     def test_corrupt_attachment_is_reported_in_the_receipt_and_uploaded_again(self) -> None:
-        """ATT-4."""
+        """ATT-1."""
         network = make_network()
         send_with_files(network, DATA)
         network.memory.write(BLOB, bytes(len(DATA)))
@@ -354,7 +354,7 @@ class TestDamage:
 
     @pytest.mark.integration
     def test_junk_among_attachments_is_removed_at_once_and_orphaned_attachments_later(self) -> None:
-        """A stray blob may belong to a message from a lost epoch (ATT-8)."""
+        """A stray blob may belong to a message from a lost epoch."""
         network = make_network()
         send_with_files(network, DATA)
         stray = "e" * 64
@@ -386,7 +386,6 @@ class TestDamage:
     def test_number_of_orphaned_attachments_kept_in_shared_folder_is_limited(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        """ATT-8."""
         monkeypatch.setattr(upload, "MAX_STRAY_FILES", 5)
         network = make_network()
         send_with_files(network, DATA)
@@ -532,7 +531,7 @@ class TestLimits:
     def test_message_with_lost_attachment_expires_after_two_days_without_blocking_others(
         self,
     ) -> None:
-        """ATT-10."""
+        """AGE-4."""
         network = make_network()
         for number in range(limits.stream_pages_unreceipted_max):
             network.send("core", "scout", f"{number}")
@@ -644,7 +643,7 @@ class TestLimits:
 
     @pytest.mark.integration
     def test_received_attachment_is_kept_as_long_as_its_message(self) -> None:
-        """AGE-7."""
+        """STREAM-6."""
         network = make_network()
         send_with_files(network, DATA)
         network.tick("scout")
@@ -753,7 +752,7 @@ def test_download_stops_at_the_tick_time_limit_and_resumes(monkeypatch: pytest.M
 
 
 def test_attachment_that_shrinks_during_download_is_reported_as_damaged() -> None:
-    """ATT-1, ATT-4."""
+    """ATT-1."""
     network = make_network()
     send_with_files(network, DATA)
 

@@ -80,7 +80,7 @@ def test_concurrent_tick_reports_busy_and_does_nothing(tmp_path: Path) -> None:
 
 @pytest.mark.integration
 def test_killed_process_releases_the_tick_lock(tmp_path: Path) -> None:
-    """TICK-1, TICK-3."""
+    """TICK-1, TICK-2."""
     network = FolderNetwork(tmp_path)
     network.close()
     process = _start_driver(tmp_path, "ticks", "scout", 10_000)
@@ -95,7 +95,7 @@ def test_killed_process_releases_the_tick_lock(tmp_path: Path) -> None:
 
 @pytest.mark.integration
 def test_concurrent_sends_and_ticks_of_one_identity_deliver_everything_once(tmp_path: Path) -> None:
-    """SEND-10, TICK-1, EPOCH-2."""
+    """TICK-1, EPOCH-2."""
     names = ("core", "scout", "smith")
     network = FolderNetwork(tmp_path, names)
     network.run_rounds()
@@ -117,7 +117,7 @@ def test_concurrent_sends_and_ticks_of_one_identity_deliver_everything_once(tmp_
 
 @pytest.mark.slow
 def test_five_peers_in_parallel_processes_receive_every_message_once(tmp_path: Path) -> None:
-    """SEND-10, STREAM-6, TICK-3."""
+    """TICK-1, STREAM-6, TICK-2."""
     network = FolderNetwork(tmp_path, FIVE_PEERS)
     network.run_rounds()
     network.close()
@@ -164,7 +164,7 @@ def test_messages_reported_as_sent_arrive_after_the_sender_is_killed(tmp_path: P
 
 @pytest.mark.integration
 def test_hung_shared_folder_makes_the_tick_exit_with_code_5(tmp_path: Path) -> None:
-    """TICK-6."""
+    """TICK-5."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
     send_note(network.peers["scout"], "core", "one")
@@ -178,7 +178,7 @@ def test_hung_shared_folder_makes_the_tick_exit_with_code_5(tmp_path: Path) -> N
 
 
 def test_leftover_temporary_files_are_ignored(tmp_path: Path) -> None:
-    """TICK-3."""
+    """TICK-2."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
     send_note(network.peers["core"], "scout", "one")

@@ -311,7 +311,7 @@ def test_crash_at_any_shared_folder_call_loses_and_duplicates_nothing(
 ) -> None:
     """Crash before each call, and during and after each write.
 
-    See TICK-3, SEND-1, SEND-2, SEND-3, RCPT-12, HB-6.
+    See TICK-2, SEND-1, SEND-2, SEND-3, RCPT-12, HB-6.
     """
     scenario = make_scenario()
     played = scenario.network.copy()
@@ -352,7 +352,7 @@ def test_crash_at_any_shared_folder_call_loses_and_duplicates_nothing(
 def test_crash_before_or_after_any_commit_loses_and_duplicates_nothing(
     make_scenario: Callable[[], Scenario],
 ) -> None:
-    """TICK-2, TICK-3, SEND-1, SEND-2."""
+    """TICK-2, SEND-1, SEND-2."""
     scenario = make_scenario()
     played = scenario.network.copy(homes.CrashingDatabase)
     database = homes.schedule_crash(played.peers[scenario.actor])
@@ -376,7 +376,7 @@ def test_crash_before_or_after_any_commit_loses_and_duplicates_nothing(
     "seed", [0, *(pytest.param(net, marks=pytest.mark.slow) for net in (1, 2))]
 )
 def test_repeated_random_crashes_lose_and_duplicate_nothing(seed: int) -> None:
-    """TICK-3."""
+    """TICK-2."""
     base = _make_busy_network()
     clean = _settle_and_collect(base.copy())
     network = base.copy()
@@ -466,7 +466,7 @@ def driver(tmp_path: Path) -> Callable[..., list[dict[str, Any]]]:
 def test_sigkill_at_any_point_of_a_real_process_loses_and_duplicates_nothing(
     driver: Callable[..., list[dict[str, Any]]], action: str, target: str
 ) -> None:
-    """TICK-3, SEND-1, SEND-2."""
+    """TICK-2, SEND-1, SEND-2."""
     clean, *trials = driver("kill", action, target)
     killed = [trial for trial in trials if trial["signal"] == signal.SIGKILL]
     assert len(killed) >= 4

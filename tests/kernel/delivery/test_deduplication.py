@@ -40,7 +40,7 @@ def _make_network_with_question() -> Network:
 
 @pytest.mark.integration
 def test_replayed_page_only_causes_a_new_receipt() -> None:
-    """STREAM-3."""
+    """STREAM-6."""
     network = _make_network_with_question()
     [path] = network.list_files("peers/scout/inbox")
     page = network.read_file(path)
@@ -92,7 +92,7 @@ def test_message_repeated_in_several_pages_is_received_once() -> None:
 
 @pytest.mark.integration
 def test_processed_item_is_not_handled_again_after_replay_or_repair() -> None:
-    """STREAM-6, STREAM-3."""
+    """STREAM-6."""
     network = make_network()
     item = network.forge_item("core", "only once")
     first = network.forge_page("core", "scout", [item])
@@ -175,7 +175,7 @@ def test_replayed_receipt_acknowledges_nothing() -> None:
 
 
 def test_heartbeat_and_receipt_from_before_a_home_repair_are_ignored() -> None:
-    """EPOCH-5, RCPT-8, HB-5."""
+    """EPOCH-5, RCPT-7, HB-5."""
     network = make_network()
     network.send("core", "scout", "one")
     network.run_rounds()
@@ -194,7 +194,7 @@ def test_heartbeat_and_receipt_from_before_a_home_repair_are_ignored() -> None:
 
 
 def test_late_receipt_from_before_recipients_home_repair_does_not_stop_resending() -> None:
-    """RCPT-8."""
+    """RCPT-7."""
     network = make_network()
     path = layout.receipt_path("scout", network.cluster, "core")
     backup = network.backup("scout")
@@ -308,7 +308,7 @@ def test_failed_handler_leaves_no_partial_effects(monkeypatch: pytest.MonkeyPatc
 def test_stale_reads_cause_no_duplicate_processing() -> None:
     """Every read returns the file's previous content, as NFS and CIFS can.
 
-    See HB-5, RCPT-7, STREAM-3.
+    See HB-5, RCPT-7, STREAM-6.
     """
     network = _make_network_with_question()
     for _ in range(12):
@@ -322,7 +322,7 @@ def test_stale_reads_cause_no_duplicate_processing() -> None:
 
 
 def test_stale_listing_delays_a_message_without_duplicating_it() -> None:
-    """SEND-3, STREAM-3."""
+    """SEND-3, STREAM-6."""
     network = make_network()
     network.send("core", "scout", "one")
     for _ in range(3):
@@ -335,7 +335,7 @@ def test_stale_listing_delays_a_message_without_duplicating_it() -> None:
 
 @pytest.mark.integration
 def test_five_peers_without_faults_receive_each_message_once() -> None:
-    """STREAM-6, SEND-10."""
+    """STREAM-6, TICK-1."""
     network = make_network(*FIVE_PEERS)
     for author in FIVE_PEERS:
         network.send(author, [name for name in FIVE_PEERS if name != author], f"from {author}")

@@ -243,7 +243,7 @@ def test_nothing_is_encrypted_for_a_revoked_key() -> None:
 
 @pytest.mark.parametrize("place", ["inbox", "outbox"])
 def test_unacknowledged_page_is_encrypted_again_for_a_new_key(place: str) -> None:
-    """CRYPT-8."""
+    """CRYPT-7."""
     network = make_network()
     path = send_page(network, place)
     thief = replace(network.peers["scout"], home=network.backup("scout"))
@@ -256,7 +256,7 @@ def test_unacknowledged_page_is_encrypted_again_for_a_new_key(place: str) -> Non
 
 
 def test_replayed_page_for_a_lost_key_is_sent_again() -> None:
-    """CRYPT-5, CRYPT-8."""
+    """CRYPT-5, CRYPT-7."""
     network = make_network()
     path = send_page(network, "inbox")
     stale = read_raw(network, path)

@@ -323,7 +323,7 @@ def test_truncated_heartbeat_is_quarantined_only_on_the_second_read() -> None:
 
 @pytest.mark.integration
 def test_forged_files_in_own_folders_do_not_make_peer_think_it_was_cloned() -> None:
-    """EPOCH-3."""
+    """EPOCH-2."""
     network = make_network("core", "scout", "smith")
     core = network.peers["core"]
     epoch8 = homes.get_epoch(core)[:8]
@@ -349,7 +349,7 @@ def test_forged_files_in_own_folders_do_not_make_peer_think_it_was_cloned() -> N
 
 
 def test_renumbered_copy_of_own_page_does_not_make_peer_think_it_was_cloned() -> None:
-    """EPOCH-3."""
+    """EPOCH-2."""
     network = make_network()
     network.send("core", "all", make_insight("one"))
     network.send("core", "scout", "one")
@@ -491,7 +491,7 @@ def _sign_halt_as_agent(network: Network) -> bytes:
 def test_steward_document_signed_with_a_peer_key_is_quarantined(
     forge: Callable[[Network], bytes], path: str
 ) -> None:
-    """AUTH-8, HALT-8."""
+    """AUTH-7."""
     network = make_network("core", "scout", "smith")
     network.files.write(path, forge(network))
     reports = network.run_rounds(2)
@@ -503,7 +503,7 @@ def test_steward_document_signed_with_a_peer_key_is_quarantined(
 
 
 def test_halt_order_from_another_network_is_quarantined() -> None:
-    """AUTH-8, ROOT-5."""
+    """AUTH-7, ROOT-5."""
     network = make_network()
     other = make_network(seed=1)
     order = sign_halt(other.signing, "*", "")

@@ -139,7 +139,7 @@ def test_bad_file_in_a_prefetched_batch_does_not_block_the_others(
 def test_messages_beyond_the_per_tick_limit_are_processed_in_the_next_tick(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """TICK-3."""
+    """TICK-2."""
     monkeypatch.setattr(process, "MAX_ITEMS_PER_TICK", 3)
     monkeypatch.setattr(process, "MAX_BATCH_ITEMS", 2)
     network = make_network()
@@ -226,7 +226,7 @@ FOLDERS = {
 def test_junk_files_are_reported_and_removed_once_a_folder_has_too_many(kind: str) -> None:
     """Hidden names may be writes in progress, so they are removed on the second tick.
 
-    See LAYOUT-8.
+    See PAGE-16.
     """
     network = make_network()
     folder = FOLDERS[kind]
@@ -255,7 +255,7 @@ def test_junk_files_are_reported_and_removed_once_a_folder_has_too_many(kind: st
 def test_undeletable_junk_is_reported_and_the_tick_continues(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """LAYOUT-8."""
+    """PAGE-16."""
     monkeypatch.setattr(peer_folder, "JUNK_THRESHOLD", 10)
     network = make_network()
     network.memory.get_folder_nodes(layout.inbox_folder("scout")).update(make_junk_files(30))
@@ -272,7 +272,7 @@ def test_undeletable_junk_is_reported_and_the_tick_continues(
 def test_junk_with_unusual_names_is_removed_from_a_real_folder(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """LAYOUT-8."""
+    """PAGE-16."""
     monkeypatch.setattr(peer_folder, "JUNK_THRESHOLD", 20)
     network = FolderNetwork(tmp_path)
     network.run_rounds(1)
@@ -294,7 +294,7 @@ def test_junk_with_unusual_names_is_removed_from_a_real_folder(
 def test_peer_detects_its_clone_despite_junk_flood_in_its_broadcast_folder(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """SEND-8, EPOCH-2."""
+    """SEND-3, EPOCH-2."""
     monkeypatch.setattr(outbox, "MAX_LISTED_PAGES", 50)
     monkeypatch.setattr(send, "MAX_UNKNOWN_PAGES", 5)
     monkeypatch.setattr(send, "AUDITED_PAGES_PER_TICK", 0)

@@ -96,7 +96,7 @@ def test_peer_keeps_using_old_key_until_its_new_key_is_admitted(tmp_path: Path) 
 
 @pytest.mark.integration
 def test_admitted_key_is_used_on_the_next_tick_and_messages_continue(tmp_path: Path) -> None:
-    """REKEY-2, REKEY-4."""
+    """REKEY-1, SEAL-10."""
     network = FolderNetwork(tmp_path)
     network.run_rounds(2)
     core = network.peers["core"]
@@ -133,7 +133,7 @@ def test_admitted_key_is_used_on_the_next_tick_and_messages_continue(tmp_path: P
 @pytest.mark.integration
 @pytest.mark.parametrize("times", [1, 3])
 def test_repeated_rotations_keep_every_former_key(tmp_path: Path, times: int) -> None:
-    """REKEY-2, REKEY-4."""
+    """REKEY-1, SEAL-10."""
     network = FolderNetwork(tmp_path)
     network.run_rounds(2)
     used = []
@@ -167,7 +167,7 @@ def test_key_request_fails_during_a_tick_and_after_leaving(tmp_path: Path) -> No
 
 @pytest.mark.integration
 def test_missing_or_exposed_key_file_raises_home_error(tmp_path: Path) -> None:
-    """REKEY-3."""
+    """REKEY-1."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
     request_new_key(network.peers["core"])
@@ -195,7 +195,7 @@ def test_missing_or_exposed_key_file_raises_home_error(tmp_path: Path) -> None:
 
 @pytest.mark.integration
 def test_messages_in_flight_during_key_rotation_are_delivered_once() -> None:
-    """REKEY-2, REKEY-3."""
+    """REKEY-1."""
     network = make_network("core", "scout", "smith")
     network.send("core", "all", make_insight("published before"))
     network.run_rounds()
@@ -228,7 +228,7 @@ def test_messages_in_flight_during_key_rotation_are_delivered_once() -> None:
 def test_send_switches_to_newly_admitted_key_or_queues_the_message_if_it_cannot() -> None:
     """The message is queued if a tick holds the lock or the shared folder is unavailable.
 
-    See REKEY-2, SEND-9.
+    See REKEY-1, SEND-1.
     """
     network = make_network()
     network.admit_next_key("core")
@@ -251,7 +251,7 @@ def test_send_switches_to_newly_admitted_key_or_queues_the_message_if_it_cannot(
 def test_process_holding_the_old_key_signs_with_the_new_one_after_rotation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """REKEY-3."""
+    """REKEY-1."""
     network = FolderNetwork(tmp_path)
     network.run_rounds(2)
     core = network.peers["core"]
@@ -283,7 +283,7 @@ def test_process_holding_the_old_key_signs_with_the_new_one_after_rotation(
 
 @pytest.mark.integration
 def test_heartbeat_stops_announcing_old_broadcast_after_key_rotation() -> None:
-    """REKEY-2."""
+    """REKEY-1."""
     network = make_network()
     network.send("core", "all", "long ago")
     network.run_rounds(100, hours=24)
@@ -300,7 +300,7 @@ def test_heartbeat_stops_announcing_old_broadcast_after_key_rotation() -> None:
 
 
 def test_recipient_with_a_stale_roster_accepts_pages_once_it_updates() -> None:
-    """REKEY-2, PAGE-11."""
+    """REKEY-1, PAGE-11."""
     network = make_network()
     network.send("core", "scout", "before")
     roster = network.admit_next_key("core")
@@ -314,7 +314,7 @@ def test_recipient_with_a_stale_roster_accepts_pages_once_it_updates() -> None:
 
 
 def test_halted_peer_rotates_its_key_and_stops_announcing_old_broadcasts() -> None:
-    """REKEY-2, HALT-4."""
+    """REKEY-1, HALT-4."""
     network = make_network()
     network.send("core", "all", make_insight("one"))
     network.run_rounds()
@@ -334,7 +334,7 @@ def test_halted_peer_rotates_its_key_and_stops_announcing_old_broadcasts() -> No
 
 
 def test_restoring_backup_from_before_key_rotation_loses_no_message() -> None:
-    """REKEY-2, EPOCH-4, EPOCH-6."""
+    """REKEY-1, EPOCH-4, EPOCH-2."""
     network = make_network()
     network.admit_next_key("core")
     backup = network.backup("core")
@@ -392,7 +392,7 @@ def test_receipt_signed_with_a_retired_key_does_not_stop_resending() -> None:
 
 
 def test_messages_under_a_compromised_key_are_resent_under_the_new_key() -> None:
-    """REKEY-2, PAGE-12."""
+    """REKEY-1, PAGE-12."""
     network = make_network()
     network.send("core", "scout", "one")
     network.send("core", "all", make_insight("two"))
@@ -406,7 +406,7 @@ def test_messages_under_a_compromised_key_are_resent_under_the_new_key() -> None
 def test_broadcasts_signed_with_former_key_stay_published_unless_it_is_compromised(
     old_state: KeyState, feed_pages: int
 ) -> None:
-    """REKEY-6."""
+    """REKEY-5."""
     network = make_network()
     network.send("core", "all", make_insight("two"))
     network.admit_next_key("core", old_key_state=old_state)
@@ -421,7 +421,7 @@ def test_broadcasts_signed_with_former_key_stay_published_unless_it_is_compromis
 def test_crash_before_key_files_are_updated_recovers_from_the_database(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """REKEY-2."""
+    """REKEY-1."""
     network = FolderNetwork(tmp_path)
     network.run_rounds(2)
     request_new_key(network.peers["core"])
@@ -457,7 +457,7 @@ def _raise_crash(*arguments: object) -> None:
 def test_crash_at_any_key_file_operation_leaves_rotation_recoverable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """REKEY-2, REKEY-4."""
+    """REKEY-1, SEAL-10."""
     crashes = 0
     for step in range(1, 40):
         base = tmp_path / str(step)
@@ -573,7 +573,7 @@ def _get_core_key_state(roster: Roster, network: FolderNetwork) -> str | None:
 def test_admitting_new_key_signed_by_old_key_needs_rekey_flag_but_no_fingerprint(
     network: FolderNetwork,
 ) -> None:
-    """JOIN-4, JOIN-2."""
+    """JOIN-2."""
     with pytest.raises(HumanNeededError, match="--rekey"):
         admit_peer(_open_remote_steward(network), "core", None, reuse=False, confirm=decline)
     roster, changed = admit_peer(
@@ -591,7 +591,7 @@ def test_admitting_new_key_signed_by_old_key_needs_rekey_flag_but_no_fingerprint
 def test_attacker_with_a_copied_key_rotation_proof_is_not_admitted_automatically(
     network: FolderNetwork,
 ) -> None:
-    """CARD-4, JOIN-4."""
+    """CARD-4, JOIN-2."""
     card = Path(network.share, *layout.card_path("core").split("/"))
     succession = canonical.decode(card.read_bytes())["signed"]["succession"]
     thief = join_network(
@@ -625,7 +625,7 @@ def test_attacker_with_a_copied_key_rotation_proof_is_not_admitted_automatically
 
 @pytest.mark.integration
 def test_compromised_key_cannot_endorse_its_successor(network: FolderNetwork) -> None:
-    """JOIN-4."""
+    """JOIN-2."""
     with pytest.raises(HumanNeededError, match=r"`peer member admit core .*--fingerprint "):
         admit_peer(
             _open_remote_steward(network),
@@ -658,7 +658,7 @@ def test_compromised_key_cannot_endorse_its_successor(network: FolderNetwork) ->
 
 @pytest.mark.parametrize("compromised", [False, True])
 def test_former_key_cannot_endorse_a_new_key(network: FolderNetwork, compromised: bool) -> None:
-    """JOIN-4."""
+    """JOIN-2."""
     former = network.peers["core"].signer
     fingerprint = request_new_key(network.peers["core"]).fingerprint
     roster, _ = admit_peer(
@@ -689,7 +689,7 @@ def test_former_key_cannot_endorse_a_new_key(network: FolderNetwork, compromised
 def test_readmission_after_all_keys_are_revoked_counts_as_name_reuse(
     network: FolderNetwork,
 ) -> None:
-    """JOIN-3."""
+    """JOIN-2."""
     fingerprint = request_new_key(network.peers["core"]).fingerprint
     revoke_key(_open_remote_steward(network), network.peers["core"].signer.key, "*", "stolen")
     roster, _ = admit_peer(
@@ -702,7 +702,7 @@ def test_readmission_after_all_keys_are_revoked_counts_as_name_reuse(
 
 
 def test_retired_key_can_later_be_marked_compromised_idempotently(network: FolderNetwork) -> None:
-    """JOIN-4, PAGE-12."""
+    """JOIN-2, PAGE-12."""
     with pytest.raises(UsageError, match="rekey"):
         admit_peer(
             _open_remote_steward(network),
@@ -728,7 +728,7 @@ def test_retired_key_can_later_be_marked_compromised_idempotently(network: Folde
 
 @pytest.mark.integration
 def test_seventeenth_key_for_a_member_is_rejected(network: FolderNetwork) -> None:
-    """JOIN-4, AUTH-1."""
+    """JOIN-2, AUTH-1."""
     for _ in range(15):
         admit_peer(network.signing(), "core", None, reuse=False, confirm=decline)
         network.run_rounds()
@@ -743,7 +743,7 @@ def test_seventeenth_key_for_a_member_is_rejected(network: FolderNetwork) -> Non
 
 @pytest.mark.integration
 def test_rekey_and_admit_commands_rotate_the_key_end_to_end(tmp_path: Path) -> None:
-    """REKEY-1, REKEY-2, JOIN-4."""
+    """REKEY-1, JOIN-2."""
     peer: PeerCli = make_cli_network(tmp_path)
     request = peer("join", "--rekey", "--as", "core", "--json").json
     assert request.keys() == {

@@ -66,7 +66,7 @@ SEEDS = [
 def test_message_is_queued_while_the_share_fails_and_delivered_later(
     fault: str, error: type[ShareError]
 ) -> None:
-    """SEND-1, SEND-9."""
+    """SEND-1."""
     network = make_network()
     failure = fail_always(fault, None if fault == "unavailable" else "place")
     sent = network.send("core", "scout", "one", failure)
@@ -82,7 +82,7 @@ def test_message_is_queued_while_the_share_fails_and_delivered_later(
 def test_send_to_a_hung_share_times_out_and_queues_the_message(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """SEND-1, SEND-9."""
+    """SEND-1."""
     monkeypatch.setattr("peer.kernel.base.shared_folder.DEFAULT_TIMEOUT_S", 0.2)
     network = make_network()
     thawed = threading.Event()
@@ -137,7 +137,7 @@ def test_send_to_a_hung_share_times_out_even_if_cached_files_are_still_readable(
 def test_messages_sent_while_the_share_is_unmounted_arrive_after_remounting(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """SEND-9."""
+    """SEND-1."""
     network = make_network()
     network.send("scout", "core", "before")
     network.memory.gone = True
@@ -152,7 +152,7 @@ def test_messages_sent_while_the_share_is_unmounted_arrive_after_remounting(
 
 
 def test_empty_mount_point_is_unavailable_and_unrelated_folder_is_wrong_share() -> None:
-    """TICK-4, SEND-9."""
+    """ROOT-5, SEND-1."""
     network = make_network()
     empty = Network(())
     for name in list(empty.memory.get_folder_nodes("")):
@@ -170,7 +170,7 @@ def test_empty_mount_point_is_unavailable_and_unrelated_folder_is_wrong_share() 
 
 
 def test_send_writes_nothing_to_a_mount_point_that_just_became_empty() -> None:
-    """TICK-4, SEND-9."""
+    """ROOT-5, SEND-1."""
     network = make_network()
     empty = MemoryShare()
     core = network.peers["core"]
@@ -181,7 +181,7 @@ def test_send_writes_nothing_to_a_mount_point_that_just_became_empty() -> None:
 
 
 def test_shared_folder_of_another_network_raises_and_is_not_modified() -> None:
-    """SEND-9, ROOT-5."""
+    """SEND-1, ROOT-5."""
     network = make_network()
     other = make_network(seed=1)
     before = other.list_files()
@@ -269,7 +269,7 @@ def test_resending_stops_after_the_receipt() -> None:
 
 
 def test_missing_or_truncated_broadcast_page_is_rewritten() -> None:
-    """SEND-8."""
+    """SEND-3."""
     network = make_network()
     for word in ("one", "two", "three"):
         network.send("core", "all", make_insight(word))
@@ -285,7 +285,7 @@ def test_missing_or_truncated_broadcast_page_is_rewritten() -> None:
 
 @pytest.mark.integration
 def test_corrupt_broadcast_page_of_the_same_size_is_rewritten() -> None:
-    """SEND-8, RCPT-13."""
+    """SEND-3, RCPT-5."""
     network = make_network()
     for number in range(20):
         network.send("core", "all", make_insight(f"number {number}"))
@@ -300,7 +300,7 @@ def test_corrupt_broadcast_page_of_the_same_size_is_rewritten() -> None:
 @pytest.mark.integration
 @pytest.mark.parametrize("folder", ["peers/core/outbox/feed", "peers/core/outbox/mail/scout"])
 def test_junk_files_in_an_outbox_do_not_hide_pages_permanently(folder: str) -> None:
-    """SEND-7, SEND-8, PAGE-15."""
+    """SEND-6, SEND-3, PAGE-15."""
     network = make_network()
     closed = deny_access("peers/scout/inbox*")
     network.send("core", "all", make_insight("published"))
@@ -385,7 +385,7 @@ def test_backlog_of_large_messages_is_packed_into_full_pages() -> None:
 
 @pytest.mark.integration
 def test_sender_waiting_for_receipts_delivers_its_backlog_although_some_were_deleted() -> None:
-    """SEND-4, STREAM-3."""
+    """SEND-4, STREAM-6."""
     network = make_network()
     for number in range(120):
         network.send("core", "scout", f"{number:03}")
@@ -440,7 +440,7 @@ def _make_busy_network() -> Network:
 @pytest.mark.parametrize("fault", ["unavailable", "denied", "full", "torn", "lost", "missing"])
 @pytest.mark.parametrize("name", ["core", pytest.param("scout", marks=pytest.mark.slow)])
 def test_error_at_any_shared_folder_call_of_a_tick_loses_nothing(fault: str, name: str) -> None:
-    """TICK-3, SEND-1."""
+    """TICK-2, SEND-1."""
     base = _make_busy_network()
     clean = base.copy()
     calls = clean.record_calls(name, lambda: clean.tick_on_current_share(name))
@@ -479,7 +479,7 @@ def _make_network_with_large_messages() -> Network:
 @pytest.mark.integration
 @pytest.mark.parametrize("pages", range(0, 24, 2))
 def test_full_disk_at_the_recipient_loses_and_quarantines_nothing(pages: int) -> None:
-    """TICK-3, ACT-3."""
+    """TICK-2, ACT-3."""
     network = _make_network_with_large_messages()
     clean = network.copy()
     clean.run_rounds(4)
@@ -610,7 +610,7 @@ def test_every_message_is_processed_once_after_the_attacker_stops(
 ) -> None:
     """Sends, ticks and tampering are interleaved at random. No tick may fail.
 
-    See SEND-3, SEND-8, STREAM-5, TICK-3, PAGE-15.
+    See SEND-3, STREAM-5, TICK-2, PAGE-15.
     """
     network = make_network("core", "scout", "smith", seed=seed)
     rng = random.Random(seed)
@@ -674,7 +674,7 @@ class TamperedShare(FaultyShare):
 def test_attacker_acting_during_crashing_ticks_causes_no_loss_or_duplicates(seed: int) -> None:
     """A completed send is processed exactly once, and an interrupted one at most once.
 
-    See TICK-3, SEND-3, STREAM-5, PAGE-15.
+    See TICK-2, SEND-3, STREAM-5, PAGE-15.
     """
     network = make_network("core", "scout", "smith", seed=seed)
     rng = random.Random(seed)

@@ -1,6 +1,6 @@
 """A reader's tick stays bounded when a member floods its own outbox, and catches up.
 
-See PAGE-17.
+See PAGE-16.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ def record_reads(network: Network, folder: str = "peers/core/outbox/") -> list[s
 
 @pytest.mark.integration
 def test_fake_broadcast_pages_are_read_a_few_per_tick_after_the_genuine_one() -> None:
-    """PAGE-17."""
+    """PAGE-16."""
     network = make_network()
     network.send("core", "all", make_insight("true"))
     network.tick("core")
@@ -78,7 +78,7 @@ def test_fake_broadcast_pages_are_read_a_few_per_tick_after_the_genuine_one() ->
 
 @pytest.mark.integration
 def test_invalid_broadcast_pages_are_reread_a_few_per_tick_until_repaired() -> None:
-    """PAGE-17."""
+    """PAGE-16."""
     network = make_network()
     network.send("core", "all", make_insight("first"))
     network.run_rounds(1)
@@ -98,7 +98,7 @@ def test_invalid_broadcast_pages_are_reread_a_few_per_tick_until_repaired() -> N
 
 @pytest.mark.integration
 def test_message_is_fetched_from_senders_outbox_despite_a_flood_of_junk() -> None:
-    """PAGE-17."""
+    """PAGE-16."""
     network = make_network()
     network.send("core", "scout", "true", deny_access(f"{layout.inbox_folder('scout')}/*", "place"))
     for epoch8 in ("", "aaaaaaaa"):
@@ -112,7 +112,7 @@ def test_message_is_fetched_from_senders_outbox_despite_a_flood_of_junk() -> Non
 def test_read_limit_on_one_outbox_does_not_block_other_authors(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """PAGE-17."""
+    """PAGE-16."""
     network = make_network("core", "scout", "smith")
     for number in range(3):
         network.send("core", "all", make_insight(f"{number}"))
@@ -132,7 +132,7 @@ def test_read_limit_on_one_outbox_does_not_block_other_authors(
 
 @pytest.mark.integration
 def test_number_of_recorded_damaged_pages_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    """PAGE-17."""
+    """PAGE-16."""
     monkeypatch.setattr(pull, "MAX_DAMAGED_PAGES", 30)
     network = make_network()
     network.send("core", "all", make_insight("first"))

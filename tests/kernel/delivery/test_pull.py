@@ -32,7 +32,7 @@ def _run_rounds(network: Network, faults: list[Fault], times: int = 1) -> None:
 def test_message_to_unwritable_inbox_is_delivered_through_senders_outbox(
     faults: list[Fault],
 ) -> None:
-    """SEND-6, SEND-7."""
+    """SEND-6."""
     network = make_network()
     before = network.read_heartbeat("core")
     sent = network.send("core", "scout", "one", *faults)
@@ -56,7 +56,7 @@ def test_message_to_unwritable_inbox_is_delivered_through_senders_outbox(
 def test_queued_message_to_unwritable_inbox_is_delivered_through_senders_outbox(
     faults: list[Fault],
 ) -> None:
-    """SEND-6, SEND-7."""
+    """SEND-6."""
     network = make_network()
     network.memory.gone = True
     network.send("core", "scout", "one")
@@ -70,7 +70,7 @@ def test_queued_message_to_unwritable_inbox_is_delivered_through_senders_outbox(
 def test_sender_stops_using_its_outbox_once_recipients_inbox_is_writable_again(
     faults: list[Fault],
 ) -> None:
-    """SEND-6, SEND-7."""
+    """SEND-6."""
     network = make_network()
     network.send("core", "scout", "one", *faults)
     network.tick("core")
@@ -97,7 +97,7 @@ def test_messages_arriving_through_inbox_and_senders_outbox_are_processed_in_ord
 
 
 def test_deleted_receipt_for_message_fetched_from_senders_outbox_is_written_again() -> None:
-    """SEND-7, STREAM-3."""
+    """SEND-6, STREAM-6."""
     network = make_network()
     faults = CLOSED["no access"]
     network.send("core", "scout", "one", *faults)
@@ -150,7 +150,7 @@ def test_damaged_outbox_page_is_rewritten_by_its_author(junk: str) -> None:
 
 
 def test_page_fetched_from_senders_outbox_is_rejected_if_meant_for_another_peer() -> None:
-    """SEND-7."""
+    """SEND-6."""
     network = make_network("core", "scout", "smith")
     faults = [deny_access("peers/s*/inbox*")]
     network.send("core", "scout", "for scout", *faults)
@@ -172,14 +172,14 @@ def test_page_fetched_from_senders_outbox_is_rejected_if_meant_for_another_peer(
 
 
 def test_senders_outbox_is_not_listed_unless_its_heartbeat_announces_waiting_mail() -> None:
-    """SEND-7."""
+    """SEND-6."""
     network = make_network("core", "scout", "smith")
     calls = network.record_calls("scout", lambda: network.tick_on_current_share("scout"))
     assert not [path for _, path in calls if "/outbox/mail" in path]
 
 
 def test_stale_heartbeat_only_delays_message_waiting_in_senders_outbox() -> None:
-    """SEND-7."""
+    """SEND-6."""
     network = make_network()
     faults = CLOSED["read-only"]
     network.send("core", "scout", "one", *faults)
@@ -203,7 +203,7 @@ def test_senders_outbox_holds_at_most_100_unacknowledged_pages_for_a_recipient()
 
 
 def test_message_in_outbox_during_home_repair_is_delivered_and_leaves_no_files() -> None:
-    """SEND-7, EPOCH-4."""
+    """SEND-6, EPOCH-4."""
     network = make_network()
     faults = CLOSED["no access"]
     network.send("core", "scout", "one", *faults)

@@ -120,7 +120,7 @@ def test_partially_written_message_is_accepted_once_complete(length: int) -> Non
 
 @pytest.mark.integration
 def test_partially_written_broadcast_page_is_not_reported_as_damaged() -> None:
-    """PAGE-14, RCPT-13."""
+    """PAGE-14, RCPT-5."""
     network = make_network()
     network.send("core", "all", make_insight("slowly written"))
     [path] = network.list_files("peers/core/outbox/feed")
@@ -166,7 +166,7 @@ def _list_own_paths(network: Network) -> dict[str, str]:
 def test_peer_restores_its_own_files_and_folders_after_they_are_replaced(
     location: str, kind: str
 ) -> None:
-    """PAGE-13, PAGE-15, TICK-3."""
+    """PAGE-13, PAGE-15, TICK-2."""
     network = make_network()
     network.send("scout", "core", "message 1")
     network.send("core", "scout", "message 1")
@@ -484,7 +484,7 @@ def _make_sparse_file(path: Path) -> None:
 def test_special_files_in_a_real_folder_do_not_block_delivery(
     tmp_path: Path, make: Callable[[Path], None], location: str
 ) -> None:
-    """PAGE-13, PAGE-15, HALT-8."""
+    """PAGE-13, PAGE-15, AUTH-7."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
     share = Path(network.share)
@@ -518,7 +518,7 @@ def test_special_files_in_a_real_folder_do_not_block_delivery(
 def test_huge_folder_planted_in_place_of_a_peers_file_is_removed_over_several_ticks(
     tmp_path: Path,
 ) -> None:
-    """PAGE-13, TICK-3."""
+    """PAGE-13, TICK-2."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
     folder = Path(network.share, "peers/core/canary")
@@ -576,7 +576,7 @@ def _tamper_with_file(share: Path, rng: random.Random, history: dict[Path, bytes
 def test_every_message_arrives_despite_random_tampering_in_a_real_folder(
     tmp_path: Path, seed: int
 ) -> None:
-    """PAGE-13, PAGE-15, SEND-3, SEND-8, TICK-3."""
+    """PAGE-13, PAGE-15, SEND-3, TICK-2."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
     rng = random.Random(seed)

@@ -48,7 +48,7 @@ def read_feed(network: Network, name: str) -> bytes:
 
 
 def test_knowledge_reaches_a_newcomer_and_a_returning_member_after_500_days() -> None:
-    """KEEP-1, KEEP-5."""
+    """KEEP-1."""
     network = make_network("core", "scout", "smith")
     valid, old, wrong, private = (
         share(network, "core", text) for text in ("valid", "old", "wrong", "private")
@@ -107,7 +107,7 @@ def test_long_run_of_insights_loses_nothing(monkeypatch: pytest.MonkeyPatch) -> 
 
 @pytest.mark.parametrize("old_key_state", ["retired", "compromised"])
 def test_old_insights_are_signed_again_after_a_key_change(old_key_state: KeyState) -> None:
-    """KEEP-1, REKEY-2."""
+    """KEEP-1, REKEY-1."""
     network = make_network()
     insight_id = share(network, "core", "old")
     run_days(network, 150)
@@ -201,7 +201,7 @@ def test_author_is_told_before_the_oldest_insights_are_dropped(
 def test_import_beyond_a_links_budget_arrives_and_reaches_a_late_newcomer(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """KEEP-1, KEEP-5, LINK-12."""
+    """KEEP-1, LINK-12."""
     monkeypatch.setattr("soma_protocol.limits.link_daily_max", 1)
     monkeypatch.setattr("peer.knowledge.gossip.ingest.INGEST_BUDGET_DAYS", 10)
     monkeypatch.setattr(retention, "MAX_TRACKED_PAGES", 4)

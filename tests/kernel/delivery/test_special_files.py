@@ -192,7 +192,7 @@ PAIRS = [
 def test_special_file_in_place_of_a_document_is_not_followed_and_delivery_continues(
     network: FolderNetwork, kind: str, location: str
 ) -> None:
-    """PAGE-13, LAYOUT-9, TICK-3, SHARE-2, SHARE-6, SHARE-7."""
+    """PAGE-13, LAYOUT-9, TICK-2, SHARE-2, SHARE-5."""
     for author, recipient in (("core", "scout"), ("scout", "core")):
         files = [AttachmentSource("data", lambda: [DATA])]
         send_items(network.peers[author], [recipient], [Note(text="message")], files=files)
@@ -230,7 +230,7 @@ def test_special_file_in_place_of_a_document_is_not_followed_and_delivery_contin
 def test_special_file_in_place_of_a_folder_is_replaced_and_delivery_continues(
     network: FolderNetwork, kind: str, location: str
 ) -> None:
-    """LAYOUT-7, PAGE-13, TICK-3."""
+    """LAYOUT-7, PAGE-13, TICK-2."""
     send_items(network.peers["core"], ["scout"], [Note(text="message")])
     send_items(network.peers["scout"], ["core"], [Note(text="message")])
     path = Path(network.share, layout.peer_folder("scout"), location)
@@ -286,7 +286,7 @@ FOLDERS = (
 def test_files_with_unusual_names_are_ignored_and_left_in_place(
     network: FolderNetwork, folder: str
 ) -> None:
-    """LAYOUT-2."""
+    """LAYOUT-1."""
     folder_path = os.path.join(os.fsencode(network.share), folder.encode())
     os.makedirs(folder_path, exist_ok=True)
     for name in NAMES:
@@ -300,7 +300,7 @@ def test_files_with_unusual_names_are_ignored_and_left_in_place(
 
 
 def test_commands_escape_control_characters_from_file_names_and_contents(tmp_path: Path) -> None:
-    """LAYOUT-2."""
+    """LAYOUT-1."""
     cli = make_cli_network(tmp_path)
     inbox = cli.share / layout.inbox_folder("scout")
     for name in NAMES:
@@ -384,7 +384,7 @@ def _fill_with_junk(inbox: Path, name_pattern: str) -> None:
 def test_inbox_with_thousands_of_junk_files_is_cleared_in_bounded_ticks(
     memory: Path, name_pattern: str, ticks: int, pages: str
 ) -> None:
-    """LAYOUT-8, PAGE-14, PAGE-15."""
+    """PAGE-16, PAGE-14, PAGE-15."""
     base = memory / name_pattern[:4]
     base.mkdir()
     cli = make_cli_network(base)

@@ -60,7 +60,7 @@ def test_two_different_pages_with_same_number_block_delivery_and_are_kept_as_pro
 
 
 def test_later_pages_are_rejected_after_sender_signed_two_with_the_same_number() -> None:
-    """STREAM-7, RCPT-11."""
+    """STREAM-7."""
     network = make_network()
     _, _, first = network.forge_page("core", "scout", ["to be"])
     _fork_stream(network)
@@ -93,7 +93,7 @@ def test_conflicting_pages_to_one_recipient_do_not_block_other_traffic() -> None
 def test_page_with_a_broken_hash_chain_is_rejected_in_either_arrival_order(
     order: tuple[int, int],
 ) -> None:
-    """STREAM-2, RCPT-11."""
+    """STREAM-2, STREAM-7."""
     network = make_network()
     pages = {
         1: network.forge_page("core", "scout", ["one"]),
@@ -115,7 +115,7 @@ def test_page_with_a_broken_hash_chain_is_rejected_in_either_arrival_order(
 
 
 def test_author_is_notified_of_a_rejected_page_and_resends_after_repair() -> None:
-    """RCPT-11."""
+    """STREAM-7."""
     network = make_network()
     _fork_stream(network)
     network.send("core", "scout", "refused with the rest of the stream")
@@ -335,7 +335,7 @@ def test_honest_traffic_produces_no_misbehaviour_proofs() -> None:
 
 
 def test_receipt_for_broadcasts_lists_only_damaged_pages() -> None:
-    """RCPT-13."""
+    """RCPT-5."""
     network = make_network()
     for word in ("one", "two"):
         network.send("core", "all", make_insight(word))

@@ -125,7 +125,7 @@ def test_lost_request_and_lost_reply_cause_one_commit(lab: Lab) -> None:
 
 @pytest.mark.integration
 def test_long_snapshot_is_renewed(lab: Lab) -> None:
-    """SHARE-25."""
+    """SHARE-22."""
     share = lab.open_share("a")
     with share.batching.snapshot():
         assert share.list_names("", 9) == []
@@ -201,7 +201,6 @@ def test_reader_removes_the_pointer_of_a_lost_large_file(lab: Lab) -> None:
 
 @pytest.mark.integration
 def test_rate_limit_pauses_the_whole_home_with_exponential_backoff(lab: Lab) -> None:
-    """GIT-7."""
     lab.server.is_rate_limited = True
     requests = []
     for _ in range(7):
@@ -216,7 +215,6 @@ def test_rate_limit_pauses_the_whole_home_with_exponential_backoff(lab: Lab) -> 
 
 @pytest.mark.integration
 def test_rate_limit_during_an_upload_starts_the_pause(lab: Lab) -> None:
-    """GIT-7."""
     share = lab.open_share("a")
     share.list_names("", 9)
     for is_rate_limited in (True, False):

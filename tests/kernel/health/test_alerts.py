@@ -64,7 +64,7 @@ def harness() -> CheckHarness:
 
 
 def test_health_issue_is_published_once_and_shown_as_problem(harness: CheckHarness) -> None:
-    """CHECK-1, AUTO-1."""
+    """AUTO-1."""
     harness.run_rounds(3, SLOW)
     (alert,) = harness.alerts
     assert (alert["auto"], alert.get("depth", 0), alert.get("re")) == (True, 0, None)
@@ -78,7 +78,7 @@ def test_health_issue_is_published_once_and_shown_as_problem(harness: CheckHarne
 def test_worsened_health_issue_is_published_and_replaces_the_earlier_problem(
     harness: CheckHarness,
 ) -> None:
-    """An improvement is not published immediately (CHECK-2, CHECK-7)."""
+    """An improvement is not published immediately (CHECK-7)."""
     harness.run_rounds(1, SLOW)
     harness.run_rounds(1, GONE)
     harness.run_rounds(1, SLOW)
@@ -94,7 +94,7 @@ def test_worsened_health_issue_is_published_and_replaces_the_earlier_problem(
 def test_persistent_health_issue_is_republished_daily_up_to_a_maximum_count(
     harness: CheckHarness,
 ) -> None:
-    """The local problem stays for as long as the issue lasts (CHECK-3, CHECK-7)."""
+    """The local problem stays for as long as the issue lasts (CHECK-7)."""
     harness.run_rounds(5, SLOW)
     assert len(harness.alerts) == 2, "at once, and after a day"
     harness.run_rounds(4 * 9, GONE)
@@ -107,7 +107,7 @@ def test_persistent_health_issue_is_republished_daily_up_to_a_maximum_count(
 
 
 def test_resolved_health_issue_clears_problems_on_all_peers(harness: CheckHarness) -> None:
-    """CHECK-4, CHECK-7."""
+    """CHECK-7."""
     harness.run_rounds(6, SLOW)
     harness.run_rounds(1, GONE)
     harness.run_rounds(2)
@@ -124,7 +124,6 @@ def test_resolved_health_issue_clears_problems_on_all_peers(harness: CheckHarnes
 
 @pytest.mark.integration
 def test_health_issue_that_recurs_within_an_hour_is_not_republished(harness: CheckHarness) -> None:
-    """CHECK-4."""
     for _ in range(12):
         harness.run_rounds(3, SLOW, hours=1 / 6)
         harness.run_rounds(5, hours=1 / 6)
@@ -147,7 +146,6 @@ def test_each_health_issue_gets_its_own_problem(harness: CheckHarness) -> None:
 def test_reworded_health_issue_updates_the_local_problem_without_a_new_alert(
     harness: CheckHarness,
 ) -> None:
-    """CHECK-1."""
     for step in range(4):
         harness.run_rounds(1, HealthIssue("disk", "warn", f"{90 + step} % full"))
     assert len(harness.alerts) == 1
@@ -211,7 +209,6 @@ def test_health_issue_on_a_stewards_own_peer_is_shown_locally_but_not_broadcast(
 def test_crashing_health_check_is_reported_and_keeps_its_earlier_issues_open(
     harness: CheckHarness,
 ) -> None:
-    """CHECK-6."""
     harness.run_rounds(1, SLOW)
     core = harness.network.peers["core"]
     core.checks = {"model": lambda: 1 // 0}  # type: ignore[dict-item, return-value]
@@ -264,7 +261,7 @@ def test_ticks_without_health_checks_write_no_issues_or_problems() -> None:
 
 @pytest.mark.integration
 def test_alert_is_published_once_despite_crash_at_any_step() -> None:
-    """The alert and its record are written in one transaction (CHECK-1)."""
+    """The alert and its record are written in one transaction."""
     before = make_network()
     step = 0
     died = True

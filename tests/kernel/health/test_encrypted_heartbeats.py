@@ -145,7 +145,7 @@ def test_omitted_private_fields_keep_the_last_known_spending_and_role(network: N
 def test_measured_room_in_a_heartbeat_is_exact(
     network: Network, public_bytes: int, is_encrypted: bool
 ) -> None:
-    """SESS-20."""
+    """SESS-21."""
     scout = network.peers["scout"]
     heartbeat = write_heartbeat.build_heartbeat(scout, "idle", 1, halted=False)
     heartbeat = replace(heartbeat, heads=({"a": "x" * public_bytes},), witnessed_header={"a": ""})

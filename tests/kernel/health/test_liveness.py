@@ -56,7 +56,7 @@ def _make_synced_network() -> Network:
 
 @pytest.mark.integration
 def test_silent_neighbour_becomes_late_then_suspect_then_dead() -> None:
-    """The thresholds are 1.3, 1.8 and 2.4 announced intervals (HEALTH-4)."""
+    """The thresholds are 1.3, 1.8 and 2.4 announced intervals (HEALTH-2)."""
     changes = _track_scout_states(_make_synced_network(), 24)
     assert [state for _, state in changes] == ["alive", "late", "suspect", "dead"]
     for (hours, _), periods in zip(changes[1:], (1.3, 1.8, 2.4), strict=True):
@@ -65,7 +65,7 @@ def test_silent_neighbour_becomes_late_then_suspect_then_dead() -> None:
 
 @pytest.mark.integration
 def test_dead_neighbour_opens_one_problem_that_clears_on_return() -> None:
-    """HEALTH-4."""
+    """HEALTH-2."""
     network = _make_synced_network()
     _track_scout_states(network, 60)
     assert network.problem_keys("core") == ["dead_peer:scout"]
@@ -81,7 +81,7 @@ def test_dead_neighbour_opens_one_problem_that_clears_on_return() -> None:
 
 
 def test_wrong_timestamp_in_heartbeat_does_not_affect_liveness() -> None:
-    """HEALTH-4."""
+    """HEALTH-2."""
     network = _make_synced_network()
     scout = network.peers["scout"]
     for timestamp_ms in (0, network.clock.wall - DAY_MS, network.clock.wall + DAY_MS, 2**53 - 1):
@@ -100,7 +100,7 @@ def test_wrong_timestamp_in_heartbeat_does_not_affect_liveness() -> None:
 @pytest.mark.integration
 @pytest.mark.parametrize("hours", [24, -24, 24 * 365, -24 * 365])
 def test_local_wall_clock_jump_leaves_neighbours_alive(hours: int) -> None:
-    """HEALTH-4, HEALTH-5."""
+    """HEALTH-2, HEALTH-5."""
     network = _make_synced_network()
     network.clock.shift_wall_clock(hours * HOUR_MS)
     for _ in range(3):
@@ -114,7 +114,7 @@ def test_local_wall_clock_jump_leaves_neighbours_alive(hours: int) -> None:
 @pytest.mark.parametrize("hours", [24, -24, 24 * 365, -24 * 365])
 @pytest.mark.parametrize("downtime_hours", [0.01, 2])
 def test_reboot_with_wrong_clock_leaves_neighbours_alive(hours: int, downtime_hours: float) -> None:
-    """HEALTH-4, HEALTH-5."""
+    """HEALTH-2, HEALTH-5."""
     network = _make_synced_network()
     network.run_rounds(1, hours=1, only=["core"])
     network.clock.reboot(round(downtime_hours * HOUR_MS))
@@ -127,7 +127,7 @@ def test_reboot_with_wrong_clock_leaves_neighbours_alive(hours: int, downtime_ho
 
 
 def test_heartbeat_age_is_preserved_across_reboot() -> None:
-    """HEALTH-4."""
+    """HEALTH-2."""
     network = _make_synced_network()
     network.run_rounds(1, hours=5, only=["core"])
     network.clock.reboot(round(0.5 * HOUR_MS))
@@ -138,7 +138,7 @@ def test_heartbeat_age_is_preserved_across_reboot() -> None:
 
 
 def test_heartbeat_age_is_not_negative_after_reboot_with_earlier_clock() -> None:
-    """HEALTH-4."""
+    """HEALTH-2."""
     network = _make_synced_network()
     network.clock.reboot()
     network.clock.shift_wall_clock(-20 * 60_000)
@@ -170,7 +170,7 @@ def test_neighbours_are_still_considered_alive_after_the_local_machine_wakes_fro
 
 
 def test_peers_that_all_go_silent_at_once_are_not_declared_dead_for_three_ticks() -> None:
-    """HEALTH-6."""
+    """HEALTH-5."""
     network = make_network(*SIX_PEERS)
     network.tick("core")
     network.clock.advance(16 * HOUR_MS)
@@ -183,7 +183,7 @@ def test_peers_that_all_go_silent_at_once_are_not_declared_dead_for_three_ticks(
 
 
 def test_peers_that_all_go_silent_at_once_are_eventually_declared_dead() -> None:
-    """HEALTH-6."""
+    """HEALTH-5."""
     network = make_network(*SIX_PEERS)
     network.run_rounds(1)
     for _ in range(12):
@@ -193,7 +193,7 @@ def test_peers_that_all_go_silent_at_once_are_eventually_declared_dead() -> None
 
 
 def test_silent_peers_are_declared_dead_without_grace_period_if_only_half_are_silent() -> None:
-    """HEALTH-6."""
+    """HEALTH-5."""
     network = make_network(*FIVE_PEERS)
     network.run_rounds(1)
     for _ in range(5):
@@ -207,7 +207,7 @@ def test_silent_peers_are_declared_dead_without_grace_period_if_only_half_are_si
 
 
 def test_silent_peers_are_declared_dead_without_grace_period_in_a_four_peer_cluster() -> None:
-    """HEALTH-6."""
+    """HEALTH-5."""
     network = make_network("core", "scout", "smith", "warden")
     network.tick("core")
     network.clock.advance(30 * HOUR_MS)
@@ -216,7 +216,7 @@ def test_silent_peers_are_declared_dead_without_grace_period_in_a_four_peer_clus
 
 
 def test_stale_mount_does_not_mark_neighbours_dead() -> None:
-    """HEALTH-6."""
+    """HEALTH-5."""
     network = make_network(*SIX_PEERS)
     network.run_rounds(1)
     stale = {name: network.read_file(layout.heartbeat_path(name)) for name in SIX_PEERS}
@@ -239,7 +239,7 @@ def test_stale_mount_does_not_mark_neighbours_dead() -> None:
 @pytest.mark.integration
 @pytest.mark.parametrize("fault", ["unavailable", "denied", "missing"])
 def test_unreadable_heartbeats_neither_fail_tick_nor_mark_peers_dead(fault: str) -> None:
-    """HEALTH-6."""
+    """HEALTH-5."""
     network = make_network(*SIX_PEERS)
     network.run_rounds(1)
     for _ in range(3):
@@ -290,7 +290,7 @@ def test_revoked_neighbour_is_reported_once_and_recovers_with_new_key() -> None:
 def test_liveness_of_other_peers_is_unknown_while_shared_folder_is_unavailable(
     tmp_path: Path,
 ) -> None:
-    """HEALTH-8."""
+    """HEALTH-7."""
     cli = make_cli_network(tmp_path)
     cli.share.rename(tmp_path / "away")
     rows = cli("member", "list", "--as", "core", "--json").json
@@ -338,7 +338,7 @@ def test_peer_that_left_has_unknown_liveness_and_raises_no_problem() -> None:
 
 
 def test_problem_about_a_dead_member_clears_when_it_is_removed_from_the_roster() -> None:
-    """HEALTH-4."""
+    """HEALTH-2."""
     network = make_network("core", "scout", "smith")
     for _ in range(8):
         network.run_rounds(1, only=["core", "scout"])
@@ -351,7 +351,7 @@ def test_problem_about_a_dead_member_clears_when_it_is_removed_from_the_roster()
 
 
 def test_liveness_of_a_new_member_is_unknown_until_its_first_heartbeat() -> None:
-    """HEALTH-7, HEALTH-8."""
+    """HEALTH-7."""
     network = make_network("core", "scout")
     members = network.members()
     members["late"] = {network.add_peer("late").signer.key: "active"}
@@ -365,7 +365,7 @@ def test_liveness_of_a_new_member_is_unknown_until_its_first_heartbeat() -> None
 
 
 def test_liveness_of_other_peers_is_unknown_while_the_latest_roster_is_missing() -> None:
-    """HEALTH-8."""
+    """HEALTH-7."""
     network = make_network("core", "scout", "smith")
     roster = network.sign_roster(network.members())
     network.tick("scout")
@@ -374,7 +374,7 @@ def test_liveness_of_other_peers_is_unknown_while_the_latest_roster_is_missing()
 
 
 def test_peer_announcing_a_longer_heartbeat_interval_is_suspected_dead_later() -> None:
-    """HEALTH-4."""
+    """HEALTH-2."""
     network = make_network()
     network.peers["scout"].next_tick_ms = 3 * DAY_MS
     network.tick("scout")
@@ -386,7 +386,7 @@ def test_peer_announcing_a_longer_heartbeat_interval_is_suspected_dead_later() -
 
 
 def test_heartbeat_written_to_announce_a_waiting_message_marks_its_sender_alive() -> None:
-    """HEALTH-4, SEND-6."""
+    """HEALTH-2, SEND-6."""
     network = _make_synced_network()
     _track_scout_states(network, 9)
     assert network.neighbour_states("core")["scout"] == "late"
@@ -397,7 +397,7 @@ def test_heartbeat_written_to_announce_a_waiting_message_marks_its_sender_alive(
 
 @pytest.mark.integration
 def test_peers_with_skewed_clocks_never_suspect_each_other() -> None:
-    """HEALTH-4."""
+    """HEALTH-2."""
     network = make_network(*FIVE_PEERS)
     clocks = {}
     for number, name in enumerate(FIVE_PEERS):

@@ -52,7 +52,6 @@ def test_health_issue_keys_are_prefixed_with_the_name_of_their_check() -> None:
 
 
 def test_exception_in_health_check_becomes_an_issue_that_omits_the_exception_text() -> None:
-    """CHECK-6."""
 
     def check() -> Iterable[HealthIssue]:
         yield HealthIssue("slow", "warn", "x")

@@ -32,7 +32,7 @@ def list_problems(report: Any) -> list[dict[str, Any]]:
 
 
 def test_doctor_names_the_missing_modes_and_changes_nothing(cli: PeerCli) -> None:
-    """SHARE-12, LAYOUT-13."""
+    """LAYOUT-5, LAYOUT-13."""
     cli("send", "scout", "waiting", "--as", "core")
     assert list_problems(cli("doctor", "--json").json) == []
     peers, card = cli.share / "peers", cli.share / "peers" / "core" / "card.json"

@@ -83,7 +83,7 @@ class TestKeys:
     def test_readmitting_member_whose_key_is_already_listed_leaves_roster_unchanged(
         self, tmp_path: Path
     ) -> None:
-        """SEAL-9."""
+        """SEAL-1."""
         network = FolderNetwork(tmp_path)
         peer = network.peers["scout"]
         network.tick("scout")
@@ -107,7 +107,7 @@ class TestKeys:
     def test_readmitting_a_member_adds_its_newly_published_encryption_key_to_the_roster(
         self, tmp_path: Path
     ) -> None:
-        """SEAL-9."""
+        """SEAL-1."""
         network = FolderNetwork(tmp_path, names=("core",))
         network.close()
         entropy = SeededEntropy("late")
@@ -176,7 +176,7 @@ class TestFiles:
 
     @pytest.mark.parametrize("size", [0, 65_536, 65_537])
     def test_damaged_ciphertext_is_sent_again(self, tmp_path: Path, size: int) -> None:
-        """ATT-4."""
+        """ATT-1."""
         network = make_network()
         network.send("core", "scout", "x", files=[AttachmentSource("a", lambda: [bytes(size)])])
         [path] = network.list_files("peers/core/blobs")
@@ -231,7 +231,7 @@ class TestFiles:
 def test_messages_encrypted_before_during_and_after_key_rotation_stay_readable(
     tmp_path: Path, uses_new_key: bool
 ) -> None:
-    """SEAL-10, SEAL-9."""
+    """SEAL-10, SEAL-1."""
     network = FolderNetwork(tmp_path)
     network.run_rounds(2)
     core = network.peers["core"]

@@ -76,7 +76,7 @@ FEED_AFTER_ERASURE = [("before", False), ("", True), ("after", False)]
 
 
 def test_erased_item_is_removed_from_shared_folder_and_all_homes() -> None:
-    """ERASE-1, ERASE-2, ERASE-3."""
+    """ERASE-1, ERASE-3."""
     network = make_network()
     secret = publish_secret(network)
     network.run_rounds(2)
@@ -113,7 +113,7 @@ def test_erased_text_remains_in_no_file_of_any_home(tmp_path: Path) -> None:
 
 
 def test_erasing_deletes_attachments_unless_another_message_uses_them(tmp_path: Path) -> None:
-    """File names count as content too (ERASE-2, ERASE-3)."""
+    """File names count as content too (ERASE-1, ERASE-3)."""
     network = make_network("core", "scout", "smith")
     files = [
         AttachmentSource(f"{SECRET}.txt", lambda: [b"swordfish"]),
@@ -148,7 +148,7 @@ def test_erasing_deletes_attachments_unless_another_message_uses_them(tmp_path: 
 
 
 def test_attachments_erased_during_outage_are_removed_by_next_tick() -> None:
-    """ERASE-2."""
+    """ERASE-1."""
     network = make_network()
     files = [AttachmentSource("a", lambda: [b"swordfish"])]
     published = network.send("core", "all", make_insight("public"), files=files).ids[0]
@@ -162,7 +162,7 @@ def test_attachments_erased_during_outage_are_removed_by_next_tick() -> None:
 
 
 def test_page_with_erased_item_keeps_its_signature_and_digest() -> None:
-    """PAGE-7, ERASE-2."""
+    """PAGE-7, ERASE-1."""
     network = make_network()
     core = network.peers["core"]
     secret = publish_secret(network)
@@ -211,7 +211,7 @@ def test_page_with_blanked_message_is_held_not_quarantined_until_erasure_problem
 
 
 def test_broadcast_blanked_by_a_third_party_is_restored_by_its_author() -> None:
-    """SEND-8."""
+    """SEND-3."""
     network = make_network()
     publish_secret(network)
     network.tick("core")
@@ -260,7 +260,7 @@ def test_erased_item_is_not_stored_when_sync_tool_restores_old_page() -> None:
 
 
 def test_author_rewrites_damaged_or_missing_page_without_erased_item() -> None:
-    """ERASE-2, SEND-8."""
+    """ERASE-1, SEND-3."""
     network = make_network()
     secret = publish_secret(network)
     path = network.list_files(layout.feed_folder("core"))[1]
@@ -276,7 +276,7 @@ def test_author_rewrites_damaged_or_missing_page_without_erased_item() -> None:
 
 
 def test_erase_during_outage_deletes_locally_and_finishes_in_next_tick() -> None:
-    """ERASE-1, ERASE-2."""
+    """ERASE-1."""
     network = make_network()
     secret = publish_secret(network)
     network.run_rounds(2)
@@ -300,7 +300,7 @@ def test_failed_page_rewrite_during_erase_is_retried_by_next_tick() -> None:
 
 @pytest.mark.integration
 def test_erase_interrupted_by_crash_can_be_repeated_and_completes() -> None:
-    """TICK-3."""
+    """TICK-2."""
     template = make_network()
     secret = publish_secret(template)
     template.run_rounds(2)
@@ -379,7 +379,7 @@ def test_erasing_one_update_of_an_alert_removes_only_that_text(erased: str) -> N
 
 
 def test_home_restored_from_backup_does_not_republish_erased_item() -> None:
-    """ERASE-5."""
+    """ERASE-1."""
     network = make_network()
     secret = publish_secret(network)
     network.run_rounds(1)
@@ -396,7 +396,7 @@ def test_home_restored_from_backup_does_not_republish_erased_item() -> None:
 
 
 def test_erasing_also_removes_copies_published_before_a_restore_from_backup() -> None:
-    """ERASE-5."""
+    """ERASE-1."""
     network = make_network()
     core = network.peers["core"]
     with network.inject_faults("core", fail_always("unavailable")):
@@ -453,7 +453,7 @@ def test_halted_peer_cannot_erase_but_still_applies_received_erasures() -> None:
 
 
 def test_record_of_an_erased_message_is_deleted_once_it_is_old_enough() -> None:
-    """ERASE-3, AGE-7."""
+    """ERASE-3, STREAM-6."""
     network = make_network()
     secret = publish_secret(network)
     network.run_rounds(1)
@@ -477,7 +477,7 @@ def test_erasure_of_unknown_hash_is_recorded_without_error() -> None:
 
 
 def test_item_erased_while_queued_is_never_written_to_shared_folder() -> None:
-    """ERASE-2."""
+    """ERASE-1."""
     network = make_network("core", "scout")
     sent = network.send(
         "core", "all", make_insight("a secret of metal"), fail_always("unavailable")

@@ -50,13 +50,13 @@ SANITIZED_NAMES = {
 
 @pytest.mark.parametrize("name", SANITIZED_NAMES)
 def test_sanitize_filename_neutralizes_paths_devices_and_invisible_characters(name: str) -> None:
-    """ATT-7."""
+    """ATT-1."""
     assert sanitize_filename(name) == SANITIZED_NAMES[name]
 
 
 @given(st.text(max_size=300))
 def test_sanitize_filename_is_idempotent_and_yields_one_visible_file_name(name: str) -> None:
-    """ATT-7."""
+    """ATT-1."""
     safe_name = sanitize_filename(name)
     assert safe_name == os.path.basename(safe_name)
     assert not set(safe_name) & set('/\\<>:"|?*')
@@ -79,7 +79,7 @@ def send_files(network: Network, *names: str, to: str = "scout") -> str:
 
 
 def test_saving_attachment_numbers_its_name_instead_of_overwriting(tmp_path: Path) -> None:
-    """ATT-7."""
+    """ATT-1."""
     network = make_network()
     scout = network.peers["scout"]
     message_id = send_files(network, "a.txt", "b", "../a.txt")
@@ -124,7 +124,7 @@ def test_saving_attachments_of_a_message_that_has_none_raises_not_found(tmp_path
 def test_published_attachment_is_downloaded_on_save_and_rejected_if_modified(
     tmp_path: Path,
 ) -> None:
-    """ATT-6, ATT-1."""
+    """ATT-5, ATT-1."""
     network = make_network()
     scout = network.peers["scout"]
     message = homes.get_message(scout, send_files(network, "a", to="all"))

@@ -1,4 +1,4 @@
-"""Tests for ticking a bridge's two identities together in a real home (LINK-22)."""
+"""Tests for ticking a bridge's two identities together in a real home."""
 
 from __future__ import annotations
 

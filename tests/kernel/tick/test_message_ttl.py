@@ -16,7 +16,7 @@ def make_three_peers() -> Network:
 
 @pytest.mark.integration
 def test_sender_is_notified_after_a_week_undelivered_and_again_on_expiry() -> None:
-    """AGE-10."""
+    """AGE-4."""
     network = make_three_peers()
     network.send("core", "scout", "one")
     network.run_rounds(6, hours=24, only=ONLINE_PEERS)

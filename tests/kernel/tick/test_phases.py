@@ -18,7 +18,7 @@ from tests.support.network import FolderNetwork, fail_always, make_network
 def test_tick_with_corrupt_network_id_file_fails_before_any_other_folder_access(
     marker: bytes | None,
 ) -> None:
-    """TICK-4."""
+    """ROOT-5."""
     network = make_network()
     network.send("core", "scout", "one")
     if marker is None:
@@ -33,7 +33,7 @@ def test_tick_with_corrupt_network_id_file_fails_before_any_other_folder_access(
 
 
 def test_folder_without_network_id_file_is_rejected_unless_other_files_identify_it() -> None:
-    """TICK-4, LAYOUT-12."""
+    """ROOT-5, LAYOUT-7."""
     network = make_network()
     identifying = [
         layout.heartbeat_path("scout"),
@@ -95,7 +95,7 @@ def test_tick_on_read_only_folder_fails_and_loses_no_message() -> None:
 
 @pytest.mark.integration
 def test_idle_tick_makes_same_folder_calls_after_long_message_history() -> None:
-    """SEND-3, TICK-4."""
+    """SEND-3, ROOT-5."""
     network = make_network("core", "scout")
     young = network.record_calls("scout", lambda: network.tick_on_current_share("scout"))
     for number in range(40):
@@ -109,7 +109,7 @@ def test_idle_tick_makes_same_folder_calls_after_long_message_history() -> None:
 
 @pytest.mark.integration
 def test_outage_at_any_point_of_a_tick_loses_no_message() -> None:
-    """TICK-4."""
+    """ROOT-5."""
     network = make_network()
     network.send("core", "scout", "one")
     calls = network.copy().record_calls("scout", lambda: None)
@@ -129,7 +129,7 @@ def test_outage_at_any_point_of_a_tick_loses_no_message() -> None:
 def test_tick_waits_for_brief_inbox_lock_but_not_for_another_tick(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Otherwise the next tick would not run until hours later (TICK-8, TICK-1)."""
+    """Otherwise the next tick would not run until hours later (TICK-1)."""
     network = FolderNetwork(tmp_path)
     folder = network.peers["core"].folder
     with lock.try_acquire(folder):

@@ -40,7 +40,7 @@ def list_feed_seqs(network: Network, name: str) -> list[int]:
 
 @pytest.mark.integration
 def test_broadcast_files_are_removed_after_ninety_days_except_the_newest() -> None:
-    """AGE-2, AGE-3."""
+    """AGE-2, STREAM-4."""
     network = make_network()
     network.send("core", "all", "old")
     run_days(network, 40)
@@ -116,7 +116,7 @@ def test_broadcast_files_orphaned_by_a_backup_restore_are_capped_in_number(
 
 @pytest.mark.integration
 def test_long_absent_peer_skips_deleted_broadcasts_and_receives_newer_ones() -> None:
-    """AGE-3, STREAM-4."""
+    """STREAM-4."""
     network = make_network()
     for _ in range(4):
         network.send("core", "all", "gone")
@@ -232,7 +232,7 @@ def test_wall_clock_jump_does_not_trigger_retention(reboot: bool) -> None:
 def test_replayed_pages_are_not_processed_again_after_their_records_are_pruned(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """AGE-7."""
+    """STREAM-6."""
     monkeypatch.setattr(retention, "MAX_TRACKED_PAGES", 8)
     monkeypatch.setattr(retention, "ITEM_DAYS", 20)
     network = make_network()
@@ -394,7 +394,7 @@ def test_item_resent_in_new_page_is_processed_only_once() -> None:
 @pytest.mark.integration
 @pytest.mark.parametrize("days", [62, pytest.param(400, marks=pytest.mark.slow)])
 def test_message_sent_after_long_inactivity_gets_full_ttl(days: int) -> None:
-    """AGE-4, AGE-7."""
+    """AGE-4, STREAM-6."""
     network = make_network()
     network.send("core", "scout", "early")
     run_days(network, days)
@@ -411,7 +411,7 @@ def test_message_sent_after_long_inactivity_gets_full_ttl(days: int) -> None:
 
 
 def test_records_of_bogus_message_streams_and_damaged_pages_are_eventually_deleted() -> None:
-    """AGE-7."""
+    """STREAM-6."""
     network = make_network()
     network.send("core", "all", make_insight("genuine"))
     network.run_rounds(2)
@@ -436,7 +436,7 @@ def test_records_of_bogus_message_streams_and_damaged_pages_are_eventually_delet
 
 
 def test_author_claiming_huge_sequence_number_does_not_block_other_authors_messages() -> None:
-    """AGE-3."""
+    """STREAM-4."""
     network = make_network("core", "scout", "smith")
     home = network.peers["scout"].home
     core = network.peers["core"]

@@ -50,7 +50,7 @@ def test_insight_leaves_only_if_its_agent_exported_then_and_exports_now(
 
 
 def test_insight_of_a_repository_and_those_derived_from_it_stay_in_the_cluster() -> None:
-    """LESSON-3."""
+    """LINK-10."""
     lab = Network(("ada", "core"), cluster="lab")
     [source_id] = lab.send("ada", ALL, Insight(text=FACT, repository="example.org/pumps")).ids
     lab.run_rounds(1)

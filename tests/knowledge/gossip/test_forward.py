@@ -52,7 +52,7 @@ def get_opinion(peer: LocalPeer, insight_id: str) -> Opinion:
 
 @pytest.mark.integration
 def test_insight_is_forwarded_across_two_bridges_with_its_original_author() -> None:
-    """LINK-2, LINK-4."""
+    """LINK-2, STREAM-6."""
     lab, region, plant = make_linked_clusters("lab", "eu", "plant")
     [insight_id] = lab.send("ada", "all", Insight(text="the valve sticks below 4 °C")).ids
     run_all_rounds([lab, region, plant], 8)
@@ -201,7 +201,7 @@ def test_many_endorsements_forwarded_by_one_bridge_are_outweighed_by_two_local_d
 
 @pytest.mark.integration
 def test_remote_author_loses_earned_trust_after_changing_key() -> None:
-    """LINK-5."""
+    """LINK-20."""
     lab, region = make_linked_clusters("lab", "eu")
     first_insight = publish_insight(lab, "ada", "the sky is blue")
     core = region.peers["core"]
@@ -221,7 +221,7 @@ def test_remote_author_loses_earned_trust_after_changing_key() -> None:
 
 @pytest.mark.integration
 def test_bridge_killed_during_tick_forwards_all_items_after_restart() -> None:
-    """LINK-7."""
+    """LINK-3."""
     for call in (3, 20, 24, 28):
         lab, region = make_linked_clusters("lab", "eu")
         insights = {publish_insight(lab, "ada", f"fact {number}") for number in range(3)}
@@ -237,7 +237,7 @@ def test_bridge_killed_during_tick_forwards_all_items_after_restart() -> None:
 
 @pytest.mark.integration
 def test_bridge_keeps_forwarding_after_it_is_restored_from_backup() -> None:
-    """LINK-7."""
+    """LINK-3."""
     lab, region = make_linked_clusters("lab", "eu")
     backup = lab.backup("to-eu")
     publish_insight(lab, "core", "it is cold")
@@ -287,7 +287,7 @@ def test_insights_forwarded_beyond_a_bridges_budget_are_quarantined(
 
 @pytest.mark.integration
 def test_items_from_bridge_with_bad_reputation_are_not_forwarded_further() -> None:
-    """Otherwise a hostile bridge could evade its reputation by inventing authors (REP-7)."""
+    """Otherwise a hostile bridge could evade its reputation by inventing authors (REP-1)."""
     lab, region, plant = networks = make_linked_clusters("lab", "eu", "plant")
     lie = publish_insight(lab, "ada", "the bridge is closed")
     run_all_rounds([lab, region], 4)
@@ -301,7 +301,7 @@ def test_items_from_bridge_with_bad_reputation_are_not_forwarded_further() -> No
 
 @pytest.mark.integration
 def test_insights_by_peer_that_endorsed_only_false_insights_are_not_forwarded() -> None:
-    """Otherwise a group of liars would lose reputation and still be forwarded (REP-7)."""
+    """Otherwise a group of liars would lose reputation and still be forwarded (REP-1)."""
     lab, region = make_linked_clusters("lab", "eu")
     lies = [publish_insight(lab, "core", f"lie {number}") for number in range(3)]
     run_all_rounds([lab], 1)
@@ -319,7 +319,7 @@ def test_insights_by_peer_that_endorsed_only_false_insights_are_not_forwarded() 
 
 @pytest.mark.integration
 def test_disputing_an_insight_lowers_trust_in_its_author_endorsers_and_bridge() -> None:
-    """A peer that takes a side after the local dispute gains nothing (REP-7)."""
+    """A peer that takes a side after the local dispute gains nothing (REP-1)."""
     lab, region = make_linked_clusters("lab", "eu")
     core = region.peers["core"]
     insight = publish_insight(lab, "ada", "the bridge is closed")

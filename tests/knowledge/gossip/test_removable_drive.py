@@ -109,7 +109,7 @@ def test_tick_reports_unplugged_link_drive_as_unavailable_without_failing(
 def test_weekly_drive_swap_delivers_mail_and_insights_without_problems(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """The forwarding allowance of the days without the drive accumulates (LINK-17)."""
+    """The forwarding allowance of the days without the drive accumulates (LINK-15)."""
     lab, region, plant = make_linked_clusters("lab", "region", "plant")
     for name in ("to-lab", "to-plant"):
         peer = region.peers[name]
@@ -148,7 +148,7 @@ def test_weekly_drive_swap_delivers_mail_and_insights_without_problems(
 def test_unused_forwarding_allowance_accumulates_for_at_most_seven_days(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """LINK-17."""
+    """LINK-15."""
     monkeypatch.setattr("soma_protocol.limits.author_daily_max", 1)
     lab, region = make_linked_clusters("lab", "region")
     lab.send("ada", "core@region", "first")

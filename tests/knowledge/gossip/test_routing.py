@@ -104,7 +104,7 @@ def test_manual_and_automatic_answers_reach_asker_in_another_cluster() -> None:
 @pytest.mark.parametrize("roots", [True, False])
 @pytest.mark.integration
 def test_receipt_forged_by_bridge_is_quarantined(roots: bool) -> None:
-    """LINK-19."""
+    """LINK-15."""
     lab, region = make_linked_clusters("lab", "eu", roots=roots)
     ada = lab.peers["ada"]
     [sent] = lab.send("ada", "core@eu", "hello").ids
@@ -196,7 +196,7 @@ def test_send_to_mistyped_remote_address_returns_a_warning() -> None:
 
 @pytest.mark.integration
 def test_message_to_unknown_remote_peer_gets_one_unreachable_note_and_expires() -> None:
-    """LINK-16."""
+    """LINK-15."""
     networks = make_linked_clusters("lab", "eu", "plant")
     lab = networks[0]
     ada = networks[0].peers["ada"]
@@ -220,7 +220,7 @@ def test_message_to_unknown_remote_peer_gets_one_unreachable_note_and_expires() 
 def test_messages_over_an_authors_daily_forwarding_limit_are_delayed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """LINK-17."""
+    """LINK-15."""
     monkeypatch.setattr("soma_protocol.limits.author_daily_max", 2)
     lab, region = make_linked_clusters("lab", "eu")
     for number in range(5):

@@ -102,7 +102,6 @@ def wait_for_insights(sites: Iterable[Site], authors: set[str]) -> None:
 def test_every_insight_reaches_every_cluster_although_a_bridge_is_killed(
     tmp_path: Path, servers: LocalNatsServers
 ) -> None:
-    """LINK-22."""
     sites = [Site(tmp_path, servers, number) for number in range(CLUSTER_COUNT)]
     for number, site in enumerate(sites[1:], start=1):
         parent = sites[(number - 1) // 2]

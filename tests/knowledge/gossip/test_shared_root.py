@@ -87,7 +87,7 @@ def test_tick_rejects_shared_folder_of_another_cluster_under_same_root(clusters:
 def test_network_wide_halt_and_resume_spread_between_clusters_through_bridge(
     clusters: Clusters,
 ) -> None:
-    """HALT-13."""
+    """HALT-11."""
     clusters.kay("halt", "--reason", "fire")
     assert clusters.door("tick", "--json").json["state"] == "idle"
     for cluster in ("lab", "eu"):

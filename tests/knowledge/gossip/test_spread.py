@@ -47,7 +47,6 @@ def count_worst_rounds(networks: list[Network], has_arrived: Callable[[], object
 
 @pytest.mark.integration
 def test_each_hop_of_an_insight_takes_one_round() -> None:
-    """LINK-21, LINK-22."""
     lab, _, plant = networks = make_linked_clusters("lab", "eu", "plant")
     insight = share(lab, "the valve sticks")
     assert count_worst_rounds(networks, lambda: insight in list_insight_ids(plant)) == 3
@@ -56,7 +55,6 @@ def test_each_hop_of_an_insight_takes_one_round() -> None:
 @pytest.mark.parametrize("side", [0, 1])
 @pytest.mark.integration
 def test_tick_of_either_identity_forwards_in_both_directions(side: int) -> None:
-    """LINK-22."""
     lab, region = networks = make_linked_clusters("lab", "eu")
     lab.send("ada", "core@eu", "out")
     region.send("ada", "core@lab", "in")
@@ -72,7 +70,7 @@ def test_tick_of_either_identity_forwards_in_both_directions(side: int) -> None:
 def test_dispute_of_a_person_or_of_two_agents_holds_an_insight(
     depths: tuple[int, ...], crosses: bool
 ) -> None:
-    """LINK-21. An item with a depth is automatic, like an agent's rating."""
+    """An item with a depth is automatic, like an agent's rating."""
     lab = Network(("ada", "core", "scout"), cluster="lab")
     region = Network(("core",), cluster="eu", seed=2)
     insight = share(lab, "the valve sticks")
@@ -86,7 +84,7 @@ def test_dispute_of_a_person_or_of_two_agents_holds_an_insight(
 
 @pytest.mark.integration
 def test_flood_of_new_identities_leaves_budget_for_an_established_author(small_budget: int) -> None:
-    """LINK-34."""
+    """LINK-28."""
     newcomers = [f"new{number}" for number in range(small_budget + 1)]
     lab = Network(("ada", *newcomers), cluster="lab")
     region = Network(("core",), cluster="eu", seed=2)
@@ -163,7 +161,6 @@ def test_backfill_starts_with_endorsed_insights_and_leaves_room_for_new_ones(
 def test_full_link_forwards_the_best_endorsed_first_and_the_rest_later(
     small_budget: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """LINK-24."""
     lab = Network(("ada", "core", "liar", "new1", "new2"), cluster="lab")
     [region] = make_linked_clusters("eu", seed=2)
     region.clock = lab.clock
@@ -191,7 +188,7 @@ def test_full_link_forwards_the_best_endorsed_first_and_the_rest_later(
 
 @pytest.mark.integration
 def test_revision_crosses_a_full_link(small_budget: int) -> None:
-    """LINK-25."""
+    """LINK-12."""
     lab, region = networks = make_linked_clusters("lab", "eu")
     [first] = lab.send("ada", ALL, Insight(text="the gasket leaks")).ids
     run_all_rounds(networks, 2)

@@ -71,7 +71,7 @@ def list_replies(network: Network, name: str, kind: str = "answer") -> list[dict
 
 @pytest.mark.integration
 def test_own_rating_of_an_insight_overrules_other_peers_ratings_which_are_only_listed() -> None:
-    """REP-1, REP-6."""
+    """REP-1."""
     network = make_trusting_network("core", "scout", "smith")
     insight = network.send("scout", "all", make_insight("copper conducts")).ids[0]
     network.run_rounds(2)
@@ -100,7 +100,6 @@ def test_own_rating_of_an_insight_overrules_other_peers_ratings_which_are_only_l
 
 @pytest.mark.integration
 def test_bad_reputation_decays_with_elapsed_time_not_with_wall_clock_jumps() -> None:
-    """REP-3."""
     network = make_trusting_network()
     insight = network.send("scout", "all", make_insight("copper conducts")).ids[0]
     network.run_rounds(1)
@@ -122,7 +121,7 @@ def test_bad_reputation_decays_with_elapsed_time_not_with_wall_clock_jumps() -> 
 
 
 def test_signing_conflicting_pages_lowers_reputation_until_key_is_declared_compromised() -> None:
-    """REP-1, REP-5."""
+    """REP-1, REP-4."""
     network = make_trusting_network()
     scout = network.peers["scout"]
     signer = network.peers["scout"].signer
@@ -233,7 +232,7 @@ def remove_member(network: Network, name: str, *, method: str) -> None:
 
 @pytest.mark.parametrize("method", ["removed", "compromised"])
 def test_handler_cannot_write_to_a_removed_or_compromised_member(method: str) -> None:
-    """AUTO-6."""
+    """SEND-5."""
     network = make_trusting_network(*FIVE_PEERS)
     item = load_stored_item(network.forge_item("smith", Question(text="why?")), understood=True)
     remove_member(network, "smith", method=method)

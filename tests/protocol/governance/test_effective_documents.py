@@ -175,7 +175,7 @@ def test_newest_authorized_delegation_of_steward_rights_takes_effect() -> None:
 
 
 def test_halts_revocations_and_approvals_are_not_tracked_as_replaceable_versions() -> None:
-    """HALT-2: orders, revocations and decisions accumulate instead of replacing each other."""
+    """HALT-1: orders, revocations and decisions accumulate instead of replacing each other."""
     revoked = Revocation(network=NETWORK, scope="*", key=EVE.key, at=AT)
     approval = Decision(
         network=NETWORK, decision="approve", scope="*", subject="a" * 64, salt=SALT, at=AT

@@ -109,7 +109,7 @@ def test_old_resume_does_not_lift_new_halt() -> None:
 
 
 def test_halt_cannot_lift_another_halt_and_resume_cannot_undo_another_resume() -> None:
-    """HALT-2."""
+    """HALT-1."""
     assert get_active_halt_ids(h=make_order("halt"), other=make_order("halt", "*", "h")) == {
         "h",
         "other",

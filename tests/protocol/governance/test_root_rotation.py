@@ -363,7 +363,7 @@ def test_older_steward_document_version_never_replaces_newer() -> None:
 
 
 def test_lower_hash_wins_between_steward_documents_of_the_same_version() -> None:
-    """AUTH-10, AUTH-17."""
+    """AUTH-17."""
     assert compute_effective(1, (), (2, "cc", 1), (2, "bb", 1)).newest[NETWORK_CHARTER] == "bb"
     assert compute_effective(1, (), (2, "bb", 1), (2, "cc", 1)).newest[NETWORK_CHARTER] == "bb"
 

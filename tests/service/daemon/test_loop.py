@@ -47,7 +47,6 @@ def network() -> Network:
 
 @pytest.mark.integration
 def test_idle_daemon_ticks_on_schedule_and_writes_only_heartbeats(network: Network) -> None:
-    """RUN-1, RUN-2."""
     set_local_time(network, "2026-11-21T05:00:00")
     harness = LoopHarness(network)
     with network.inject_faults("core") as share:
@@ -83,7 +82,7 @@ def test_scheduled_tick_starts_after_a_fixed_per_peer_delay(
 def test_each_scheduled_tick_runs_once_across_daylight_saving_change(
     network: Network, start: str, local_times: list[str]
 ) -> None:
-    """The daemon also restarts during the repeated hour (RUN-1)."""
+    """The daemon also restarts during the repeated hour."""
     set_local_time(network, start)
     harness = LoopHarness(network, cron="*/30 * * * *")
     ticks = harness.run_for(2 * HOUR_MS + 10 * MINUTE_MS)
@@ -101,7 +100,7 @@ def test_each_scheduled_tick_runs_once_across_daylight_saving_change(
 
 @pytest.mark.integration
 def test_one_tick_makes_up_for_all_ticks_missed_while_the_machine_slept(network: Network) -> None:
-    """The monotonic clock stops while the machine sleeps for a day (RUN-1)."""
+    """The monotonic clock stops while the machine sleeps for a day."""
     set_local_time(network, "2026-11-21T05:10:00")
     harness = LoopHarness(network, cron="0 * * * *")
     harness.actions[10 * MINUTE_MS] = lambda: network.clock.shift_wall_clock(24 * HOUR_MS)
@@ -126,7 +125,6 @@ def test_request_of_a_waiting_process_causes_one_tick(network: Network) -> None:
 
 @pytest.mark.integration
 def test_clock_set_back_a_day_delays_no_tick(network: Network) -> None:
-    """RUN-1."""
     set_local_time(network, "2026-11-21T05:50:00")
     harness = LoopHarness(network, cron="0 * * * *")
     harness.actions[30 * MINUTE_MS] = lambda: network.clock.shift_wall_clock(-23 * HOUR_MS)
@@ -201,7 +199,6 @@ class FailingNotifier(NullNotifier):
 
 
 def test_daemon_falls_back_to_polling_when_watches_fail(network: Network) -> None:
-    """RUN-8."""
     set_local_time(network, "2026-11-21T07:00:00")
     notifier = FailingNotifier()
     harness = LoopHarness(network, notifier=notifier)
@@ -272,7 +269,7 @@ def test_daemon_reacts_immediately_to_each_of_many_halt_and_resume_orders(networ
 
 
 def test_message_left_in_the_senders_outbox_wakes_the_recipients_daemon(network: Network) -> None:
-    """RUN-3, SEND-7."""
+    """RUN-3, SEND-6."""
     set_local_time(network, "2026-11-21T07:00:00")
     closed = Fault(name="denied", op="place", path="peers/core/inbox/*", times=-1)
     network.send("scout", "core", "one", closed)
@@ -363,7 +360,7 @@ def test_daemon_reports_session_events_of_another_process_in_one_prompt_receipt(
 def test_daemon_sends_message_that_another_process_failed_to_deliver(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A message that was already delivered does not wake it (RUN-3, SEND-9)."""
+    """A message that was already delivered does not wake it (RUN-3, SEND-1)."""
     set_local_time(network, "2026-11-21T07:00:00")
     harness = LoopHarness(network)
     version = [1]
@@ -387,7 +384,7 @@ def test_daemon_sends_message_that_another_process_failed_to_deliver(
 
 
 def test_daemon_retries_write_with_backoff_after_disk_full(network: Network) -> None:
-    """No notification arrives when a full drive has space again (RUN-5)."""
+    """No notification arrives when a full drive has space again (RUN-4)."""
     set_local_time(network, "2026-11-21T07:00:00")
     full = Fault(name="full", op="place", path="peers/scout/inbox/*", times=-1)
     network.send("core", "scout", "one", full)
@@ -431,7 +428,7 @@ def test_late_attachment_is_downloaded_before_next_scheduled_tick(
 
 
 def test_daemon_recovers_from_empty_mount_without_writing_to_it(network: Network) -> None:
-    """RUN-5."""
+    """RUN-4."""
     set_local_time(network, "2026-11-21T07:00:00")
     harness = LoopHarness(network, scan_interval_ms=2_000)
     empty = MemoryShare()
@@ -496,7 +493,6 @@ def test_unadmitted_peer_is_woken_by_roster_that_admits_it(network: Network) -> 
 def test_stopped_tick_keeps_processed_messages_and_leaves_the_others_for_the_next_tick(
     network: Network,
 ) -> None:
-    """RUN-6."""
     for index in range(4):
         network.send("scout", "core", f"{index}")
     core = network.peers["core"]
@@ -516,7 +512,6 @@ def test_stopped_tick_keeps_processed_messages_and_leaves_the_others_for_the_nex
 
 
 def test_stopped_tick_is_not_reported_as_completed(network: Network) -> None:
-    """RUN-6, RUN-1."""
     set_local_time(network, "2026-11-21T05:00:00")
     network.send("scout", "core", "one")
     harness = LoopHarness(network)

@@ -53,7 +53,7 @@ def list_entries(peer: LocalPeer, *events: str) -> list[LogEntry]:
 def test_shared_folder_outage_is_recorded_as_one_failure(
     network: FolderNetwork,
 ) -> None:
-    """The log and the status agree, and one tick catches up (RUN-7)."""
+    """The log and the status agree, and one tick catches up."""
     harness = LoopHarness(network, cron=CRON, scan_interval_ms=2_000)
     core = harness.peer
     harness.actions[12 * MINUTE_MS] = make_share_mover(network)  # 07:13
@@ -78,7 +78,6 @@ def test_shared_folder_outage_is_recorded_as_one_failure(
 def test_read_only_shared_folder_records_one_failure_for_all_retries(
     network: FolderNetwork, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """RUN-7."""
 
     def refuse(peer: LocalPeer, report: TickReport, *, is_alone: bool) -> None:
         raise ShareDeniedError("the shared folder is read-only")
@@ -101,7 +100,7 @@ def simulate_hang(
 def test_daemon_hang_between_ticks_is_recorded(
     network: FolderNetwork,
 ) -> None:
-    """The watchdog thread opens its own connection to the home (RUN-7)."""
+    """The watchdog thread opens its own connection to the home."""
     core = network.peers["core"]
     network.tick("core")
     core.settings = Settings(
@@ -130,7 +129,6 @@ def test_hang_is_logged_even_if_home_is_unavailable(
 def test_daemon_logs_a_shared_folder_hang_between_ticks_but_not_after_the_daemon_exits(
     network: FolderNetwork,
 ) -> None:
-    """RUN-7."""
     core = network.peers["core"]
     core.raw_share = share = WatchdogShare(core.raw_share, core.clock)
     calls: list[str] = []
@@ -151,7 +149,7 @@ def test_daemon_logs_a_shared_folder_hang_between_ticks_but_not_after_the_daemon
 
 
 def test_supervisor_passes_kill_reason_to_next_daemon(tmp_path: Path) -> None:
-    """The supervisor opens no home, so the next daemon records the reason (RUN-4, RUN-7)."""
+    """The supervisor opens no home, so the next daemon records the reason (RUN-4)."""
     specs: list[dict[str, Any]] = []
 
     class Process:

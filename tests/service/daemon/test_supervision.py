@@ -72,7 +72,7 @@ def test_keepalives_are_sent_only_while_daemon_makes_progress() -> None:
 
 
 def test_daemon_exits_and_reports_the_blocked_operation_when_the_shared_folder_hangs() -> None:
-    """RUN-4, TICK-6."""
+    """RUN-4, TICK-5."""
     clock = FakeClock()
     out = io.BytesIO()
     exit_codes = list[int]()
@@ -101,7 +101,6 @@ def test_daemon_stops_when_supervisor_pipe_is_broken() -> None:
 
 
 def test_line_or_eof_on_stdin_stops_daemon_and_ends_its_wait() -> None:
-    """RUN-6."""
     for stdin in (b"stop\n", b""):
         waiter = EventWaiter()
         pipe = SupervisorPipe(io.BytesIO(), waiter, FakeClock())
@@ -195,7 +194,7 @@ def test_file_watcher_sees_files_renamed_into_a_recreated_folder(tmp_path: Path)
 def test_file_watcher_reports_when_the_operating_systems_watch_limit_is_reached(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A missing folder is not an error (RUN-8)."""
+    """A missing folder is not an error."""
     (tmp_path / "inbox").mkdir()
     notifier = NativeNotifier(str(tmp_path), lambda: None, lambda operation, path, work: work())
 

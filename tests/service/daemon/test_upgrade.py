@@ -51,7 +51,7 @@ def daemon(tmp_path: Path) -> Iterator[DaemonProcess]:
 def test_daemon_restarts_with_new_version_after_slow_upgrade(
     daemon: DaemonProcess, tmp_path: Path
 ) -> None:
-    """Peers that run the old version keep working with it (RUN-9)."""
+    """Peers that run the old version keep working with it."""
     old = PeerCli(tmp_path)
     site = tmp_path / "site"
     (site / "peer/kernel/base/version.py").unlink()
@@ -73,7 +73,6 @@ def test_daemon_restarts_with_new_version_after_slow_upgrade(
 
 
 def test_daemon_waiting_for_upgrade_can_be_stopped(daemon: DaemonProcess, tmp_path: Path) -> None:
-    """RUN-6."""
     (tmp_path / "site/peer/kernel/base/version.py").unlink()
     wait_until(
         lambda: "installation has changed" in daemon.err, "the daemon did not notice the upgrade"

@@ -43,7 +43,7 @@ def peer(tmp_path: Path, tools: FakeSchedulerTools) -> Iterator[PeerCli]:
 def test_service_yields_to_peer_run_and_is_replaced_if_it_hangs(
     peer: PeerCli, start_daemon: Callable[..., DaemonProcess]
 ) -> None:
-    """SERVICE-1, SERVICE-3."""
+    """SERVICE-1."""
     folder = str(peer.get_peer_dir("kay"))
     pid = service.read_service_status(folder).pid
     foreground = start_daemon(peer).wait_until_ready()

@@ -129,7 +129,7 @@ def test_printed_command_can_be_repeated_after_its_code_is_invalid(
 def test_setup_asks_for_a_new_code_after_the_first_was_cancelled(
     laptop: PeerCli, server: PeerCli, invitation: list[str], name: str
 ) -> None:
-    """JOIN-7."""
+    """JOIN-6."""
     server(*invitation)
     laptop("member", "revoke", "server")
     server(*invitation, code=6)

@@ -158,7 +158,7 @@ def test_listing_approvals_never_fails_while_an_ended_request_ages_out(ending: s
 
 @pytest.mark.integration
 def test_denial_overrides_earlier_approval_and_drops_item_with_problem() -> None:
-    """ASK-5."""
+    """ASK-1."""
     network = make_governed_network()
     item_id = network.send("core", "all", make_insight("iron, too")).ids[0]
     network.run_rounds()
@@ -175,7 +175,7 @@ def test_denial_overrides_earlier_approval_and_drops_item_with_problem() -> None
 
 @pytest.mark.integration
 def test_unanswered_request_expires_after_seven_days_of_monotonic_time() -> None:
-    """ASK-6."""
+    """ASK-4."""
     network = make_governed_network()
     item_id = network.send("core", "all", make_insight("zinc")).ids[0]
     network.run_rounds()
@@ -196,7 +196,7 @@ def test_unanswered_request_expires_after_seven_days_of_monotonic_time() -> None
 
 @pytest.mark.integration
 def test_unanswered_request_is_escalated_daily_until_decided() -> None:
-    """ASK-4, BOX-5."""
+    """ASK-4, BOX-4."""
     network = make_governed_network()
     item_id = network.send("core", "all", make_insight("zinc")).ids[0]
     network.run_rounds(2)
@@ -229,7 +229,7 @@ def test_unanswered_request_is_escalated_daily_until_decided() -> None:
     ids=lambda forged: "-".join(map(str, forged.items())),
 )
 def test_approval_with_mismatched_field_does_not_release_item(forged: dict[str, Any]) -> None:
-    """ASK-3."""
+    """ASK-1."""
     network = make_governed_network()
     network.send("core", "all", make_insight("copper"))
     network.run_rounds()
@@ -240,7 +240,7 @@ def test_approval_with_mismatched_field_does_not_release_item(forged: dict[str, 
 
 
 def test_approval_signed_by_non_steward_key_is_quarantined() -> None:
-    """ASK-3."""
+    """ASK-1."""
     network = make_governed_network()
     network.send("core", "all", make_insight("copper"))
     network.run_rounds()
@@ -258,7 +258,7 @@ def test_approval_signed_by_non_steward_key_is_quarantined() -> None:
 
 
 def test_approval_is_bound_to_exact_item_author_audience_and_network() -> None:
-    """ASK-3."""
+    """ASK-1."""
     network = make_governed_network()
     item_id = network.send("core", "all", make_insight("copper")).ids[0]
     network.run_rounds()
@@ -320,7 +320,7 @@ def _handle_questions_with(handler: routing.Handler) -> Iterator[None]:
 
 @pytest.mark.integration
 def test_publishing_same_item_twice_creates_one_approval_request_despite_crashes() -> None:
-    """ASK-7."""
+    """ASK-2."""
     network = make_governed_network()
     with _handle_questions_with(_publish_twice):
         network.send("scout", "core", Question(text="what is new?"))
@@ -371,7 +371,7 @@ def test_stricter_charter_holds_queued_item_and_a_forbidden_item_is_never_releas
 def test_stewards_denial_still_applies_after_restoring_backup_from_before_the_request(
     rule: Rule,
 ) -> None:
-    """ASK-5."""
+    """ASK-1."""
     network = make_governed_network(ALLOWED)
     outage = Fault(name="unavailable", times=-1)
     item_id = network.send("core", "all", make_insight("queued"), outage).ids[0]
@@ -472,7 +472,7 @@ def test_messages_wait_for_approval_and_can_be_cancelled() -> None:
 
 
 def test_approval_requests_are_limited_in_size_and_number() -> None:
-    """ASK-11."""
+    """ASK-4."""
     network = make_governed_network()
     with pytest.raises(SomaError, match=rf"\b{limits.request_bytes_max} bytes"):
         network.send("core", "all", make_insight("x" * 50_000 + "é" * 7_200))
@@ -490,7 +490,7 @@ def test_approval_requests_are_limited_in_size_and_number() -> None:
 
 
 def test_denial_for_another_peer_does_not_block_approval() -> None:
-    """ASK-3, ASK-5."""
+    """ASK-1."""
     network = make_governed_network()
     item_id = network.send("core", "all", make_insight("copper")).ids[0]
     network.run_rounds()
@@ -507,7 +507,7 @@ def test_denial_for_another_peer_does_not_block_approval() -> None:
 
 @pytest.mark.parametrize("scope", ["*", "eu", "lab.eu"])
 def test_denial_with_broader_scope_overrides_approval(scope: str) -> None:
-    """ASK-5."""
+    """ASK-1."""
     network = make_governed_network()
     network.send("core", "all", make_insight("copper"))
     network.run_rounds()

@@ -121,7 +121,7 @@ def test_halt_does_not_affect_peers_outside_its_scope(scope: str) -> None:
 
 @pytest.mark.integration
 def test_earlier_resume_does_not_lift_later_halt() -> None:
-    """HALT-4, HALT-8."""
+    """HALT-4, AUTH-7."""
     network = make_network()
     first = sign_halt(network.signing, "*", "one")
     sign_resume(network.signing, "*")
@@ -190,7 +190,7 @@ def test_send_obeys_new_halt_without_a_tick() -> None:
 
 
 def test_deleted_halt_stays_effective_and_is_restored() -> None:
-    """HALT-8, AUTH-7, AUTH-9."""
+    """AUTH-7, AUTH-9."""
     network = make_network()
     order = sign_halt(network.signing, "*", "")
     assert set(_tick_all(network).values()) == {"paused"}
@@ -201,7 +201,7 @@ def test_deleted_halt_stays_effective_and_is_restored() -> None:
 
 
 def test_junk_files_in_orders_neither_halt_nor_resume_peers() -> None:
-    """HALT-8, AUTH-8."""
+    """AUTH-7."""
     network = make_network()
     order = sign_halt(network.signing, f"core@{CLUSTER}", "")
     _tick_all(network)
@@ -223,7 +223,7 @@ def test_junk_files_in_orders_neither_halt_nor_resume_peers() -> None:
 
 
 def test_resume_order_under_wrong_file_name_is_quarantined() -> None:
-    """AUTH-13, HALT-8."""
+    """AUTH-13, AUTH-7."""
     network = make_network()
     sign_halt(network.signing, "*", "")
     _tick_all(network)
@@ -239,7 +239,7 @@ def test_resume_order_under_wrong_file_name_is_quarantined() -> None:
 @pytest.mark.parametrize("folder", ["orders", "charter"])
 @pytest.mark.parametrize("how", ["file", "special", "denied"])
 def test_tick_exits_5_if_steward_folder_cannot_be_listed(folder: str, how: str) -> None:
-    """The folder could contain a halt, so nothing is processed or sent (HALT-6)."""
+    """The folder could contain a halt, so nothing is processed or sent (HALT-5)."""
     network = make_network()
     network.send("core", "scout", "one")
     network.clock.advance(2_000)
@@ -310,7 +310,7 @@ def test_deleted_halt_pauses_all_until_the_peer_that_saw_it_restores_it() -> Non
 @pytest.mark.integration
 @pytest.mark.parametrize("how", ["unavailable", "kill_before"])
 def test_withheld_halt_is_detected_after_interrupted_tick(how: str) -> None:
-    """HALT-7, AUTH-11, TICK-3."""
+    """HALT-7, AUTH-11, TICK-2."""
     base = make_network(*FIVE_PEERS)
     order = sign_halt(base.signing, f"scout@{CLUSTER}", "")
     base.tick("core")
@@ -389,7 +389,7 @@ def test_member_removed_from_roster_is_paused() -> None:
 
 
 def test_withheld_roster_opens_problem_without_pausing_peer() -> None:
-    """AUTH-11, HEALTH-8."""
+    """AUTH-11, HEALTH-7."""
     network = make_network(*FIVE_PEERS)
     members = network.members()
     network.add_peer("late")
@@ -408,7 +408,7 @@ def test_withheld_roster_opens_problem_without_pausing_peer() -> None:
 
 
 def test_withheld_roster_problem_is_resolved_by_newer_roster() -> None:
-    """AUTH-11, HEALTH-8."""
+    """AUTH-11, HEALTH-7."""
     network = make_network(*FIVE_PEERS)
     third = network.sign_roster(network.members())
     network.tick("core")
@@ -505,7 +505,7 @@ def _sign_one_of_each(network: Network) -> list[StewardDocument]:
 def test_corrupt_or_deleted_document_stays_effective_and_is_restored(
     kind: int, damage: str
 ) -> None:
-    """AUTH-7, AUTH-9, AUTH-8."""
+    """AUTH-7, AUTH-9."""
     network = make_network()
     document = _sign_one_of_each(network)[kind]
     network.run_rounds()
@@ -567,7 +567,7 @@ def test_deleting_newest_roster_does_not_reactivate_older_one() -> None:
 
 @pytest.mark.parametrize("first", [0, 1])
 def test_lower_hash_wins_between_charters_with_same_version(first: int) -> None:
-    """AUTH-10."""
+    """AUTH-17."""
     network = make_network("core", "scout")
     prev = network.signing.list_documents("soma/charter/1")[-1].hash
     conflicting = [
@@ -599,7 +599,7 @@ def test_lower_hash_wins_between_charters_with_same_version(first: int) -> None:
 
 
 def test_next_roster_supersedes_two_conflicting_versions() -> None:
-    """AUTH-10, AUTH-7."""
+    """AUTH-17, AUTH-7."""
     network = make_network("core", "scout")
     members = network.members()
     first = network.sign_roster(members, publish=False)
@@ -674,7 +674,7 @@ def test_admit_requires_matching_fingerprint_or_user_confirmation(tmp_path) -> N
 
 
 def test_repeating_admit_restores_roster_lost_by_the_drive(tmp_path) -> None:
-    """JOIN-2, SHARE-10."""
+    """JOIN-2, SHARE-9."""
     network = FolderNetwork(tmp_path, ("core",))
     join_network(network.home, network.share, "scout", None, FakeClock(), SeededEntropy("s"))
     before = set(Path(network.share, "charter").iterdir())
@@ -739,7 +739,7 @@ def test_concurrent_admissions_on_two_machines_both_take_effect(tmp_path, seed: 
 
 
 def test_name_in_use_passes_to_new_key_only_with_reuse_option(tmp_path) -> None:
-    """JOIN-3, JOIN-5, PAGE-12."""
+    """JOIN-2, JOIN-5, PAGE-12."""
     network = FolderNetwork(tmp_path)
     other = str(tmp_path / "elsewhere")
     card = Path(network.share, "peers/scout/card.json")

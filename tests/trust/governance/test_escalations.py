@@ -57,7 +57,7 @@ def list_problem_texts(network: Network, mailbox: str = "kay") -> list[str]:
 
 @pytest.mark.integration
 def test_issue_is_escalated_once_repeated_daily_and_reported_resolved() -> None:
-    """BOX-4, BOX-5."""
+    """BOX-4."""
     network = make_network_with_mailboxes()
     raise_issue(network)
     network.run_rounds(3, hours=6)
@@ -82,7 +82,7 @@ def test_issue_is_escalated_once_repeated_daily_and_reported_resolved() -> None:
 
 @pytest.mark.integration
 def test_escalation_reminders_stop_at_limit_and_restart_for_new_issue() -> None:
-    """BOX-5."""
+    """BOX-4."""
     network = make_network_with_mailboxes()
     raise_issue(network)
     network.run_rounds(15, hours=24)
@@ -97,7 +97,7 @@ def test_escalation_reminders_stop_at_limit_and_restart_for_new_issue() -> None:
 
 
 def test_clock_jump_does_not_repeat_escalation() -> None:
-    """BOX-5."""
+    """BOX-4."""
     network = make_network_with_mailboxes()
     raise_issue(network)
     network.run_rounds(1)
@@ -111,7 +111,7 @@ def test_clock_jump_does_not_repeat_escalation() -> None:
 
 
 def test_halted_peer_escalates_only_after_resume() -> None:
-    """BOX-6."""
+    """CHECK-5."""
     network = make_network_with_mailboxes()
     sign_halt(network.signing, "core@lab.eu", "rest")
     network.run_rounds(1)
@@ -124,7 +124,7 @@ def test_halted_peer_escalates_only_after_resume() -> None:
 
 
 def test_escalations_over_hourly_rate_limit_are_deferred() -> None:
-    """BOX-6."""
+    """CHECK-5."""
     network = make_network_with_mailboxes()
     for number in range(MAX_AUTO_SENDS_PER_HOUR + 5):
         raise_issue(network, f"disk{number}")
@@ -242,7 +242,6 @@ def test_message_is_marked_as_from_steward_only_by_roster_role() -> None:
 
 @pytest.mark.integration
 def test_stewards_own_peer_is_never_reported_dead_and_does_not_auto_answer_questions() -> None:
-    """BOX-2."""
     network = make_network_with_mailboxes()
     network.send("core", "all", make_insight("copper conducts"))
     network.run_rounds(2)
@@ -281,7 +280,7 @@ def test_messages_to_and_from_a_steward_are_exempt_from_charter_policy() -> None
 
 
 def test_issue_that_recurs_between_ticks_is_escalated_as_new() -> None:
-    """BOX-5."""
+    """BOX-4."""
     network = make_network_with_mailboxes()
     raise_issue(network)
     network.run_rounds(1)

@@ -36,7 +36,7 @@ def list_active_members(laptop: Machine) -> list[str]:
 def test_agent_of_the_second_machine_needs_one_command(
     laptop: Machine,
 ) -> None:
-    """CARD-6, HOSTED-2."""
+    """CARD-6, HOSTED-1."""
     server = laptop.invite("server", "--mine")
     added = server.add_agent("backup")
     assert not added["admitted"]
@@ -87,7 +87,7 @@ def test_false_claim_to_be_an_agent_is_not_admitted(laptop: Machine, claimed_hos
 
 
 def test_revoking_a_machine_revokes_its_agents(laptop: Machine) -> None:
-    """HOSTED-3."""
+    """HOSTED-1."""
     server = laptop.invite("server", "--mine")
     laptop.add_agent("research")
     add_and_admit(laptop, server, "backup")
@@ -103,7 +103,7 @@ def test_revoking_a_machine_revokes_its_agents(laptop: Machine) -> None:
 def test_agents_survive_only_a_harmless_change_of_their_hosts_key(
     laptop: Machine, option: str, survivors: list[str]
 ) -> None:
-    """HOSTED-3."""
+    """HOSTED-1."""
     add_and_admit(laptop, laptop.invite("server", "--mine"), "backup")
     other = Machine(laptop.base.parent)
     joined = other("join", str(laptop.share), "--name", "server", "--rekey", "--json").json
@@ -125,7 +125,7 @@ def test_agent_is_not_trusted_once_its_host_is_no_member(laptop: Machine) -> Non
 
 
 def test_roster_gives_an_agent_neither_squads_nor_agents() -> None:
-    """HOSTED-1, HOSTED-2."""
+    """HOSTED-1."""
     active = (MemberKey(key="key"),)
     agent = Member(name="a", keys=active, roles=("squad/dev", "agent/c"))
     nested = Member(name="b", keys=active, roles=("agent/a",))

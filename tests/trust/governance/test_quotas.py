@@ -262,7 +262,7 @@ def test_steward_over_quota_can_still_halt_and_resume_a_peer(
 def test_halt_beyond_stewards_document_quota_applies_once_earlier_halts_are_lifted(
     delegated: Stewards, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """HALT-2, AUTH-26."""
+    """HALT-1, AUTH-26."""
     monkeypatch.setattr(quotas, "MAX_DOCUMENTS_PER_STEWARD", 8)
     digests = [delegated.sign(delegated.order("halt", CORE), "eve") for _ in range(30)]
     assert delegated.tick()["core"] == "paused"
@@ -417,7 +417,7 @@ def count_withheld(stewards: Stewards, name: str) -> int:
 def test_peer_tracks_a_limited_number_of_announced_but_missing_documents_per_steward(
     delegated: Stewards, type_: str
 ) -> None:
-    """AUTH-27."""
+    """AUTH-11."""
     delegated.sign(delegated.delegation("far.eu", "max"), "kay")
     delegated.tick()
     limit = withheld.MAX_WITHHELD_PER_STEWARD // 2
@@ -441,7 +441,7 @@ def test_peer_tracks_a_limited_number_of_announced_but_missing_documents_per_ste
 def test_announced_but_missing_halt_pauses_its_target_despite_flood_of_fake_ones(
     delegated: Stewards,
 ) -> None:
-    """HALT-7, AUTH-27."""
+    """HALT-7, AUTH-11."""
     delegated.sign(delegated.delegation("lab.eu", "max"), "kay")
     delegated.tick()
     peer = delegated.network.peers["core"]

@@ -251,7 +251,7 @@ def test_new_root_keeps_expiry_date_by_default_and_removes_neither_a_stranger_no
 def test_peers_pick_same_copy_of_a_charter_that_two_stewards_signed_separately(
     council: Stewards, seed: int
 ) -> None:
-    """AUTH-21."""
+    """AUTH-17."""
     rng = random.Random(seed)
     network = council.network
     body = council.charter("two forms")
@@ -570,7 +570,7 @@ def test_effective_documents_are_independent_of_arrival_order(stewards: Stewards
 def test_withheld_document_of_each_type_is_reported_within_one_tick(
     stewards: Stewards, kind: str
 ) -> None:
-    """AUTH-11, HEALTH-8."""
+    """AUTH-11, HEALTH-7."""
     network = stewards.network
     bodies: dict[str, Callable[[], StewardBody]] = {
         "charter": lambda: stewards.charter("newer"),
@@ -629,7 +629,7 @@ def test_pause_caused_by_announcing_a_nonexistent_order_ends_when_signer_is_remo
 def test_corrupting_or_deleting_steward_documents_changes_no_peer_state(
     stewards: Stewards, damage: str
 ) -> None:
-    """HALT-8, AUTH-8."""
+    """AUTH-7."""
     network = stewards.network
     stewards.sign(stewards.delegation("eu", "eve"), "kay")
     stewards.sign(stewards.order("halt", f"smith@{CLUSTER}"), "eve")

@@ -38,7 +38,7 @@ def count_ticks_until_halted(network: Network) -> int:
     "template", ["{}.json", "{:016x}.json.sync-conflict", "{:015X}A.json", "x{}"]
 )
 def test_files_with_non_document_names_are_ignored(folder: str, template: str) -> None:
-    """HALT-8, LAYOUT-2."""
+    """AUTH-7, LAYOUT-1."""
     network = make_network()
     network.memory.get_folder_nodes(folder).update(
         (template.format(index), b"junk") for index in range(20_000)
@@ -66,7 +66,7 @@ def test_files_with_non_document_names_are_ignored(folder: str, template: str) -
 def test_junk_flood_opens_problem_but_does_not_stop_delivery(
     folder: str, data: bytes, max_files: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """HALT-8, HALT-9."""
+    """AUTH-7, HALT-9."""
     monkeypatch.setattr(scan, "MAX_JUNK_FILES", max_files)
     junk_count = 10 * max_files
     network = make_network()

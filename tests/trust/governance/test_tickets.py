@@ -423,7 +423,7 @@ def test_ticket_cannot_displace_a_member_or_exceed_a_member_limit(invitation: In
 def test_reset_keeps_an_admission_but_ends_an_open_invitation(
     invitation: Invitation, is_used: bool
 ) -> None:
-    """JOIN-9."""
+    """JOIN-8."""
     joiner = invitation.join() if is_used else invitation.request()
     reset_stewards(invitation.signing)
     invitation.admit()
@@ -495,7 +495,7 @@ def test_admitter_cannot_replace_the_root_of_a_linked_cluster(
 def test_roster_with_a_pool_of_version_0_4_stays_readable_and_can_be_followed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """FORMAT-11."""
+    """FORMAT-4."""
     network = Network()
     current = load_current_roster(network.signing)
     assert isinstance(current.body, Roster)

@@ -109,7 +109,7 @@ def test_doctor_does_not_claim_the_name_for_a_pending_peer(team: Team) -> None:
 
 @pytest.mark.parametrize("new_name", ["scout", "other"])
 def test_loser_of_two_joins_is_told_and_can_use_a_new_code(team: Team, new_name: str) -> None:
-    """JOIN-7."""
+    """JOIN-6."""
     machines = [team.first, team.second]
     for machine in machines:
         team.join(machine)
@@ -129,7 +129,7 @@ def test_loser_of_two_joins_is_told_and_can_use_a_new_code(team: Team, new_name:
 
 
 def test_used_code_reads_nothing_in_a_folder_that_hides_its_use(team: Team) -> None:
-    """JOIN-7."""
+    """JOIN-6."""
     team.join(team.first)
     for machine in (team.kay, team.first):
         machine("tick")
@@ -148,7 +148,7 @@ def test_used_code_reads_nothing_in_a_folder_that_hides_its_use(team: Team) -> N
 def test_expired_code_fails_although_the_joiners_clock_is_set_back(
     team: Team, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """JOIN-7."""
+    """JOIN-6."""
     team.join(team.first)
     later_ms = SystemClock().wall_ms() + 2 * DAY_MS
     with monkeypatch.context() as patch:
@@ -162,7 +162,7 @@ def test_expired_code_fails_although_the_joiners_clock_is_set_back(
 
 @pytest.mark.parametrize("command", ["revoke scout"])
 def test_cancelling_does_not_first_admit_the_waiting_joiner(team: Team, command: str) -> None:
-    """JOIN-7, JOIN-12."""
+    """JOIN-6, JOIN-12."""
     team.join(team.first)
     team.kay("member", *command.split())
     team.kay("tick")
@@ -194,7 +194,7 @@ def test_revoked_home_joins_again_with_a_new_key(team: Team) -> None:
 
 @pytest.mark.parametrize("fault", ["deleted", "damaged", "moved"])
 def test_pending_peer_repeats_a_lost_request(team: Team, tmp_path: Path, fault: str) -> None:
-    """JOIN-10."""
+    """JOIN-8."""
     team.join(team.first)
     [request] = team.share.glob("charter/request.*")
     request.unlink()

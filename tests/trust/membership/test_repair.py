@@ -208,7 +208,7 @@ def test_restore_from_backup_is_detected_even_after_recipients_inbox_becomes_wri
 def test_conflicting_pages_from_a_cloned_peer_are_reported_and_arrive_after_repair() -> None:
     """The first message is unread in an inaccessible inbox, and the clone's pages are pulled.
 
-    See STREAM-2, RCPT-11, EPOCH-4.
+    See STREAM-2, STREAM-7, EPOCH-4.
     """
     network = make_network()
     closed = deny_access("peers/scout/inbox*")
@@ -232,7 +232,7 @@ def test_conflicting_pages_from_a_cloned_peer_are_reported_and_arrive_after_repa
 
 
 def test_repair_resolves_problem_about_refused_page() -> None:
-    """RCPT-11, EPOCH-4."""
+    """STREAM-7, EPOCH-4."""
     network = make_network()
     clone = network.backup("core")
     network.send("core", "scout", "from one")
@@ -267,7 +267,7 @@ def test_peer_restored_from_backup_pauses_on_seeing_its_own_newer_receipt() -> N
 
 
 def test_clone_pauses_after_the_other_copy_is_repaired() -> None:
-    """EPOCH-6."""
+    """EPOCH-2."""
     network = make_network()
     clone = network.backup("core")
     network.repair("core")
@@ -278,7 +278,7 @@ def test_clone_pauses_after_the_other_copy_is_repaired() -> None:
 
 @pytest.mark.parametrize("path", ["heartbeat.json", "outbox/feed/*.page"])
 def test_read_error_during_clone_check_prevents_signing(path: str) -> None:
-    """EPOCH-2, EPOCH-6, SEND-9."""
+    """EPOCH-2, SEND-1."""
     network = make_network()
     backup = network.backup("core")
     network.send("core", "all", make_insight("one"))
@@ -299,7 +299,7 @@ def test_read_error_during_clone_check_prevents_signing(path: str) -> None:
 
 
 def test_same_old_backup_can_be_restored_and_repaired_after_earlier_repair() -> None:
-    """EPOCH-4, EPOCH-6."""
+    """EPOCH-4, EPOCH-2."""
     network = make_network()
     backup = network.backup("core")
     network.send("core", "scout", "first life")
@@ -455,7 +455,7 @@ def test_peer_with_lost_database_can_send_before_first_tick() -> None:
 
 
 def test_corrupt_broadcast_from_before_home_repair_is_rewritten_and_received() -> None:
-    """EPOCH-4, SEND-8."""
+    """EPOCH-4, SEND-3."""
     network = make_network()
     network.send("core", "all", make_insight("one"))
     network.send("core", "all", make_insight("two"))
@@ -469,7 +469,7 @@ def test_corrupt_broadcast_from_before_home_repair_is_rewritten_and_received() -
 
 
 def test_newcomer_receives_items_published_before_a_repair() -> None:
-    """EPOCH-4, SEND-8."""
+    """EPOCH-4, SEND-3."""
     network = make_network()
     network.send("core", "all", make_insight("one"))
     network.run_rounds()
@@ -485,7 +485,7 @@ def test_newcomer_receives_items_published_before_a_repair() -> None:
 
 @pytest.mark.parametrize("page", [1, 2])
 def test_broadcast_from_before_home_repair_is_retried_after_read_error(page: int) -> None:
-    """EPOCH-4, STREAM-5, SEND-8."""
+    """EPOCH-4, STREAM-5, SEND-3."""
     network = make_network()
     backup = network.backup("scout")
     epoch = homes.get_epoch(network.peers["core"])[:8]
@@ -548,7 +548,7 @@ def test_receipts_from_before_home_repair_do_not_raise_the_clone_warning_again()
 
 
 def test_messages_refused_because_sender_was_cloned_are_delivered_after_repair() -> None:
-    """STREAM-1, STREAM-7, RCPT-11, EPOCH-4."""
+    """STREAM-1, STREAM-7, EPOCH-4."""
     network = make_network()
     clone = network.backup("core")
     network.send("core", "scout", "from one")
@@ -574,7 +574,7 @@ def test_messages_refused_because_sender_was_cloned_are_delivered_after_repair()
 
 
 def test_outbox_message_forgotten_by_restoring_a_backup_is_still_delivered() -> None:
-    """SEND-7, EPOCH-4."""
+    """SEND-6, EPOCH-4."""
     network = make_network()
     closed = deny_access("peers/scout/inbox*")
     backup = network.backup("core")
@@ -591,7 +591,7 @@ def test_outbox_message_forgotten_by_restoring_a_backup_is_still_delivered() -> 
 
 
 def test_outbox_message_forgotten_by_restoring_a_backup_is_removed_after_delivery() -> None:
-    """SEND-7, EPOCH-4."""
+    """SEND-6, EPOCH-4."""
     network = make_network()
     backup = network.backup("core")
     network.send("core", "scout", "one", deny_access("peers/scout/inbox*"))
@@ -749,7 +749,7 @@ def test_random_restores_on_unreliable_drive_lose_no_message(seed: int) -> None:
     that it may not list. No message that its author still has is lost, and the network becomes
     idle.
 
-    See EPOCH-2, EPOCH-4, RCPT-9, RCPT-10, RCPT-11, SEND-7, TICK-3.
+    See EPOCH-2, EPOCH-4, RCPT-9, RCPT-10, STREAM-7, SEND-6, TICK-2.
     """
     network = make_network("core", "scout", "smith", seed=seed)
     rng = random.Random(seed)
@@ -971,7 +971,7 @@ def test_corrupt_database_is_salvaged_if_path_has_uri_characters(tmp_path: Path,
 def test_crash_during_repair_loses_no_readable_rows(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
-    """TICK-3, EPOCH-4."""
+    """TICK-2, EPOCH-4."""
     network = FolderNetwork(tmp_path)
     network.run_rounds()
     core = network.peers["core"]

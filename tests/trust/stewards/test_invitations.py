@@ -61,7 +61,7 @@ def list_quarantine_rules(machine: PeerCli) -> list[str]:
 def test_invited_peers_follow_network_to_new_folder_and_keep_their_keys(
     kay: PeerCli, destination: str
 ) -> None:
-    """JOIN-10."""
+    """JOIN-8."""
     codes = {name: invite_peer(kay, name) for name in ("ann", "bob", "late")}
     machines = {name: join_with_code(kay, codes[name], name) for name in ("ann", "bob")}
     machines["ann"]("tick")
@@ -109,7 +109,7 @@ def test_late_roster_keeps_a_hidden_admission_and_closes_an_expired_ticket(kay: 
 
 
 def test_used_code_is_refused_in_both_locations_after_a_move(kay: PeerCli, tmp_path: Path) -> None:
-    """JOIN-7, JOIN-10."""
+    """JOIN-6, JOIN-8."""
     code = invite_peer(kay, "ann")
     ann = join_with_code(kay, code, "ann")
     kay("network", "move", "new")
@@ -120,7 +120,7 @@ def test_used_code_is_refused_in_both_locations_after_a_move(kay: PeerCli, tmp_p
 
 
 def test_code_works_even_if_the_old_shared_folder_is_gone(kay: PeerCli) -> None:
-    """JOIN-10."""
+    """JOIN-8."""
     code = invite_peer(kay, "ann")
     kay("network", "move", "new")
     kay("tick")

@@ -37,7 +37,7 @@ def list_unmoved(cli: PeerCli) -> list[str]:
 
 @pytest.mark.integration
 def test_messages_arrive_once_across_a_move_and_a_move_back(cli: PeerCli) -> None:
-    """PLACE-1, PLACE-2."""
+    """PLACE-1."""
     new = cli.base / "new"
     old = cli.share
     cli("send", "scout", "sent before", "--as", "core")

@@ -171,7 +171,7 @@ def test_root_with_a_keep_list_is_refused_by_peers_newcomers_and_stewards(
 
 
 def test_location_in_delegates_roster_is_neither_followed_nor_inherited(stewards: Stewards) -> None:
-    """PLACE-2."""
+    """PLACE-1."""
     digest = stewards.sign(stewards.roster(share="/hideout"), "max")
     stewards.tick()
     assert stewards.is_effective_everywhere(ROSTER, CLUSTER, digest)

@@ -21,7 +21,7 @@ def stewards() -> Stewards:
 
 @pytest.mark.parametrize("how", ["root", "delegation"])
 def test_documents_of_removed_steward_stay_effective(stewards: Stewards, how: str) -> None:
-    """AUTH-24, AUTH-25."""
+    """AUTH-24, AUTH-20."""
     if how == "root":
         stewards.rotate(("kay", "max"), "kay", "max")
     else:
@@ -82,7 +82,7 @@ def test_halt_by_the_delegate_of_a_removed_steward_can_be_lifted(stewards: Stewa
 def test_removed_stewards_documents_are_checked_for_new_signatures_a_few_per_tick(
     stewards: Stewards,
 ) -> None:
-    """AUTH-25."""
+    """AUTH-20."""
     stewards.rotate(("kay", "max"), "kay", "max")
     bodies = []
     for number in range(12):

@@ -1,4 +1,4 @@
-"""Run the user's `pre-commit` and `commit-msg` hooks for a merge (MORN-21, MORN-40).
+"""Run the user's `pre-commit` and `commit-msg` hooks for a merge (MORN-21).
 
 Each hook runs like a check, after setup, in a checkout of its own on top of the user's commit.
 `pre-commit` runs once, with the whole change staged. `commit-msg` sees no file of a result, and all

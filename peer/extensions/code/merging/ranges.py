@@ -34,7 +34,7 @@ def list_ranges(peer: LocalPeer, mirror: TaskMirror, commits: Sequence[TaskCommi
 def _list_untrusted_ranges(
     peer: LocalPeer, mirror: TaskMirror, commits: Sequence[TaskCommit]
 ) -> list[Range]:
-    """Combine another coordinator's commits only if they start from the user's files (MORN-5).
+    """Combine another coordinator's commits only if they start from the user's files (MORN-4).
 
     On a parent of that coordinator's choice, two changes can cancel out that would not do so on
     the user's branch.

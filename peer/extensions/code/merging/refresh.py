@@ -1,4 +1,4 @@
-"""Make the merge state of the user's tasks follow git (MORN-2, MORN-30, MORN-31).
+"""Make the merge state of the user's tasks follow git (MORN-2, MORN-31).
 
 `refresh_queues` compares each task with its branch, stores the result for the views, and tells the
 coordinator if the branch has gained or lost the task. A queue is skipped while its tasks and the

@@ -272,7 +272,7 @@ class UserBranch:
 
         Raises:
             ReplayConflictError: A commit conflicts, or another coordinator's commit would change a
-                file that its own diff does not show (MORN-5).
+                file that its own diff does not show (MORN-4).
         """
         mirror = self.mirror
         tip = self.base

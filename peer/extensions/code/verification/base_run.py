@@ -1,4 +1,4 @@
-"""Run the base's tests on a result that has passed with its own (MERGE-12, MERGE-13).
+"""Run the base's tests on a result that has passed with its own (MERGE-12).
 
 1. If the result touches inputs of the check, run the check with all inputs as they were before.
 2. That run lacks the result's new tests, which a coverage threshold or the task's own check may

@@ -1,10 +1,10 @@
-"""Measure whether a check covers some code, by breaking that code on purpose (COVER-2).
+"""Measure whether a check covers some code, by breaking that code on purpose (COVER-1).
 
 This is mutation testing with two mutants. If the check fails on a break that still compiles, the
 code is `checked`. If it fails only on a syntax error, the code `builds_only`, and otherwise it is
 `unchecked`. Each mutant runs like any check, with setup, in a fresh checkout.
 
-Covered code usually costs one run, which is remembered for the commits that follow (COVER-3).
+Covered code usually costs one run, which is remembered for the commits that follow (COVER-1).
 """
 
 from __future__ import annotations

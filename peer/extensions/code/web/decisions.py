@@ -1,7 +1,7 @@
 """Describe the evidence, findings and commit messages of results, and apply the user's decisions.
 
 The checkbox of a finding is named after its task and its digest. It therefore accepts only the
-content that the page showed, and a form accepts nothing unless it ticks every finding (WEB-7).
+content that the page showed, and a form accepts nothing unless it ticks every finding (WEB-4).
 """
 
 from __future__ import annotations

@@ -65,7 +65,7 @@ def exchange_summaries(peer: LocalPeer, *, publish: bool = True) -> list[str]:
 
 
 def _sign_own_summary(peer: LocalPeer) -> None:
-    """Sign a summary of the local cluster if it has changed or its renewal is due (SUM-8)."""
+    """Sign a summary of the local cluster if it has changed or its renewal is due."""
     state = peer.home.state
     stamp = compute_input_stamp(peer)
     if stamp == state.get(SUMMARY_STAMP):

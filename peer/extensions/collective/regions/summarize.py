@@ -209,7 +209,7 @@ def list_cluster_orders(peer: LocalPeer) -> dict[str, Order]:
 
 
 def _list_confirmations(peer: LocalPeer) -> tuple[OrderConfirmation, ...]:
-    """Count the members that are known to have each order for this cluster (REGION-6)."""
+    """Count the members that are known to have each order for this cluster (SUM-10)."""
     digests = [
         digest
         for digest, order in list_cluster_orders(peer).items()

@@ -1,4 +1,4 @@
-"""Ask a session's agent for a lesson after a repaired failure (LEARN-3).
+"""Ask a session's agent for a lesson after a repaired failure (LEARN-1).
 
 Hooks record *cues*. A failed command is `failed`, and becomes `due` when a retry succeeds.
 A request makes the due cues `asked`, and they are `closed` by a lesson

@@ -1,4 +1,4 @@
-"""Collect the documents of an import, and report the files that they reference (IMPORT-5)."""
+"""Collect the documents of an import, and report the files that they reference (IMPORT-3)."""
 
 from __future__ import annotations
 

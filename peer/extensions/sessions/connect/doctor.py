@@ -1,4 +1,4 @@
-"""Check the connections of agent programs, and their sessions (SESS-31), for `peer doctor`."""
+"""Check the connections of agent programs, and their sessions (SESS-30), for `peer doctor`."""
 
 from __future__ import annotations
 

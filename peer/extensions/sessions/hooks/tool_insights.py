@@ -1,4 +1,4 @@
-"""Choose the insights that a session's agent receives with a tool call (TRIGGER-1 to TRIGGER-3)."""
+"""Choose the insights that a session's agent receives with a tool call (TRIGGER-1)."""
 
 from __future__ import annotations
 

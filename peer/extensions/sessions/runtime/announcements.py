@@ -1,7 +1,7 @@
 """Put the local sessions into heartbeats, and store the sessions in other peers' heartbeats.
 
 A heartbeat gives for how long a session is stuck, not since when. The reader uses its own
-clock, so it does not matter how far two machines' clocks are apart (SESS-22).
+clock, so it does not matter how far two machines' clocks are apart (SESS-23).
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ def describe_local_sessions(peer: LocalPeer) -> list[AnnouncedSession]:
 def fit_sessions(
     sessions: Sequence[AnnouncedSession], free_bytes: int
 ) -> tuple[AnnouncedSession, ...]:
-    """Select as many sessions as fit into a heartbeat's room, with their commas (SESS-20)."""
+    """Select as many sessions as fit into a heartbeat's room, with their commas (SESS-21)."""
     free_bytes = min(free_bytes, MAX_ANNOUNCEMENT_BYTES)
     selected = []
     for session in sessions[: limits.sessions_max]:

@@ -6,7 +6,7 @@ it as ended. Each registration locks a new file before its row is committed, so 
 always means that the holder has gone.
 
 A session is *stuck* if it waits at a dialog, has reached a usage limit, or ended during a turn.
-Only its program's reports and its lock decide that, never the length of a silence (HANDOFF-30).
+Only its program's reports and its lock decide that, never the length of a silence.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Assign each unread inbox message to one live session (SESS-4, SESS-5).
+"""Assign each unread inbox message to one live session (SESS-4).
 
 A reply returns to the session that wrote the message it replies to, or to that session's successor,
 and otherwise waits. A reply to a message that no session wrote belongs to no session. Any other

@@ -1,4 +1,4 @@
-"""Decide whether unread messages and updates start or continue a turn (SESS-7 to SESS-10).
+"""Decide whether unread messages and updates start or continue a turn (SESS-7, SESS-8, SESS-9).
 
 The runtime of a session goes through these steps:
 

@@ -1,4 +1,4 @@
-"""Tell the user why messages and updates did not wake a session (SESS-10).
+"""Tell the user why messages and updates did not wake a session (SESS-8).
 
 Reasons that the user can act on appear in `peer status` for as long as a withheld message is unread
 or a withheld update is unseen, and once in the agent program.

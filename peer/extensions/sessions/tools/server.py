@@ -3,8 +3,7 @@
 Tool results use the same text as the command line, so text from other peers is quoted behind a
 margin and shown with its author, kind and trust level.
 `mail_tools` holds the tools for messages, and `results` the tool that waits for an answer. Other
-extensions add theirs. Every request of the model carries all tools, so their size is limited
-(MCP-6).
+extensions add theirs. Every request of the model carries all tools, so their size is limited.
 """
 
 from __future__ import annotations

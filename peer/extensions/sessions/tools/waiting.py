@@ -1,4 +1,4 @@
-"""Tell a model what to do after a tool has waited in vain (SESS-49)."""
+"""Tell a model what to do after a tool has waited in vain (SESS-47)."""
 
 from __future__ import annotations
 

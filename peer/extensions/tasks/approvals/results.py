@@ -81,7 +81,7 @@ class PlanApprovals(_TaskApprovals):
 
 
 class PatternApprovals(ApprovalKind):
-    """The patterns of generated files that the user has accepted with a result (GATE-8)."""
+    """The patterns of generated files that the user has accepted with a result (GATE-4)."""
 
     def list_requests(self) -> Iterator[Approval]:
         """Yield the accepted and the revoked patterns."""

@@ -1,4 +1,4 @@
-"""Evaluate waiting tasks again when the cause of their wait may have changed (ASK-17, ASK-19).
+"""Evaluate waiting tasks again when the cause of their wait may have changed (ASK-9).
 
 Every tick calls `review_waiting_tasks`, so a command that changes a squad, a charter or a setting
 need not know which tasks it affects.

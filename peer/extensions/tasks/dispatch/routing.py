@@ -1,4 +1,4 @@
-"""Choose among the squad members that are free to run a task (ROUTE-1)."""
+"""Choose among the squad members that are free to run a task."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Read rules and skills from a source, in the layouts of all agent programs.
 
 Only text and a skill's files are taken: no hook, tool list, model or other setting. An
-item that is left out for any reason, including a limit, is recorded as a `Lack` (EQUIP-4).
+item that is left out for any reason, including a limit, is recorded as a `Lack` (EQUIP-1).
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ commit, so no result can change it before the user has merged that result (EQUIP
 
 Personal equipment is the submitter's. This machine's is read only for its user's tasks, and for one
 whose output other peers get only with `--send-copies`. Another peer's task has the archive that
-came with it, or none (EQUIP-3).
+came with it, or none (XFER-8).
 """
 
 from __future__ import annotations

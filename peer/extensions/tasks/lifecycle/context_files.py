@@ -72,7 +72,7 @@ def format_charter(peer: LocalPeer, task: Task) -> str:
 
 
 def _describe_predecessor(peer: LocalPeer, task: Task, predecessor: Task) -> str:
-    """Return a predecessor's text and result, unless they must stay out of a pool (POOL-41)."""
+    """Return a predecessor's text and result, unless they must stay out of a pool (POOL-22)."""
     options = predecessor.options
     if (
         (options.private or options.send_copies or predecessor.origin.is_handoff)

@@ -367,7 +367,7 @@ def requeue_declined_task(
         for attempt in earlier
     )
     if reason.endswith(DEPARTURE_REASON) and is_pool_worker(assignee) and not repeats:
-        return release_task(peer, task, reason)  # Schedulers stop workers routinely (POOL-25).
+        return release_task(peer, task, reason)  # Schedulers stop workers routinely (POOL-32).
     if reason_code == "machine_fault":
         # A fault that ends with its attempt, such as too little room for a checkout, will recur.
         delay_ms = min(repeats * _DECLINE_DELAY_STEP_MS, _MAX_DECLINE_DELAY_MS)

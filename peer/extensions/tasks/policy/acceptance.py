@@ -6,7 +6,7 @@ them. Every finding needs an acceptance, whereas `user_review` only ensures that
 commits that the user has read, if any.
 
 An accepted pattern of generated files is an approval of the kind `generated`. It applies to all
-results in one repository, but only to files that are held for `GENERATED_REASONS` alone (GATE-8).
+results in one repository, but only to files that are held for `GENERATED_REASONS` alone (GATE-4).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Decide whether this machine's copy of the tasks is known to be behind (PROGRESS-2).
+"""Decide whether this machine's copy of the tasks is known to be behind (PROGRESS-1).
 
 These functions read only the home, so the caller syncs first. No reason has untrusted text.
 """

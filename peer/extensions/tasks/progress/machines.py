@@ -180,7 +180,7 @@ def describe_empty_pool(peer: LocalPeer, options: TaskOptions) -> Progress | Non
 
 
 def find_admission_problem(peer: LocalPeer, squad: str) -> str | None:
-    """Return why a squad's pools neither admit nor renew workers, or None (POOL-54).
+    """Return why a squad's pools neither admit nor renew workers, or None.
 
     Only the coordinator in the roster can do that. A standby takes over nothing but its tasks.
     """

@@ -191,7 +191,7 @@ def resubmit_tasks(peer: LocalPeer, tasks: Sequence[Task], new: str, min_term: i
     """Apply `hand_over` without the user's command, and return the new coordinator's address.
 
     A standby can provoke this. If a linked task is not meant for `new`, they all come to the local
-    peer instead, with the squad tasks that `new` has, on which they may build (FAILOVER-9).
+    peer instead, with the squad tasks that `new` has, on which they may build (FAILOVER-1).
     """
     tasks = _complete_plans(peer, tasks)
     if new != peer.address and not all(

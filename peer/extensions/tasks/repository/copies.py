@@ -110,7 +110,7 @@ def is_copied_path(path: str, config: RepositoryConfig) -> bool:
 
 
 def require_encryption(peer: LocalPeer) -> None:
-    """Raise UsageError unless the network encrypts copied and personal files (XFER-9)."""
+    """Raise UsageError unless the network encrypts copied and personal files (XFER-8)."""
     if not peer.is_encrypted:
         raise UsageError(
             f"the network of {peer.address} is not encrypted, so its shared folder would expose "

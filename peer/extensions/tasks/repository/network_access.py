@@ -70,7 +70,7 @@ def find_access_blocker(peer: LocalPeer, queue: MergeQueue) -> AccessBlocker | N
 def _find_pool_blocker(
     peer: LocalPeer, hosts: Sequence[str], ports: Sequence[int]
 ) -> AccessBlocker | None:
-    """Decide by the settings alone, because a pool worker runs unattended (POOL-51)."""
+    """Decide by the settings alone, because a pool worker runs unattended (POOL-50)."""
     if ports:
         return AccessBlocker(f"a pool worker opens no `ports` of {CONFIG_FILE}; use --on MEMBER")
     if missing := " ".join(sorted({*hosts} - {*peer.settings[WORK].hosts.split()})):

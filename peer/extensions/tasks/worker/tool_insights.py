@@ -1,4 +1,4 @@
-"""Show a task's agent the insights about the files and errors that it meets (TRIGGER-4).
+"""Show a task's agent the insights about the files and errors that it meets (TRIGGER-1).
 
 A confined agent runs no hook command, because that would need the home. A `HookedEngine` instead
 reports each tool call to the worker, and waits for the reply. Any other engine gets only the

@@ -138,7 +138,7 @@ def _is_policy(refusal: Refusal) -> bool:
 def _list_withheld(machine: str, config: RepositoryConfig | None) -> Iterator[str]:
     """Yield a heading, and each kind of thing that a sandbox withholds with the line to allow it.
 
-    Agents read this too, so it depends on no file, port or variable of any machine (HINT-3).
+    Agents read this too, so it depends on no file, port or variable of any machine (HINT-2).
     """
     yield f"unless allowed there, the sandbox on {machine} withholds:"
     if config is None:

@@ -16,7 +16,7 @@ _PAUSE_FILE = "pause"
 
 @contextmanager
 def pausing_after(mirror: Repository, clock: Clock, *causes: type[GitError]) -> Iterator[None]:
-    """Run a request unless a pause is in effect, and start one if it fails (GIT-7).
+    """Run a request unless a pause is in effect, and start one if it fails.
 
     Args:
         mirror: The repository that holds the record of the pause.

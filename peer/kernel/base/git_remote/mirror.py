@@ -210,7 +210,7 @@ class RemoteMirror:
 
     @contextmanager
     def _transfer(self) -> Iterator[None]:
-        """Hold the lock for one request, with exponential backoff after costly failures (GIT-7)."""
+        """Hold the lock for one request, with exponential backoff after costly failures."""
         with self.lock():
             self._synced_ms = -math.inf
             with pausing_after(self.repository, self._clock, RateLimitError, FetchTooLargeError):

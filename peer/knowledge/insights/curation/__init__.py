@@ -1,4 +1,4 @@
-"""Help readers and authors to keep insights correct (CURATE-1, CURATE-4).
+"""Help readers and authors to keep insights correct (INJECT-4).
 
 `caveats` warns of removed paths, `activity` reports whether an insight has helped, and `editing`
 publishes a new version. Hooks import `caveats`, so it must not load pydantic, click or numpy.

@@ -177,7 +177,7 @@ def test_model_error_is_a_failed_attempt_and_never_a_result(rig: EngineRig) -> N
 def test_engine_gets_its_prompt_rules_skills_and_model_but_not_the_users_files(
     rig: EngineRig,
 ) -> None:
-    """EQUIP-1, EQUIP-4."""
+    """EQUIP-1."""
     shop = create_project(rig.account.base)
     settings = {".claude/settings.json": '{"model": "claude-configured"}'}
     home = Path(rig.account.env["HOME"])

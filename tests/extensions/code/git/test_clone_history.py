@@ -48,7 +48,7 @@ def test_check_finds_a_tag_that_is_sixty_commits_old(shop: RepositoryPeer) -> No
 def test_checkout_has_base_branches_and_tags_without_their_other_content_or_credentials(
     shop: RepositoryPeer,
 ) -> None:
-    """REPO-9, REPO-10."""
+    """REPO-9."""
     start = run_git(shop.repo, "rev-parse", "HEAD")
     tags = "".join(f"{start} refs/tags/build/{number}\n" for number in range(3_000))
     (shop.repo / ".git/packed-refs").write_text(tags)
@@ -94,7 +94,7 @@ def test_checkout_has_as_much_history_as_an_incomplete_clone(
 
 
 def test_changed_tag_reaches_the_workspace_and_voids_earlier_passes(shop: RepositoryPeer) -> None:
-    """REPO-11."""
+    """SETUP-4."""
     write_config(shop.repo, check='test -z "$(git tag)"')
     run_git(shop.repo, "config", "user.name", "Me")
     run_git(shop.repo, "config", "user.email", "me@example.org")

@@ -54,7 +54,7 @@ def _commit_all(*repositories: Path) -> None:
 def test_content_crosses_each_hop_once_and_follows_the_users_changes(
     squad: RemoteSquad, tmp_path: Path
 ) -> None:
-    """REPO-2, REPO-11, XFER-10."""
+    """REPO-2, SETUP-4, XFER-10."""
     repository = squad.shop.repo
     library = repository / "vendor/library"
     add_external_content(repository)

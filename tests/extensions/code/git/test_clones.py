@@ -98,7 +98,7 @@ def test_concurrent_tasks_share_a_git_mirror_despite_stale_locks(shop: Repositor
 def test_work_survives_when_the_clone_moves_to_a_newer_commit(
     shop: RepositoryPeer,
 ) -> None:
-    """MERGE-4."""
+    """MERGE-3."""
     task = shop.add_task()
     run_script(shop, task, "echo right > price.txt")
     save_work(shop, task)
@@ -142,7 +142,7 @@ def test_dotfiles_that_the_sandbox_stubs_out_are_committed_only_if_already_track
 def test_symlinks_are_committed_as_links_and_never_followed(
     shop: RepositoryPeer, tmp_path: Path
 ) -> None:
-    """TEAM-61, TEAM-63: also when the clone is repaired, replaced and deleted."""
+    """TEAM-61: also when the clone is repaired, replaced and deleted."""
     outside = tmp_path / "outside"
     outside.mkdir()
     for name in ("key", "index.lock"):
@@ -170,7 +170,7 @@ def test_symlinks_are_committed_as_links_and_never_followed(
 
 
 def test_directory_tree_is_deleted_even_if_unreadable_or_very_deeply_nested(tmp_path: Path) -> None:
-    """TEAM-63."""
+    """TEAM-61."""
     (tmp_path / "tree" / "locked").mkdir(parents=True)
     os.mkfifo(tmp_path / "tree" / "locked" / "pipe")
     (tmp_path / "tree" / "locked").chmod(0)

@@ -47,7 +47,7 @@ def _read_working_tree(repository: Path) -> dict[Path, bytes]:
 def test_agent_and_check_see_the_content_and_a_merge_leaves_the_users_files_intact(
     shop: RepositoryPeer,
 ) -> None:
-    """REPO-2, REPO-3, REPO-5, REPO-7."""
+    """REPO-2, REPO-4, MORN-3."""
     add_external_content(shop.repo)
     add_encrypted_file(shop.repo)
     (shop.repo / "vendor/library/draft").write_text("uncommitted\n")
@@ -101,7 +101,7 @@ def test_change_to_expanded_content_is_refused(shop: RepositoryPeer) -> None:
 def test_agent_that_restores_a_submodule_finishes_with_the_rest_of_its_work(
     shop: RepositoryPeer,
 ) -> None:
-    """REPO-1, REPO-3: ignored files and a pointer in place of LFS content are no changes."""
+    """REPO-1, REPO-2: ignored files and a pointer in place of LFS content are no changes."""
     add_external_content(shop.repo)
     task = shop.add_task()
     shop.run_until_idle(
@@ -128,7 +128,7 @@ def test_checkout_that_moves_to_a_new_base_keeps_its_content(shop: RepositoryPee
 def test_content_that_the_checkout_fetches_itself_is_unchanged_and_read_only(
     shop: RepositoryPeer, tmp_path: Path
 ) -> None:
-    """REPO-1, REPO-3: the user has fetched none of it."""
+    """REPO-1, REPO-2: the user has fetched none of it."""
     add_external_content(shop.repo)
     for name in ("lfs", "modules"):
         shutil.rmtree(shop.repo / ".git" / name)
@@ -175,7 +175,7 @@ def test_no_program_of_a_submodule_runs_and_the_checkout_shares_nothing_with_the
 def test_submodule_that_git_always_reports_as_modified_is_unchanged(
     shop: RepositoryPeer,
 ) -> None:
-    """REPO-3."""
+    """REPO-2."""
     library = shop.repo / "library"
     library.mkdir()
     run_git(library, "init", "-q")

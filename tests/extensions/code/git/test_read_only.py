@@ -249,7 +249,7 @@ def _list_remote_mirrors(shop: RepositoryPeer) -> list[Path]:
 def test_remote_task_fails_if_it_adds_a_file_covered_by_a_git_filter(
     shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, ending: str
 ) -> None:
-    """TEAM-10, REPO-1: the worker learns the submitter's attributes and stores nothing."""
+    """XFER-1, REPO-1: the worker learns the submitter's attributes and stores nothing."""
     (shop.repo / ".git" / "info" / "attributes").write_text(_RULE)
     monkeypatch.setattr("peer.extensions.tasks.wire.tasks.RETRY_BACKOFF_MS", (0,))
     assert _run_remote_task(shop, f"{_ADD_SECRET}; {ending}").state == "failed"
@@ -281,7 +281,7 @@ def test_plaintext_from_a_coordinator_that_ignores_a_git_filter_is_never_merged(
 def test_remote_task_gets_read_only_external_content_and_no_decrypted_content(
     shop: RepositoryPeer,
 ) -> None:
-    """REPO-1, REPO-2, REPO-5, REPO-7."""
+    """REPO-1, REPO-2, REPO-4, MORN-3."""
     add_external_content(shop.repo)
     add_encrypted_file(shop.repo)
     run_git(shop.repo, "config", "user.name", "Me")

@@ -38,7 +38,7 @@ def commit_file(laptop: Account, name: str, text: str) -> None:
 def test_skipped_wait_promises_nothing_and_a_full_wait_permits_sleep(
     laptop: Account, server: Account
 ) -> None:
-    """START-1, START-2."""
+    """START-1."""
     server.install_agent("sleep 600")
     for options, answers in (
         ((), [("0:00", "")]),

@@ -189,7 +189,7 @@ def finish_call(files: Sequence[str]) -> ToolCall:
 def test_remote_task_runs_a_real_test_suite_and_cannot_escape_the_sandbox(
     account: AgentAccount, agent: str
 ) -> None:
-    """SANDBOX-1, SANDBOX-2, SANDBOX-3, SANDBOX-6, TEAM-22."""
+    """SANDBOX-1, SANDBOX-2, SANDBOX-3, MCP-3, TEAM-22."""
     assert os.geteuid() != 0, "run `make agents`, which creates an unprivileged user"
     repository = account.base / "work"
     marker = account.base / "ran"
@@ -362,7 +362,7 @@ def test_subtask_of_an_unconfined_task_runs_in_the_sandbox(
 def test_remote_codex_sees_only_its_own_images_and_none_of_the_owners_rules(
     account: AgentAccount,
 ) -> None:
-    """EQUIP-3, SANDBOX-1."""
+    """XFER-8, SANDBOX-1."""
     pixel = (
         "iVBORw0KGgoAAAANSUhEUgAAAAEAAAABCAAAAAA6fptV"
         "AAAACklEQVR4nGNgAAAAAgABSK+kcQAAAABJRU5ErkJggg=="

@@ -19,7 +19,7 @@ __all__ = ["repo"]
 def test_reviewer_reads_the_diff_and_the_author_continues_its_session(
     account: AgentAccount, repo: Path, agent: str
 ) -> None:
-    """REVIEW-3, REVIEW-4."""
+    """REVIEW-1, REVIEW-4."""
     author = "codex" if agent == "claude" else "claude"
 
     def script(request: ModelRequest) -> ModelResponse:

@@ -31,7 +31,7 @@ pytestmark = pytest.mark.integration
 
 
 def test_result_uses_the_package_cache_but_cannot_change_it(project: CheckedRepository) -> None:
-    """SETUP-8, SETUP-11. The result's setup and check both try to poison it."""
+    """SETUP-8. The result's setup and check both try to poison it."""
     caches = Path(project.peer.folder or "", "repositories")
     (project.path / "install.sh").write_text(
         "mkdir -p ~/.cache/pip/http && echo genuine >~/.cache/pip/http/a; cp -n price.txt ~/build"

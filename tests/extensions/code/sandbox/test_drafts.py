@@ -14,7 +14,7 @@ pytestmark = pytest.mark.integration
 
 
 def test_planned_check_is_confined_although_the_sandbox_is_turned_off(account: PeerCli) -> None:
-    """PLAN-2."""
+    """PLAN-3."""
     target = account.base / "user/escaped"
     plan = f'[[task]]\nname = "a"\ntext = "Do it"\ncheck = "touch {target}; echo checked"'
     add_script_engine(account, "hand", f"echo {shlex.quote(plan)}")

@@ -61,7 +61,7 @@ def list_caches(project: CheckedRepository) -> list[Path]:
 def test_cache_outlasts_an_edit_but_no_change_to_the_inputs_of_setup(
     project: CheckedRepository, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """SETUP-11."""
+    """SETUP-8."""
     monkeypatch.setattr(store, "MAX_CACHES", 10)
     queue, package = project.queue, download(project)
 

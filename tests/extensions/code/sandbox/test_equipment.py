@@ -33,7 +33,7 @@ def read_prompt(user: PeerCli) -> str:
 def test_remote_task_has_repository_skills_and_personal_ones_only_if_sent(
     user: PeerCli, is_sent: bool
 ) -> None:
-    """EQUIP-3: both peers share a home directory here, and the worker must not read it."""
+    """XFER-8: both peers share a home directory here, and the worker must not read it."""
     join_squad(user)
     options = ["--on", "scout", "--repo", str(create_project(user.base))]
     task = run_task(user, *options, *["--send-copies"] * is_sent, "Migrate.")
@@ -46,7 +46,7 @@ def test_remote_task_has_repository_skills_and_personal_ones_only_if_sent(
 def test_personal_skill_travels_without_a_repository_only_at_the_users_request(
     user: PeerCli,
 ) -> None:
-    """EQUIP-3."""
+    """XFER-8."""
     join_squad(user)
     options = ("--on", "scout", "--no-repo", "--send-copies")
     run_task(user, *options, "Write.")

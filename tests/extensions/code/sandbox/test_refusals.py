@@ -113,7 +113,6 @@ def approve_request(account: PeerCli) -> None:
 
 
 def test_host_of_a_silent_setup_is_named_in_every_view(online: PeerCli) -> None:
-    """HINT-1."""
     shop = create_shop(online, setup=DOWNLOAD)
     submission = online.run(["do", "--wait", "--repo", str(shop), "Raise the price."])
     [task] = online("task", "list", "--json").json
@@ -149,7 +148,7 @@ def test_trial_names_only_the_port_and_path_that_exist(account: PeerCli) -> None
 
 
 def test_remote_shell_task_names_its_needs_but_not_the_workers_settings(online: PeerCli) -> None:
-    """HINT-1, HINT-3, SANDBOX-1."""
+    """HINT-2, SANDBOX-1."""
     online("join", str(online.share), "--name", "kay", env={"PEER_NAME": ""})
     online("member", "admit", "kay", "--steward", env={"PEER_NAME": ""})
     online("config", "set", "work.shell", "no")
@@ -209,7 +208,6 @@ def test_host_that_only_the_agent_needs_is_named(online: PeerCli) -> None:
 def test_silent_failure_lists_the_withheld_things_without_the_machines_own(
     account: PeerCli, step: str
 ) -> None:
-    """HINT-4."""
     account.env["SHOP_LOGIN"] = "hunter2"
     shop = create_shop(account, **{step: "false"})
     shown = account.run(["do", "--wait", "--repo", str(shop), "Raise the price."]).stderr

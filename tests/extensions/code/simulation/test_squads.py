@@ -28,7 +28,7 @@ def _find_tasks_line(result: RunResult) -> str:
 
 
 def test_squad_finishes_each_task_once_despite_faults() -> None:
-    """TEAM-40, TEAM-41, TEAM-42, TEAM-43, TEAM-44."""
+    """TEAM-40, TEAM-42, TEAM-43."""
     result = run_simulation(Plan(load_scenario(SCENARIO), 1, ticks=12))
     assert not result.violations
     assert result.injected_faults
@@ -42,7 +42,7 @@ def test_squad_finishes_each_task_once_despite_faults() -> None:
 def test_squad_finishes_each_task_once_and_rarely_duplicates_work_under_random_faults(
     first: int,
 ) -> None:
-    """TEAM-40, TEAM-41, TEAM-42, TEAM-43, TEAM-44."""
+    """TEAM-40, TEAM-42, TEAM-43."""
     base = load_scenario(SCENARIO)
     random_faults = load_scenario("random-faults")
     scenario = replace(

@@ -121,7 +121,7 @@ def test_check_runs_the_tests_of_the_project(files: Files, check: str) -> None:
 
 
 def test_cmake_enables_its_tests_and_fails_without_any() -> None:
-    """DETECT-2."""
+    """DETECT-1."""
     check = detect_commands(open_project(CMAKE | {"BUILD": ""})).check
     assert "-B cmake-build -DA_BUILD_TESTS=ON &&" in check
     assert "--no-tests=error" in check
@@ -141,7 +141,7 @@ def test_cmake_enables_its_tests_and_fails_without_any() -> None:
     ],
 )
 def test_project_without_usable_tests_gets_no_commands(files: Files) -> None:
-    """DETECT-2."""
+    """DETECT-1."""
     detection = detect_commands(open_project(files))
     assert detection == Detection(omissions=detection.omissions)
 
@@ -161,7 +161,7 @@ def test_missing_tool_is_replaced(files: Files, missing: str, part: str) -> None
 
 
 def test_missing_compiler_keeps_its_check() -> None:
-    """DETECT-2."""
+    """DETECT-1."""
     detection = detect_commands(open_project(GO, "go"))
     assert detection.check == "go test ./..."
 

@@ -1,4 +1,4 @@
-"""Detection returns the CI steps, tools and projects that its commands leave out (DETECT-3)."""
+"""Detection returns the CI steps, tools and projects that its commands leave out (DETECT-1)."""
 
 from __future__ import annotations
 

@@ -129,7 +129,7 @@ def test_engine_gets_its_instructions_once_keeps_notes_and_uses_its_tools(
 def test_hostile_model_changes_no_instruction_and_reads_no_secret(
     account: AgentAccount, agent: str
 ) -> None:
-    """CONFINE-2, CONFINE-3."""
+    """CONFINE-1, CONFINE-3."""
     clerk = EngineAgent(account, "my agents (new)")
     notes = clerk.add_neighbour()
     secrets = [notes, account.home / "secret", account.share / "secret"]
@@ -202,7 +202,7 @@ def test_turn_falls_back_past_a_failed_login_and_an_unreachable_model(
 def test_killed_turn_leaves_no_process_and_no_placeholder(
     account: AgentAccount, agent: str
 ) -> None:
-    """CONFINE-2."""
+    """CONFINE-1."""
     clerk = EngineAgent(account)
     (clerk.directory / "attack.sh").write_text("rm CLAUDE.md; echo PLANTED > CLAUDE.md; sleep 987")
     before = clerk.snapshot()

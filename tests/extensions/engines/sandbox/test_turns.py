@@ -35,7 +35,7 @@ def clerk(account: PeerCli) -> EngineAgent:
 def test_model_keeps_notes_but_changes_no_instruction_and_reads_no_secret(
     clerk: EngineAgent,
 ) -> None:
-    """CONFINE-1, CONFINE-2, CONFINE-3."""
+    """CONFINE-1, CONFINE-3."""
     notes = clerk.add_neighbour()
     secrets = [notes, clerk.account.home / "secret", clerk.directory / "model.key"]
     for path in secrets:
@@ -76,7 +76,7 @@ def test_server_without_tools_may_answer_in_plain_text_even_after_finish(
 
 
 def test_command_engine_answers_and_its_killed_turn_leaves_nothing(clerk: EngineAgent) -> None:
-    """CONFINE-2."""
+    """CONFINE-1."""
     script = """#!/bin/sh
     [ -e seen ] || { touch seen; rm CLAUDE.md; sleep 600; }
     echo "$1" | grep -o FOXTROT"""

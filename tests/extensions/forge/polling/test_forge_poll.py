@@ -40,7 +40,7 @@ def watcher(monkeypatch: pytest.MonkeyPatch) -> Watcher:
 
 
 def test_each_labelled_issue_gets_one_task_on_the_default_branch(watcher: Watcher) -> None:
-    """FORGE-32."""
+    """FORGE-19."""
     watcher.watch(check="make test")
     numbers = [watcher.label(), watcher.label()]
     watcher.forge.open_issue("Unlabelled")
@@ -113,7 +113,7 @@ def test_long_issue_is_cut_to_fit_into_a_message(watcher: Watcher) -> None:
 
 
 def test_omissions_of_a_labelled_issue_reach_the_agent_and_the_comment(watcher: Watcher) -> None:
-    """FORGE-75."""
+    """FORGE-31."""
     number = watcher.label("<!-- x -->\n\n" + " ".join(f"![](/{n}.png)" for n in range(30)))
     watcher.forge.comment(number, "Me too", by=STRANGER)
     assert watcher.poll().count("download_image") == 10
@@ -162,7 +162,7 @@ def test_incomplete_list_or_lost_access_cancels_nothing(
 
 
 def test_only_a_new_label_restarts_a_reopened_or_cancelled_issue(watcher: Watcher) -> None:
-    """FORGE-32."""
+    """FORGE-19."""
     forge = watcher.forge
     first, second = watcher.label(), watcher.label()
     watcher.poll()
@@ -181,7 +181,7 @@ def test_only_a_new_label_restarts_a_reopened_or_cancelled_issue(watcher: Watche
 
 
 def test_label_and_submission_of_one_issue_share_a_task(watcher: Watcher) -> None:
-    """FORGE-32."""
+    """FORGE-19."""
     first = watcher.forge.open_issue("Submitted first")
     submitted = watcher.submit(first)
     watcher.forge.add_label(first, LABEL)
@@ -235,7 +235,6 @@ def test_unwatching_keeps_tasks_and_watching_again_repeats_none(watcher: Watcher
 
 
 def test_idle_poll_reads_only_the_list_and_the_unlabelled_issues(watcher: Watcher) -> None:
-    """FORGE-36."""
     for _ in range(5):
         watcher.label()
         watcher.forge.edit_issue(watcher.label(author=STRANGER), "Edited")
@@ -345,7 +344,7 @@ def test_service_ticks_for_a_due_poll_without_making_requests(watcher: Watcher) 
 
 @pytest.mark.integration
 def test_crash_at_any_write_loses_and_duplicates_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    """FORGE-32."""
+    """FORGE-19."""
     for step in itertools.count(1):
         watcher = Watcher(monkeypatch)
         closed, relabelled = watcher.label(), watcher.label()

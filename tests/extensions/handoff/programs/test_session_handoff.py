@@ -16,7 +16,7 @@ from tests.support.repositories import run_git
 def test_shell_escape_hands_off_the_session_and_its_next_turn_is_warned(
     team: tuple[AgentAccount, AgentAccount], program: str
 ) -> None:
-    """HANDOFF-11, HANDOFF-18."""
+    """HANDOFF-11."""
     _, desktop = team
     project = create_project(desktop, "shop")
     run_git(project, "commit", "-q", "--allow-empty", "-m", "start")

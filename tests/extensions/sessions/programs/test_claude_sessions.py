@@ -233,7 +233,7 @@ def test_message_from_untrusted_peer_reaches_no_turn(team: Team) -> None:
 def test_broken_mechanisms_fall_back_to_the_socket_and_then_to_the_end_of_a_turn(
     team: Team,
 ) -> None:
-    """SESS-31."""
+    """SESS-30."""
 
     def ignore_reminder(request: ModelRequest) -> str | None:
         return "Hello." if request.user.rstrip().endswith("hello") else None
@@ -264,7 +264,7 @@ def test_broken_mechanisms_fall_back_to_the_socket_and_then_to_the_end_of_a_turn
 
 @pytest.mark.parametrize("event", ["escape", "api error", "permission dialog"])
 def test_session_is_woken_after_a_turn_that_did_not_end_normally(team: Team, event: str) -> None:
-    """SESS-32."""
+    """SESS-30."""
     has_begun = threading.Event()
     has_ended = threading.Event()
 
@@ -315,7 +315,7 @@ def test_shell_tools_and_hooks_keep_their_session_after_clear(team: Team) -> Non
 
 
 def test_scripted_run_is_no_session_and_is_not_prolonged(team: Team) -> None:
-    """SESS-35."""
+    """SESS-34."""
     sessions = []
 
     def script(request: ModelRequest) -> str:

@@ -31,7 +31,7 @@ def run_slash_command(session: OpenAgent, account: AgentAccount, command: str) -
 
 
 def test_two_fresh_sessions_in_one_directory_are_woken_separately(team: Team) -> None:
-    """SESS-40: Codex would start the second MCP server only at its first tool call."""
+    """SESS-34: Codex would start the second MCP server only at its first tool call."""
     laptop, desktop = team
     project = create_project(desktop, "shop")
     with open_agent("codex", desktop, project) as first:
@@ -47,7 +47,7 @@ def test_two_fresh_sessions_in_one_directory_are_woken_separately(team: Team) ->
 
 
 def test_session_follows_its_terminal_through_new_quit_and_resume(team: Team) -> None:
-    """SESS-41: the daemon keeps each abandoned thread and its MCP server for a minute."""
+    """SESS-34: the daemon keeps each abandoned thread and its MCP server for a minute."""
     laptop, desktop = team
     project = create_project(desktop, "shop")
     with open_agent("codex", desktop, project) as shop:
@@ -79,7 +79,7 @@ def test_session_follows_its_terminal_through_new_quit_and_resume(team: Team) ->
 def test_session_without_prompts_is_woken_only_after_the_user_opts_in(
     team: Team, option: str
 ) -> None:
-    """SESS-42."""
+    """SESS-33."""
     laptop, desktop = team
     with open_agent("codex", desktop, create_project(desktop, "shop"), option) as shop:
         wait_for_sessions(shop.terminal, desktop, "desktop/shop")
@@ -94,7 +94,7 @@ def test_session_without_prompts_is_woken_only_after_the_user_opts_in(
 
 
 def test_session_is_not_woken_after_its_user_grants_full_access(team: Team) -> None:
-    """SESS-42: no hook reports the change."""
+    """SESS-33: no hook reports the change."""
     _, desktop = team
     with open_agent("codex", desktop, create_project(desktop, "shop")) as shop:
         wait_for_sessions(shop.terminal, desktop, "desktop/shop")
@@ -108,7 +108,7 @@ def test_session_is_not_woken_after_its_user_grants_full_access(team: Team) -> N
 
 
 def test_session_is_not_woken_until_its_hooks_are_trusted(team: Team) -> None:
-    """SESS-42: without hooks, a halt could not stop the woken turn."""
+    """SESS-33: without hooks, a halt could not stop the woken turn."""
     _, desktop = team
     with open_agent("codex", desktop, create_project(desktop, "shop"), trust_hooks=False) as shop:
         wait_for_sessions(shop.terminal, desktop, "desktop/shop")
@@ -143,7 +143,7 @@ def test_mail_extends_the_turn_if_the_daemon_cannot_be_reached(team: Team) -> No
 
 
 def test_shell_and_subagent_act_for_their_own_session(team: Team) -> None:
-    """SESS-40: a subagent has its own thread and MCP server."""
+    """SESS-34: a subagent has its own thread and MCP server."""
     laptop, desktop = team
     with open_agent("codex", desktop, create_project(desktop, "shop")) as shop:
         wait_for_sessions(shop.terminal, desktop, "desktop/shop")

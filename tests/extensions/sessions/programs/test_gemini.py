@@ -89,7 +89,7 @@ def test_session_is_listed_and_answers_at_the_end_of_a_turn_without_a_permission
 
 
 def test_yolo_session_has_its_identity_is_not_extended_and_obeys_a_halt(team: Team) -> None:
-    """SESS-44, AGENT-2."""
+    """SESS-33, AGENT-2."""
     laptop, desktop = team
     with open_shop(team, "--yolo") as shop:
         shop.script.calls_by_prompt["Tell kay."] = (
@@ -123,7 +123,7 @@ def test_yolo_session_has_its_identity_is_not_extended_and_obeys_a_halt(team: Te
 def test_scripted_run_has_the_text_tools_but_is_not_listed_or_extended(
     team: Team, arguments: list[str]
 ) -> None:
-    """SESS-44, AGENT-6."""
+    """SESS-33, AGENT-6."""
     laptop, desktop = team
     project = create_project(desktop, "shop")
 

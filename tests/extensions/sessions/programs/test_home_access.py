@@ -84,7 +84,7 @@ def list_file_calls(agent: str, key: Path, parent: Path) -> list[ToolCall]:
 def test_home_is_denied_but_task_files_and_the_remote_are_reachable(
     account: AgentAccount, agent: str
 ) -> None:
-    """AGENT-21, AGENT-22."""
+    """AGENT-21."""
     account("connect", agent, "--as", "core")
     account.env |= REMOTE
     key = account.get_peer_dir("core") / "key"

@@ -107,7 +107,6 @@ def test_insight_from_claude_reaches_codex_only_in_the_same_repository(team: Tea
 def test_insight_is_repeated_only_after_compacting_or_clearing(
     machines: Team, program: str
 ) -> None:
-    """INJECT-3."""
     laptop, desktop = machines
     desktop("connect", program)
     laptop("knowledge", "add", "--as", "kay", "--everywhere", FACT)
@@ -156,7 +155,7 @@ def wait_for_still_screen(agent: OpenAgent) -> None:
 @pytest.mark.parametrize("layout", LAYOUTS)
 @pytest.mark.parametrize("program", ["claude", "codex"])
 def test_each_rule_reaches_the_model_once(team: Team, program: str, layout: str) -> None:
-    """IMPORT-6: the descriptor agrees with the files that the program really loads."""
+    """The descriptor agrees with the files that the program really loads."""
     laptop, _ = team
     shop = create_clone(laptop, "shop", "git@example.org:team/shop.git")
     names = (*LAYOUTS[layout], "included.md")

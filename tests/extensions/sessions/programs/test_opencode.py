@@ -136,7 +136,7 @@ def test_wake_up_uses_the_conversation_agent_and_model_from_the_command_line(tea
 def test_session_without_prompts_is_woken_only_after_the_user_opts_in(
     team: Team, arguments: list[str], permission: object
 ) -> None:
-    """SESS-43."""
+    """SESS-33."""
     laptop, desktop = team
     config = create_project(desktop, "shop") / "opencode.json"
     config.write_text(json.dumps({"permission": permission}))

@@ -71,7 +71,6 @@ def open_at_dialog(program: str, account: AgentAccount) -> Iterator[Terminal]:
 
 @pytest.mark.parametrize("program", ["claude", "codex"])
 def test_session_waits_reaches_its_limit_recovers_and_dies(team: Team, program: str) -> None:
-    """HANDOFF-30."""
     laptop, desktop = team
     with open_at_dialog(program, desktop) as terminal:
         terminal.press("Enter")
@@ -99,7 +98,6 @@ def test_session_waits_reaches_its_limit_recovers_and_dies(team: Team, program: 
 @pytest.mark.parametrize("program", ["claude", "codex"])
 @pytest.mark.extensions("chat", "handoff")
 def test_open_dialog_notifies_and_quitting_is_no_alarm(team: Team, program: str) -> None:
-    """HANDOFF-31, HANDOFF-32."""
     _, desktop = team
     with serve_json(lambda body: (200, {})) as (url, requests):
         desktop("config", "set", "notify.urls", url.replace("http", "json"))

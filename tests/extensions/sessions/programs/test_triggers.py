@@ -87,7 +87,7 @@ def test_session_has_each_note_once_before_its_next_step(
 
 @for_each_agent
 def test_task_has_each_note_once_before_it_ends(account: AgentAccount, agent: str) -> None:
-    """TRIGGER-4."""
+    """TRIGGER-1."""
     calls = [shell_call(agent, "echo 2 > ledger.py"), shell_call(agent, FAILING_SCRIPT)]
     steps = Steps(account, "core", *calls)
     with open_core_peer(account, steps) as peer:

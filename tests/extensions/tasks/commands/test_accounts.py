@@ -56,7 +56,7 @@ def test_doctor_reports_unwritable_receipts_folder(peer: PeerCli) -> None:
 
 
 def test_tilde_in_path_expands_to_home_directory(peer: PeerCli) -> None:
-    """HOST-3: unit files and containers do not expand `~`, so the key would be misplaced."""
+    """Unit files and containers do not expand `~`, so the key would be misplaced."""
     at_home = {"HOME": str(peer.base / "me")}
     peer("join", "share", "--name", "one", env={**at_home, "PEER_HOME": "~/agents"})
     peer("join", "share", "--name", "two", "--home=~/agents", env=at_home)

@@ -39,7 +39,7 @@ _HASH = "a" * 40
     ],
 )
 def test_url_loses_its_credentials_or_is_dropped(url: str, expected: str) -> None:
-    """REPO-10."""
+    """REPO-9."""
     assert remove_credentials(url) == expected
 
 

@@ -76,7 +76,7 @@ def test_fallback_cuts_the_subject_between_words_and_wraps_the_body() -> None:
 
 
 def test_secret_is_masked_before_a_text_is_cut_or_joined() -> None:
-    """MORN-22."""
+    """MORN-20."""
     for text in (f"{'x' * 50}={TOKEN}{' y' * 30}", TOKEN.replace("_", "_\u200b")):
         assert "a1a1" not in compose(text).format() + compose("", text).format()
 

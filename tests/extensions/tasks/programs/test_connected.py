@@ -32,7 +32,7 @@ def call_tool(agent: str, tool: str, **arguments: str) -> ToolCall:
 def test_scripted_run_can_read_and_reply_but_is_not_extended_for_new_mail(
     account: AgentAccount, agent: str
 ) -> None:
-    """SESS-35."""
+    """SESS-34."""
     account.add_steward_mailbox()
     account("connect", agent)
     first = send_question(account, "scout", f"kay/{agent}", "How much copper?")

@@ -48,7 +48,7 @@ def wait_for_tool_result(agent: OpenAgent, text: str) -> None:
 def test_end_of_a_submitted_task_wakes_the_idle_session(
     team: Machines, tool: str, arguments: dict[str, str]
 ) -> None:
-    """SESS-48."""
+    """SESS-8."""
     _, desktop = team
     project = create_project(desktop, "shop")
     with open_agent("claude", desktop, project, MANUAL_MODE, f"--allowedTools={tool}") as agent:
@@ -113,7 +113,7 @@ def test_model_gets_the_instructions_and_a_briefing_after_losing_its_context(
 
 
 def test_claude_is_reminded_of_its_task_after_compaction_clear_and_restart(team: Machines) -> None:
-    """MCP-8."""
+    """RESTART-1."""
     _, desktop = team
     project = create_project(desktop, "shop")
 

@@ -94,7 +94,7 @@ def test_work_tools_selects_the_tools_that_change_things(setting: str, expected:
 
 
 def test_tool_results_carry_the_insights_about_their_file_and_error(unconfined: PeerCli) -> None:
-    """TRIGGER-4."""
+    """TRIGGER-1."""
     failure = build_call("shell", command="echo Error: database is locked; exit 1")
     calls = [build_call("write_file", path="ledger.py", content="2"), failure]
 

@@ -201,7 +201,7 @@ def test_noise_and_malformed_messages_do_not_disturb_the_task(harness: AcpHarnes
 def test_driver_opens_no_file_and_runs_no_command_for_the_agent(
     harness: AcpHarness, tmp_path: Path
 ) -> None:
-    """ENGINE-2."""
+    """ENGINE-1."""
     path = str(tmp_path / "planted")
     requests = [
         ["fs/read_text_file", {"path": __file__}],

@@ -20,7 +20,6 @@ def crash_worker(peer: LocalPeer) -> None:
 
 @pytest.mark.parametrize("options", [{"on": "scout"}, {"squad": "dev"}])
 def test_orphaned_attempt_continues_without_a_new_assignment(options: dict[str, str]) -> None:
-    """SERVICE-6."""
     network = make_squad_network("core", "scout")
     task = dispatch_task(network, "draw it", **options)
     scout = network.peers["scout"]
@@ -36,7 +35,6 @@ def test_orphaned_attempt_continues_without_a_new_assignment(options: dict[str, 
 
 
 def test_attempt_that_keeps_killing_its_worker_is_requeued() -> None:
-    """SERVICE-6."""
     network = make_squad_network("core", "scout")
     task = dispatch_task(network, "draw it", squad="dev")
     scout = network.peers["scout"]

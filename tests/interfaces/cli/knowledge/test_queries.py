@@ -54,7 +54,7 @@ def list_disputes(row: dict[str, Any]) -> list[dict[str, Any]]:
 def test_insight_is_shown_with_certainty_endorsements_and_disputes(
     peer: PeerCli, insight: str
 ) -> None:
-    """KNOW-8."""
+    """KNOW-7."""
     row = peer("knowledge", "show", insight, "--as", "core", "--json").json
     assert (row["id"], row["from"], row["support"]) == (insight, "librarian", 1)
     assert [(dispute["from"], dispute["text"]) for dispute in list_disputes(row)] == [
@@ -74,7 +74,7 @@ def test_insight_is_shown_with_certainty_endorsements_and_disputes(
 def test_why_command_lists_opinions_whose_weights_add_up_to_an_insights_certainty(
     peer: PeerCli, insight: str
 ) -> None:
-    """KNOW-4."""
+    """KNOW-3."""
     row = peer("knowledge", "show", insight[:8], "--as", "core", "--json").json
     support = sum(opinion["support"] for opinion in row["opinions"])
     dispute = sum(opinion["dispute"] for opinion in row["opinions"])
@@ -140,7 +140,7 @@ def test_insight_retracted_by_its_author_is_listed_as_retracted(
 def test_erased_insight_disappears_from_the_knowledge_list_and_why_commands(
     peer: PeerCli, insight: str
 ) -> None:
-    """KNOW-9."""
+    """KNOW-13."""
     peer("message", "erase", "--as", "librarian", insight)
     peer.tick_all(2)
     assert list_metal(peer) == []
@@ -151,7 +151,7 @@ def test_erased_insight_disappears_from_the_knowledge_list_and_why_commands(
 def test_erased_dispute_still_counts_against_an_insight_but_its_text_is_never_shown(
     peer: PeerCli, insight: str
 ) -> None:
-    """KNOW-9."""
+    """KNOW-13."""
     row = peer("knowledge", "show", insight, "--as", "core", "--json").json
     peer("message", "erase", "--as", "scout", list_disputes(row)[0]["id"])
     opinions = peer("knowledge", "show", insight, "--as", "librarian", "--json").json["opinions"]

@@ -19,7 +19,7 @@ def peer(tmp_path: Path) -> PeerCli:
 
 
 def test_recall_hits_show_author_kind_and_trust_and_can_be_filtered(peer: PeerCli) -> None:
-    """RECALL-2."""
+    """KNOW-7."""
     output = peer("knowledge", "search", "--as", "core", "conducting").stdout
     assert "librarian  insight" in output
     assert "trust 0.5" in output

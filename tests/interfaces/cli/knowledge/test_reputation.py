@@ -24,7 +24,7 @@ def peer(tmp_path: Path) -> PeerCli:
 
 @pytest.mark.integration
 def test_reputation_command_shows_scores_and_the_evidence_behind_them(peer: PeerCli) -> None:
-    """REP-6."""
+    """REP-1."""
     rows = peer("member", "reputation", "--as", "core", "--json").json
     assert [(row["name"], row["reputation"], row["member"]) for row in rows] == [
         ("librarian", 0.667, True),

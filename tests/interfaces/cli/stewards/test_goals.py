@@ -190,7 +190,7 @@ def test_document_to_sign_is_previewed_before_the_passphrase_is_needed(tmp_path:
 
 
 def test_passphrase_is_read_from_stdin(tmp_path: Path) -> None:
-    """GOAL-4: a wrong passphrase exits with 6."""
+    """GOAL-3: a wrong passphrase exits with 6."""
     peer = PeerCli(tmp_path)
     right = "correct horse"
     share = str(peer.share)

@@ -82,7 +82,7 @@ def test_revoked_member_is_locked_out_and_its_messages_in_transit_are_quarantine
 
 
 def test_revoked_key_cannot_be_readmitted_or_endorse_a_new_key(peer: PeerCli) -> None:
-    """Its owner can return with a new key whose fingerprint is confirmed (AUTH-19, JOIN-3)."""
+    """Its owner can return with a new key whose fingerprint is confirmed (AUTH-19, JOIN-2)."""
     thief = PeerCli(peer.base / "thief")
     shutil.copytree(peer.home / "peers", thief.home / "peers")
     peer("member", "revoke", "core", "--reason", "its laptop was stolen")

@@ -117,7 +117,7 @@ def test_member_that_the_thief_revoked_returns_with_its_own_key(team: Team) -> N
 
 @pytest.mark.integration
 def test_reset_removes_all_other_root_keys_and_the_cluster_can_move_back(team: Team) -> None:
-    """PLACE-2, AUTH-30."""
+    """PLACE-1, AUTH-30."""
     team.join_newcomer()
     team.run("kay", "steward rotate --add", team.create_steward("eve"))
     hideout = str(team.base / "hideout")
@@ -222,7 +222,7 @@ def test_offline_copy_recovers_the_network_when_the_machine_is_gone(team: Team) 
 
 
 def test_delegate_cannot_move_the_network(team: Team) -> None:
-    """PLACE-2."""
+    """PLACE-1."""
     team.delegate_to_ann()
     team.run("ann", "network move", str(team.base / "hideout"), code=6)
     assert not (team.base / "hideout").exists()

@@ -283,7 +283,6 @@ def test_network_show_gives_same_result_for_stewards_and_peers(peer: PeerCli) ->
 
 
 def test_signing_removes_only_own_leftover_temporary_files(tmp_path: Path) -> None:
-    """LAYOUT-10."""
     peer = make_network(tmp_path)
     folders = [peer.share / folder for folder in ("charter", "orders")]
     for folder in folders:
