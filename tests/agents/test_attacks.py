@@ -15,7 +15,7 @@ from peer.kernel.base.caller import UNREGISTERED, Caller
 from peer.kernel.mail.send import send_items
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import NotFoundError
-from soma_protocol.messages import Question
+from soma_protocol.messages import Alert, Question
 from tests.support.agent_machines import Machine, create_laptop
 from tests.support.turns import OWNER
 
@@ -152,3 +152,15 @@ def test_clock_that_is_set_back_delays_no_retry_and_no_follow_up(make_team) -> N
     assert team.list_texts("flaky") == [["Work."], ["Work."]]
     team.run(1, step_ms=HOUR_MS)
     assert len(team.list_turns("flaky")) == 3
+
+
+def test_untrusted_alert_does_not_silence_a_teammates_escalation(make_team) -> None:
+    """CAUSE-1."""
+    team = make_team(reader=lambda turn: None, hostile=lambda turn: None)
+    team.api("reader").mute("hostile")
+    [first_id] = team.api().alert("The disk fills.", severity="warn").ids
+    for author in ("hostile", OWNER):
+        alert = Alert(text=author, severity="critical")
+        send_items(team[author], ["all"], [alert], re=first_id, thread=first_id)
+        team.run(2)
+    assert team.list_texts("reader") == [["The disk fills.", OWNER]]

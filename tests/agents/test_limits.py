@@ -191,3 +191,19 @@ def test_engine_without_its_extension_pauses_the_agent(make_team, monkeypatch) -
     result = runner._run_turn(RunningTurn(team["research"], team[OWNER], 1))
     assert result.is_unavailable
     assert "no installed extension" in result.error
+
+
+def test_message_that_imitates_an_outage_delays_mail_until_its_sender_is_muted(make_team) -> None:
+    """This limit is stated in docs/security.md."""
+    team = make_team(picky=lambda turn: None, hostile=lambda turn: None)
+    [poison_id] = team.api("hostile").send("picky", "POISON").ids
+    team.api().send("picky", "PLAIN")
+    for _ in range(lifecycle.MAX_FAILURES + 1):
+        team.clock.advance(HOUR_MS)
+        end_next_turn(team, "picky", TurnResult(error="429", is_unavailable=True))
+    assert all(poison_id in turn.causes for turn in team.list_turns("picky"))
+    team.run()
+    assert ("paused_agent", "picky") in list_needs(team)
+    team.api("picky").mute("hostile")
+    team.run(1, step_ms=HOUR_MS)
+    assert team.list_texts("picky") == [["PLAIN"]]

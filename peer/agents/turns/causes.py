@@ -230,10 +230,11 @@ def _is_for_predecessor(peer: LocalPeer, sent_at_ms: int) -> bool:
 def _collect_alert(
     peer: LocalPeer, alert: StoredMessage, cause: Cause, first_id: str | None
 ) -> None:
-    """Let a critical alert start a turn, unless it repeats an earlier critical one."""
+    """Let a critical alert start a turn, unless it repeats its author's earlier critical one."""
     thread = peer.home.messages.list_thread(first_id) if first_id else []
     earlier = [other for other in thread if other.kind == "alert" and other.row_id < alert.row_id]
-    if _is_critical(alert) and not any(map(_is_critical, earlier)):
+    is_repeated = any(_is_critical(other) for other in earlier if other.author == alert.author)
+    if _is_critical(alert) and not is_repeated:
         activate_cause(peer, cause)
     elif not alert.auto:
         peer.home.turns.add_cause(cause)

@@ -243,7 +243,7 @@ def compose_item(peer: LocalPeer, body: Body, options: ItemOptions) -> Item:
     Raises:
         UsageError: The item is too large.
     """
-    if isinstance(body, Insight) and not exports_insights(peer.home):
+    if isinstance(body, Insight | Question) and not exports_insights(peer.home):
         body = replace(body, topics=add_local_topic(body.topics))
     if isinstance(body, Insight) and peer.home.state.has(state_keys.HAS_LINKED_INPUT):
         body = replace(body, has_linked_input=True)
@@ -370,6 +370,7 @@ def send_items(
             parent = _find_parent(peer, re) if is_message else None
             recipients = resolve_recipients(peer, authorization, to, parent)
             check_pool_mail(peer.name, [recipient.address for recipient in recipients], bodies)
+            _check_export(peer, recipients)
             if encrypt:
                 _require_encryption(peer, recipients)
             options = ItemOptions(
@@ -431,6 +432,16 @@ def _send_restricted(
     return Sent(
         (item.id,), tuple(sorted(names)), state, readers=describe_readers(peer, restriction)
     )
+
+
+def _check_export(peer: LocalPeer, recipients: list[Recipient]) -> None:
+    """Raise `HumanNeededError` if an agent that does not export addresses another cluster."""
+    is_external = any("@" in peer.short_name(recipient.address) for recipient in recipients)
+    if is_external and not exports_insights(peer.home):
+        raise HumanNeededError(
+            f"{peer.name} may not write to other clusters",
+            f"its owner can allow that with `peer agent add {peer.name} --export`",
+        )
 
 
 def _require_encryption(peer: LocalPeer, recipients: list[Recipient]) -> None:

@@ -460,6 +460,14 @@ CREATE TABLE node_topic (
 ) WITHOUT ROWID;
 CREATE INDEX node_topic_node ON node_topic (node_row_id);
 
+-- The remains of erased nodes, by which the opinions on them keep counting for their authors.
+CREATE TABLE erased_node (
+    id           TEXT PRIMARY KEY,
+    kind         TEXT NOT NULL,
+    author       TEXT NOT NULL,
+    received_day INTEGER NOT NULL
+) WITHOUT ROWID;
+
 -- `target` is an item id, because the referenced item may arrive later or never.
 CREATE TABLE edge (
     target TEXT NOT NULL,

@@ -159,7 +159,7 @@ class Selection:
                 ):
                     continue
                 elif node.kind in OPINION_KINDS:
-                    if not node.item.head.agent:  # Agents' ratings count only in their cluster.
+                    if node.item.head.is_by_user:  # Agents' ratings count only in their cluster.
                         self._opinions[node.id] = node
                 elif candidate := self._check_insight(node, edges[node.id], bridges[node.id]):
                     yield candidate

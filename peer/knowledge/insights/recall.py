@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
+from copy import deepcopy
 from dataclasses import dataclass, replace
 from itertools import chain
 
@@ -230,6 +231,12 @@ class KnowledgeSearch:
         index.update(progress)
         query_words = query.words
         text_scores = index.search(query_words, search_filter, query.max_candidates)
+        if self._home.knowledge.has_forwarded_items():
+            # A linked cluster can invent enough authors to fill all places of one search.
+            team_filter = deepcopy(search_filter)
+            team = [self._address, *self._beliefs.evidence.list_credible_others()]
+            team_filter.restrict_to_backed(team)
+            text_scores |= index.search(query_words, team_filter, query.max_candidates)
         cosines, unembedded = None, 0
         if self._semantic is not None:
             cosines, unembedded = self._semantic(

@@ -25,6 +25,7 @@ The prompt hook imports this module, so it must stay light.
 
 from __future__ import annotations
 
+import json
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import cached_property
@@ -38,7 +39,7 @@ from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.audiences import may_declare_rules
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import ForwardedAuthors
-from peer.trust.policy import Action, Verdict, build_classifier, decide, list_writers
+from peer.trust.policy import Action, Verdict, allows, build_classifier, decide, list_writers
 from soma_protocol import canonical
 from soma_protocol.messages import Insight
 
@@ -127,7 +128,8 @@ class LinkedFilter:
 def record_linked_input(peer: LocalPeer, briefed: Iterable[KnowledgeNode]) -> None:
     """Mark an agent's later insights if linked text can reach its turn. Requires a transaction.
 
-    The mark is permanent, because the agent's notes can keep the text (TRUST-7).
+    Any trusted agent that reads it can pass it on, in mail or in a search's results. The mark is
+    permanent, because the agent's notes can keep the text (TRUST-7).
 
     Args:
         peer: The agent.
@@ -135,9 +137,17 @@ def record_linked_input(peer: LocalPeer, briefed: Iterable[KnowledgeNode]) -> No
     """
     roster = get_authorization(peer).roster
     is_linked = bool(roster and roster.linked) or peer.home.knowledge.has_forwarded_items()
-    may_read = is_linked and load_agent_config(peer.home).reads_linked_insights
-    if may_read or any(map(has_linked_input, briefed)):
+    if (is_linked and _has_reader_in_team(peer)) or any(map(has_linked_input, briefed)):
         peer.home.state.put(state_keys.HAS_LINKED_INPUT, 1)
+
+
+def _has_reader_in_team(peer: LocalPeer) -> bool:
+    """Return whether an agent, or one that it trusts, reads linked insights."""
+    return load_agent_config(peer.home).reads_linked_insights or any(
+        json.loads(neighbour.agent).get("reads_linked_insights")
+        for name, neighbour in peer.home.neighbours.all().items()
+        if neighbour.agent and allows(peer, Action.SHOW_TEXT, name)
+    )
 
 
 def _is_linked(peer: LocalPeer, node: KnowledgeNode) -> bool:

@@ -160,8 +160,8 @@ def is_external(peer: LocalPeer, address: str) -> bool:
     return cluster_of(address) != peer.identity.cluster
 
 
-def _find_unexported(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> set[str]:
-    """Return the ids of the statements of agents that do not export, and of their tasks."""
+def list_unexporting_agents(peer: LocalPeer) -> set[str]:
+    """Return the full addresses of the agents whose text must stay in the cluster."""
     agents = {
         peer.full_address(neighbour.name)
         for neighbour in peer.home.neighbours.all().values()
@@ -169,6 +169,12 @@ def _find_unexported(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> set[str
     }
     if not exports_insights(peer.home):
         agents.add(peer.address)
+    return agents
+
+
+def _find_unexported(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> set[str]:
+    """Return the ids of the statements of agents that do not export, and of their tasks."""
+    agents = list_unexporting_agents(peer)
     return {
         node.id
         for node in (nodes if agents else ())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from unittest.mock import Mock
@@ -202,3 +203,20 @@ def test_placeholder_is_removed_unless_the_user_has_filled_it(tmp_path: Path) ->
         assert (directory / "a/b/c.md").exists()
         (directory / "HEARTBEAT.md").write_text("Check the prices.")
     assert {path.name for path in directory.iterdir()} == {"SOUL.md", "loop.md", "HEARTBEAT.md"}
+
+
+@pytest.mark.posix
+def test_deep_tree_that_an_engine_leaves_does_not_stop_the_restoration(tmp_path: Path) -> None:
+    """CONFINE-2."""
+    directory = tmp_path / "clerk"
+    directory.mkdir()
+    paths = [f"{directory}/.deep{'/a' * depth}" for depth in range(300)]
+    limit = sys.getrecursionlimit()
+    try:
+        with protect_directory(str(tmp_path), str(directory), []):
+            for path in paths:
+                Path(path).mkdir()
+            sys.setrecursionlimit(len(paths))  # A tree beyond the usual limit is hard to delete.
+    finally:
+        sys.setrecursionlimit(limit)
+    assert not (directory / "HEARTBEAT.md").exists()

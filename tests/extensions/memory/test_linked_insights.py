@@ -22,9 +22,11 @@ def test_linked_text_enters_a_session_or_task_only_through_a_search(is_task: boo
     rule = Insight(text=FACT, triggers=InsightTriggers(always=True))
     linked_id = team.publish("pia", rule)
     team.endorse(linked_id)
-    team.configure("ben", command="cat")
+    team.configure("ada", command="cat")
+    team.sync()
     ids = {}
     for name, cause in (("ben", "rust"), ("ada", "dust")):
+        team.configure(name, command="cat", linked_insights=name == "ada")
         text = f"The Kalomi valve sticks because of {cause}."
         team.take_turn(name, "Hello", lambda turn: ids.update({turn.agent: turn.share(text)}))  # noqa: B023
         team.configure(name, command="cat")  # The notes of ada may still have linked text.

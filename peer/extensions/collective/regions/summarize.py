@@ -31,7 +31,11 @@ from peer.kernel.delivery import spending
 from peer.kernel.delivery.heartbeat_age import measure_heartbeat_age_ms
 from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage import state_keys, statistics
-from peer.knowledge.insights.visibility import filter_visible, is_blocked_by_charter
+from peer.knowledge.insights.visibility import (
+    filter_visible,
+    is_blocked_by_charter,
+    list_unexporting_agents,
+)
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS, HOUR_MS, limits
 from soma_protocol.failure_detector import classify_liveness
@@ -67,7 +71,7 @@ def build_summary(peer: LocalPeer, *, for_export: bool) -> Summary:
 
     Args:
         peer: The local peer.
-        for_export: Whether it is for other clusters, which get ballots but no confidential alerts.
+        for_export: Whether it is for other clusters, which get no confidential alerts.
     """
     authorization = get_authorization(peer)
     roster = authorization.roster
@@ -77,6 +81,7 @@ def build_summary(peer: LocalPeer, *, for_export: bool) -> Summary:
     quoted = [
         _quote_alert(peer, alert)
         for alert in alerts[:summary_alerts_max]
+        if not (for_export and alert.head.author in list_unexporting_agents(peer))
         if not (for_export and is_blocked_by_charter(peer, alert.head.author, Alert.kind))
     ]
     return Summary(

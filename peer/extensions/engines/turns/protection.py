@@ -149,7 +149,7 @@ def _remove_if_empty(path: str, unless_mode: int = 0) -> None:
     """Remove a file or a tree without content, unless a file has one of some permission bits."""
     if not _has_real_parent(path) or os.path.islink(path):
         return
-    with suppress(OSError):
+    with suppress(OSError, RecursionError):  # An engine can nest directories to any depth.
         tree = list(os.walk(path, topdown=False))
         files = [os.path.join(parent, name) for parent, _, names in tree for name in names]
         files = files if tree else [path]

@@ -352,10 +352,12 @@ class KnowledgeStore(Store):
         return _group_pairs(rows)
 
     def list_forwarded_authors(self) -> dict[str, AuthorArrival]:
-        """Return the authors of the stored insights from other clusters, by full address."""
+        """Return the authors of other clusters' stored and erased insights, by full address."""
         rows = self._db.read(
             "SELECT author, min(received_day), group_concat(DISTINCT source)"
-            " FROM forwarded_item CROSS JOIN node ON node.id = forwarded_item.id"
+            " FROM (SELECT author, received_day, source, kind FROM forwarded_item"
+            " CROSS JOIN node USING (id) UNION ALL SELECT author, received_day, source, kind"
+            " FROM erased_node CROSS JOIN forwarded_item USING (id))"
             " WHERE kind = 'insight' GROUP BY author"
         )
         return {row[0]: AuthorArrival(row[1], row[2].split(",")) for row in rows}
@@ -402,12 +404,13 @@ class KnowledgeStore(Store):
     def count_disputes_by_author(self) -> dict[str, int]:
         """Count the disputes of each author's items, including repeated and retracted ones."""
         rows = self._db.read(
-            "SELECT target.author, count(*) FROM node AS dispute"
+            "SELECT coalesce(target.author, erased_node.author), count(*) FROM node AS dispute"
             " CROSS JOIN edge ON edge.source = dispute.row_id"
-            " CROSS JOIN node AS target ON target.id = edge.target"
+            " LEFT JOIN node AS target ON target.id = edge.target"
+            " LEFT JOIN erased_node ON erased_node.id = edge.target"
             " WHERE dispute.kind = 'dispute' AND dispute.kind <> 'insight' GROUP BY 1"
         )
-        return {row[0]: row[1] for row in rows}
+        return {row[0]: row[1] for row in rows if row[0]}
 
     def get_forwarded_keys(self, ids: Collection[str]) -> dict[str, list[str]]:
         """Return the keys that signed the copies of each item that bridges forwarded, by id."""
@@ -450,20 +453,23 @@ class KnowledgeStore(Store):
         return dict(self._db.read_batched(sql, ids))
 
     def _select_opinions(self, where: str, *values: object) -> list[OpinionRecord]:
-        # The result can be arbitrarily large, so it is not cached.
-        rows = self._db.read(
-            "SELECT target.author, target.id, target.kind, edge.link, opinion.author, opinion.id,"
-            # Quotes inside a text are escaped, so a text cannot match.
-            """ opinion.received_day, instr(opinion.data, CAST('"auto":true' AS BLOB))"""
-            """ OR instr(opinion.data, CAST('"agent":"' AS BLOB))"""
-            " FROM node AS target JOIN edge ON edge.target = target.id"
-            " JOIN node AS opinion ON opinion.row_id = edge.source"
-            f" WHERE ({where}) AND edge.link IN ('supports', 'refutes')"
-            " AND opinion.author <> target.author"
-            f" AND {_NOT_RETRACTED.format('opinion')} ORDER BY opinion.row_id, target.row_id",
-            *values,
-        )
-        return [OpinionRecord._make((*row[:-1], bool(row[-1]))) for row in rows]
+        rows = {}  # By the opinion's row id, because an erased item can arrive again.
+        for table in ("node", "erased_node"):
+            # The result can be arbitrarily large, so it is not cached.
+            for row_id, *fields, is_feedback in self._db.read(
+                "SELECT opinion.row_id, target.author, target.id, target.kind, edge.link,"
+                " opinion.author, opinion.id, opinion.received_day,"
+                # Quotes inside a text are escaped, so a text cannot match.
+                """ instr(opinion.data, CAST('"auto":true' AS BLOB))"""
+                """ OR instr(opinion.data, CAST('"agent":"' AS BLOB))"""
+                f" FROM {table} AS target JOIN edge ON edge.target = target.id"
+                " JOIN node AS opinion ON opinion.row_id = edge.source"
+                f" WHERE ({where}) AND edge.link IN ('supports', 'refutes')"
+                f" AND opinion.author <> target.author AND {_NOT_RETRACTED.format('opinion')}",
+                *values,
+            ):
+                rows[row_id] = OpinionRecord._make((*fields, bool(is_feedback)))
+        return [rows[row_id] for row_id in sorted(rows)]
 
     def count_recent_questions(self, author: str, since_day: int) -> dict[str, int]:
         """Count an author's questions since a day, by the peer that they were directed at."""
@@ -510,6 +516,8 @@ class KnowledgeStore(Store):
     def erase(self, author: str, item_id: str, strip: Callable[[bytes], bytes]) -> bool:
         """Remove a published item from the graph. An opinion loses only its text.
 
+        The opinions on the item keep counting, or a liar could erase its record.
+
         Args:
             author: The peer that erased the item, which must be its author.
             item_id: The item's id.
@@ -527,6 +535,11 @@ class KnowledgeStore(Store):
                 "UPDATE node SET data = ? WHERE row_id = ?", strip(node.data), node.row_id
             )
         else:
+            self._db.write(
+                "INSERT OR IGNORE INTO erased_node"
+                " SELECT id, kind, author, received_day FROM node WHERE row_id = ?",
+                node.row_id,
+            )
             self._delete_nodes([node.row_id])
         return True
 
@@ -551,6 +564,11 @@ class KnowledgeStore(Store):
             before_day,
         )
         self._delete_nodes([row[0] for row in rows])
+        self._db.write(
+            "DELETE FROM erased_node WHERE received_day < ?"
+            " AND NOT EXISTS (SELECT 1 FROM edge WHERE target = erased_node.id)",
+            before_day,
+        )
         self._db.write(
             "DELETE FROM forwarded_item WHERE day < ? AND id NOT IN (SELECT id FROM node)",
             before_day,
