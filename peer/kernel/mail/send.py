@@ -243,7 +243,7 @@ def compose_item(peer: LocalPeer, body: Body, options: ItemOptions) -> Item:
     Raises:
         UsageError: The item is too large.
     """
-    if isinstance(body, Insight | Question) and not exports_insights(peer.home):
+    if isinstance(body, Insight | Question | Announcement) and not exports_insights(peer.home):
         body = replace(body, topics=add_local_topic(body.topics))
     if isinstance(body, Insight) and peer.home.state.has(state_keys.HAS_LINKED_INPUT):
         body = replace(body, has_linked_input=True)
