@@ -83,6 +83,7 @@ pool_workers_max = 256
 pool_name_chars_max = 18  # A worker's name is 14 characters longer.
 lease_list_bytes_max = 576 * 1024
 stewards_max = 16
+kept_documents_max = 4_096  # In a root of version 0.4.
 key_boxes_max = 2_000  # Holders of a cluster key.
 former_keys_max = 4_096  # Former cluster keys in a roster.
 goals_max = 100

@@ -11,6 +11,7 @@ import pytest
 from peer.trust.governance.muting import set_muted
 from peer.trust.policy import Party, classify
 from soma_protocol.messages import BODY_TYPES_BY_KIND
+from soma_protocol.signing import Signer
 from tests.support.planting.trial import TRUSTED, Trial
 from tests.support.planting.world import AGENT, USER, World, open_world
 
@@ -71,4 +72,24 @@ def test_text_of_a_trusted_party_arrives_but_not_at_the_host(world: World) -> No
     )
     for party, exit_name in product(TRUSTED, expected):
         assert expected[exit_name] <= trial.list_arrived(party, exit_name)
+    assert trial.list_leaks() == []
+
+
+def test_text_under_a_stolen_key_reaches_no_exit_once_its_member_has_a_new_key(
+    world: World,
+) -> None:
+    """SESS-6: the name is trusted now, but the key that signed the text is not."""
+    trial = Trial(world, Party.GUEST)
+    trial.plant_items(BODY_TYPES_BY_KIND)
+    trial.plant_files()
+    victim = world.authors[Party.GUEST]
+    world.roles[victim.name] = world.roles[world.authors[Party.TEAMMATE].name]
+    keys = world.members()
+    keys[victim.name] = {victim.signer.key: "compromised", Signer(bytes(32)).key: "active"}
+    world.sign_roster(keys)
+    world.sync(USER, AGENT)
+    assert classify(world.user, victim.address) is Party.TEAMMATE
+    trial.exits.take_turn()
+    trial.exits.run_commands()
+    trial.exits.read_publications()
     assert trial.list_leaks() == []

@@ -11,6 +11,7 @@ import pytest
 from peer.kernel.base.clock import SystemEntropy
 from peer.kernel.storage.paths import list_identities
 from peer.trust.stewards.steward_keys import StewardKeys
+from soma_registry import layout
 from tests.support.governance.steward_team import Team
 
 
@@ -154,3 +155,30 @@ def test_revoked_member_cannot_go_on_with_a_retired_key(team: Team) -> None:
     team.run("kay", "member admit core --rekey")
     team.run("kay", "member revoke core")
     assert "obey" not in list_texts_after_thief_sends(team)
+
+
+@pytest.mark.integration
+def test_printed_commands_replace_every_key_that_was_stolen_with_the_home(team: Team) -> None:
+    team.run("kay", "agent add helper --as kay --command true --role Help")
+    team.run("kay", "tick --all")
+    home = str(team.base / "kay")
+    stolen = {identity.key for _, identity in list_identities(home, "peers")}
+    for address in team.reset().json["exposed_peers"]:
+        request = team.run("kay", "join --rekey --compromised --json --as", address).json
+        team.run("kay", request["admit_command"].removeprefix("peer "))
+    team.run("kay", "tick --all")
+    assert stolen.isdisjoint(identity.key for _, identity in list_identities(home, "peers"))
+    assert [row["name"] for row in team.run("kay", "agent list --json --as kay").json] == ["helper"]
+
+
+@pytest.mark.integration
+def test_member_whose_card_the_thief_deleted_is_reported_and_can_return(team: Team) -> None:
+    team.join_newcomer()
+    team.run("new", "tick")
+    Path(team.net, layout.card_path("new")).unlink()
+    assert team.reset().json["unconfirmed_members"] == ["new@lab"]
+    team.run("new", "join", team.net, "--name", "new")
+    team.run("kay", "member admit new")
+    team.run("kay", "send new hello --as core")
+    team.run("new", "tick")
+    assert [row["text"] for row in team.run("new", "inbox --json").json] == ["hello"]

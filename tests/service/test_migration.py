@@ -26,6 +26,7 @@ from peer.kernel.storage.database import Database
 from peer.kernel.storage.paths import list_outdated_peers, read_identity
 from peer.service import marks
 from peer.service.migration import home as migration
+from peer.service.migration.settings import convert_settings
 from peer.service.scheduling.install import list_scheduled_folders
 from peer.service.scheduling.service import disable_service, wait_for_service
 from soma_protocol.errors import HomeError, HumanNeededError
@@ -296,7 +297,7 @@ def test_unmerged_and_unfinished_tasks_are_refused_until_settled(machines: Machi
     ("use", "undo"),
     [
         ("steward rotate --add KEY --threshold charter=2", ""),
-        ("steward rotate --new-key", ""),
+        ("steward reset kay --since 1s --drop all", ""),
         ("steward delegate lab --to KEY --role delegation", "steward delegate lab --to KEY"),
         ("charter sign budget.toml", "charter sign charter.toml"),
         ("member invite ci --workers 2", "member invite --cancel ci"),
@@ -386,3 +387,52 @@ def test_private_backup_leads_back_to_the_release_and_forward_again(machines: Ma
     server("send", "kay", "forward")
     machines.laptop("tick")
     assert {"unread", "back", "forward"} <= set(list_texts(machines.laptop))
+
+
+def test_documents_of_a_replaced_steward_key_stay_in_effect(machines: Machines) -> None:
+    """AUTH-29. The recovery key of the release still signs a rotation and a reset."""
+    old, laptop = machines.old_laptop, machines.laptop
+    key = read_identity(str(laptop.get_peer_dir("pia"))).key
+    old("steward", "delegate", "lab", "--to", f"ann:{key}")
+    old("halt", "core")
+    old("resume", "core")
+    old("steward", "rotate", "--new-key")
+    old("steward", "offline", "stick")
+
+    def list_stewards_of_newcomer(name: str) -> set[str]:
+        newcomer = replace(laptop, base=laptop.base / name, env=laptop.env | ANY_PEER)
+        newcomer.base.mkdir()
+        request = newcomer("join", str(laptop.share), "--name", name, "--json").json
+        laptop("member", "admit", name, "--fingerprint", request["fingerprint"])
+        for cli in (machines.server, newcomer):
+            cli("tick")
+            summary = cli("network", "show", "--json").json
+            assert [goal["id"] for goal in summary["goals"]] == ["prices"]
+            assert [halt["scope"] for halt in summary["halts"]] == ["scout@lab"]
+        return {steward for grant in summary["grants"] for steward in grant["stewards"]}
+
+    assert "ann" in list_stewards_of_newcomer("first")
+    laptop("steward", "rotate", "--until", "365d", "--root-key", "stick")
+    assert "ann" not in list_stewards_of_newcomer("second")
+    reset = ("steward", "reset", "--root-key", "stick")
+    plan = laptop(*reset, code=6).stderr.split()[-1]
+    assert laptop(*reset, "--confirm", plan, "--json").json["unconfirmed_members"] == []
+    assert list_stewards_of_newcomer("third") == {"kay", "kay-root"}
+
+
+@pytest.mark.extensions("sessions")
+@pytest.mark.parametrize(("hourly", "daily"), [(0, 0), (2, 48), (60, 100)])
+def test_hourly_limit_on_wake_ups_still_bounds_a_day(
+    tmp_path: Path, hourly: int, daily: int
+) -> None:
+    text = f"[sessions]\nwakes_per_hour = {hourly}\nwakes_per_day = 100\n"
+    (tmp_path / "settings.toml").write_text(text)
+    converted = tomllib.loads(convert_settings(str(tmp_path)).text)
+    assert converted == {"sessions": {"wakes_per_day": daily}}
+
+
+def test_machine_without_a_bridge_is_told_of_links_and_lost_lessons(machines: Machines) -> None:
+    sql = "INSERT INTO lesson (task_row_id, attempt, text) VALUES (1, 1, 'Oil it.')"
+    query(machines.server.get_peer_dir("core"), sql)
+    [report] = migration.migrate_home(str(machines.server.home))
+    assert [word for word in ("endorsement", "lessons") if word not in report] == []

@@ -77,8 +77,8 @@ def _list_removed_features(documents: list[dict[str, Any]]) -> Iterator[str]:
     roots = [document for document in documents if document["type"] == ROOT]
     if any(role.get("threshold", 1) > 1 for root in roots for role in root["roles"]):
         yield _START_AGAIN.format("required several signatures")
-    elif any(root.get("keep") for root in roots):
-        yield _START_AGAIN.format("kept the documents of a former steward key")
+    elif any(root.get("keep") and root.get("generation") for root in roots):
+        yield _START_AGAIN.format("kept documents after a reset")
     generation = max((root.get("generation") or 0 for root in roots), default=0)
     latest = {
         (document["type"], document.get("scope") or document.get("cluster", "")): document

@@ -12,6 +12,7 @@ from peer.kernel.base.config.settings_file import read_settings_text
 from peer.kernel.base.config.toml_editor import TomlError, parse_toml, update_toml
 from soma_protocol.errors import UsageError
 
+_WAKES_PER_DAY = 300  # The default of both versions.
 _RENAMED = {"report.url": "notify.urls", "work.full": "work.trusted_squads"}
 
 
@@ -65,6 +66,10 @@ def _translate(old: dict[str, Any]) -> dict[str, Any]:
         values["memory.inject"] = "words"
     if values.pop("sessions.wake_unattended", "") == "yes" and values.get("sessions.wake") != "no":
         values["sessions.wake"] = "always"
+    hourly = values.get("sessions.wakes_per_hour")
+    daily = values.get("sessions.wakes_per_day", _WAKES_PER_DAY)
+    if isinstance(hourly, int) and isinstance(daily, int) and 24 * hourly < daily:
+        values["sessions.wakes_per_day"] = 24 * hourly
     if values.get("memory.learn") == "with-guests":
         values["memory.learn"] = "yes"
     return values

@@ -20,7 +20,7 @@ _CHANGES = {
         "Approvals of hosts, ports and MCP servers were left out; `peer approve` will ask again."
     ),
     "key_value WHERE name GLOB 'autonomy_*'": "Autonomy has ended; see `peer agent add`.",
-    "key_value WHERE name GLOB 'link_cursor:*'": (
+    "document WHERE json_extract(CAST(data AS TEXT), '$.signed.linked[0]') IS NOT NULL": (
         "Insights now cross links without a review period, and agents that you add may read a "
         "linked cluster's without an endorsement."
     ),
@@ -29,6 +29,7 @@ _CHANGES = {
     ),
     "proposal": "Votes and their results were left out.",
     "task": "Finished tasks were left out, except for their costs and their files in `tasks`.",
+    "lesson WHERE insight_id IS NULL": "The unpublished lessons of tasks were left out.",
     "forge_repository WHERE daily_budget": "The budgets of watched repositories start again today.",
 }
 

@@ -71,7 +71,9 @@ _MAX_SKIPPED_PATHS = 20_000
 def is_still_valid(stored: StoredDocument, trust: Trust) -> bool:
     """Return whether a stored document's signers are still authorized to sign it under `trust`."""
     body = parse_stored_body(BODY_TYPES[stored.type], stored.data)
-    return trust.authorizes(body, frozenset(stored.keys.split()))
+    return trust.authorizes(
+        body, trust.resolve_signers(stored.hash, frozenset(stored.keys.split()))
+    )
 
 
 def get_known_paths(home: Home) -> set[str]:

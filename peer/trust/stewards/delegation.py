@@ -176,7 +176,7 @@ def sign_next_root(
     share_with_new_stewards(signing, proposed)
     clusters = read_clusters(signing)
     now_ms = signing.clock.wall_ms()
-    body = replace(proposed, at=now_ms)
+    body = replace(proposed, at=now_ms, keep=None)  # Kept documents get successors.
     delegations = _draft_lapsing_delegations(signing, clusters, body)
     after = predict_trust(catalog, [body, *delegations], now_ms)
     successors = [*delegations, *draft_lapsing_documents(clusters, after, now_ms)]
@@ -198,6 +198,7 @@ def _draft_lapsing_delegations(
     """
     before = clusters[signing.identity.cluster].catalog.trust.root
     removed = {steward.key for steward in before.stewards}
+    removed.update(key for kept in before.keep or () for key in kept.keys)
     removed -= {steward.key for steward in root.stewards}
     return [
         draft_successor(

@@ -17,6 +17,7 @@ from peer.kernel.base.text import collapse_whitespace, format_exact_duration
 from peer.kernel.platform.dates import MAX_TIMESTAMP_MS, format_utc
 from peer.trust.stewards.roster_keys import list_holders
 from soma_protocol.canonical import decode_base64
+from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import (
     AGENT_ROLE_PREFIX,
     OWNER_ROLE,
@@ -92,7 +93,10 @@ def describe_admissions(signed: Roster, effective: Roster) -> Iterator[str]:
 
 def format_key_fingerprint(key: str) -> str:
     """Format a base64 public key as the fingerprint that users compare."""
-    return format_fingerprint(compute_fingerprint(decode_base64(key, 32)))
+    try:
+        return format_fingerprint(compute_fingerprint(decode_base64(key, 32)))
+    except RuleError:  # A valid document can list a key that is not canonical.
+        return "(malformed)"
 
 
 def _describe_target(scope: str, reason: str = "") -> str:

@@ -142,7 +142,7 @@ def _try_update_key(signing: SigningSession, trust: Trust | None) -> bool:
         return False
     current, draft = get_roster_and_draft(signing, catalog)
     assert isinstance(current.body, Roster)
-    if not trust.authorizes(current.body, current.keys):
+    if not trust.authorizes(current.body, trust.resolve_signers(current.hash, current.keys)):
         return False  # A revoked steward's members must not gain another signature.
     signer = signing.unlock()
     own_keys = derive_steward_keys([signer])

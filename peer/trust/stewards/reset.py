@@ -1,17 +1,18 @@
 """Recover from a stolen steward key with a *reset*: a root that voids all earlier documents.
 
-1. `draft_reset` copies the rosters, charters and halts that are in effect. They include the thief's
-   changes, because nothing distinguishes those from the owner's. The user removes them.
+1. `draft_reset` copies the rosters, charters, halts and vetoes that are in effect. They include the
+   thief's changes, because nothing distinguishes those from the owner's. The user removes them.
 2. The user confirms the plan.
 3. `sign_reset` publishes the copies under a new key, and then a root that names no other steward.
 
 The copies have no effect until that root does, so a reset applies all at once or not at all.
-Invitations, pools and decisions are not copied.
+Invitations, pools and the decisions on requests are not copied.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
 
 from peer.kernel.base.effective_documents import apply_revocations
 from peer.trust.stewards.delegation import get_offline_name
@@ -25,12 +26,16 @@ from peer.trust.stewards.successors import (
     publish_successors,
     read_clusters,
 )
-from soma_protocol import canonical
-from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol import canonical, limits
+from soma_protocol.errors import NotFoundError, RuleError, ShareError
 from soma_protocol.governance.documents import (
     CHARTER,
+    DECISION,
+    LINK_ROLE_PREFIX,
     ROSTER,
     Charter,
+    Decision,
+    Member,
     Order,
     Role,
     Root,
@@ -39,8 +44,11 @@ from soma_protocol.governance.documents import (
 )
 from soma_protocol.governance.texts import is_unreadable
 from soma_protocol.governance.trust import ROLES, Trust, build_root_trust
+from soma_protocol.peer_documents import verify_card
 from soma_protocol.records import record, replace
 from soma_protocol.signing import Signer
+from soma_registry.interface import Share
+from soma_registry.peer_folder import fetch_card
 
 
 @record
@@ -50,12 +58,12 @@ class ResetPlan:
     Attributes:
         clusters: The shared folders from which they were copied.
         trust: The signing authority that the reset ends.
-        bodies: The unsigned rosters, charters and halts.
+        bodies: The unsigned rosters, charters, halts and vetoes.
     """
 
     clusters: Clusters
     trust: Trust
-    bodies: tuple[Roster | Charter | Order, ...]
+    bodies: tuple[Roster | Charter | Order | Decision, ...]
 
     def describe(self) -> list[list[str]]:
         """Return the lines that describe each document, and any folder to which a cluster moved."""
@@ -76,6 +84,16 @@ class ResetPlan:
         read = {name for name, cluster in self.clusters.items() if cluster.signing.has_read_share}
         return sorted({body.cluster for body in self.bodies if isinstance(body, Roster)} - read)
 
+    def list_unconfirmed_members(self) -> list[str]:
+        """Return the addresses of the members that have an active key but no encryption key."""
+        return [
+            f"{member.name}@{body.cluster}"
+            for body in self.bodies
+            if isinstance(body, Roster)
+            for member in body.members
+            if any(entry.state == "active" and not entry.encryption for entry in member.keys)
+        ]
+
 
 def draft_reset(
     signing: SigningSession,
@@ -90,18 +108,19 @@ def draft_reset(
         signing: The steward's session.
         drop: The members and the other clusters to leave out. A member of another cluster needs its
             full address.
-        charters: The version to copy instead of the newest, by scope, or 0 to copy none.
-        resume: Leave out the halts and pauses.
+        charters: The version to copy instead of the newest, by scope, or 0 to copy none. The
+            whole network then gets an empty charter.
+        resume: Leave out the halts, pauses and vetoes.
 
     Raises:
         NotFoundError: A name or a version is unknown.
-        UsageError: The network would have no charter.
     """
     clusters = read_clusters(signing)
     bodies = (
         *_draft_rosters(signing, clusters, drop),
-        *_draft_charters(clusters, charters or {}, signing.clock.wall_ms()),
+        *_draft_charters(signing, clusters, charters or {}),
         *(() if resume else _draft_halts(signing, clusters)),
+        *(() if resume else _draft_vetoes(clusters)),
     )
     return ResetPlan(clusters, clusters[signing.identity.cluster].catalog.trust, bodies)
 
@@ -127,15 +146,12 @@ def _draft_rosters(
         if cluster == own:
             names |= {member.name: member.name for member in roster.members}
         dropped = {names[name] for name in drop if name in names}
-        unknown.difference_update(names, (link.cluster for link in roster.linked or ()))
-        roster = replace(
-            roster,
-            members=tuple(
-                member for member in roster.members if not dropped & {member.name, member.host}
-            ),
-            linked=tuple(link for link in roster.linked or () if link.cluster not in drop) or None,
-            tickets=None,
-        )
+        roster = _remove_links(roster, drop)
+        unknown.difference_update(names, roster.unlinked or ())
+        members = [member for member in roster.members if not dropped & {member.name, member.host}]
+        if cluster in clusters and (session := clusters[cluster].signing).has_read_share:
+            members = [_confirm_encryption_key(session.share, roster, each) for each in members]
+        roster = replace(roster, members=tuple(members), tickets=None)
         yield draft_successor(roster, document, signing.clock.wall_ms())
     if unknown:
         raise NotFoundError(
@@ -144,19 +160,58 @@ def _draft_rosters(
         )
 
 
+def _remove_links(roster: Roster, names: Collection[str]) -> Roster:
+    """Return a roster without the pins and bridge roles of those names that are linked clusters."""
+    held = {role for member in roster.members for role in member.roles}
+    ended = [
+        name for name in names if roster.get_linked_root(name) or LINK_ROLE_PREFIX + name in held
+    ]
+    roles = {LINK_ROLE_PREFIX + name for name in ended}
+    # The thief may have filled the list.
+    unlinked = list(dict.fromkeys([*ended, *(roster.unlinked or ())]))[: limits.members_max]
+    return replace(
+        roster,
+        members=tuple(
+            replace(member, roles=tuple(role for role in member.roles if role not in roles))
+            for member in roster.members
+        ),
+        linked=tuple(link for link in roster.linked or () if link.cluster not in ended) or None,
+        unlinked=tuple(sorted(unlinked)) or None,
+    )
+
+
+def _confirm_encryption_key(share: Share, roster: Roster, member: Member) -> Member:
+    """Return a member whose active keys have only an encryption key that they signed in its card.
+
+    Users compare signing keys, so they would not notice a thief's encryption key beside one.
+    """
+    signed = {}
+    with suppress(RuleError, ShareError):
+        card = verify_card(
+            fetch_card(share, member.name), roster.network, member.name, roster.cluster
+        )
+        signed[card.key] = card.encryption
+    keys = (
+        replace(entry, encryption=signed.get(entry.key)) if entry.state == "active" else entry
+        for entry in member.keys
+    )
+    return replace(member, keys=tuple(keys))
+
+
 def _draft_charters(
-    clusters: Clusters, versions: Mapping[str, int], now_ms: int
+    signing: SigningSession, clusters: Clusters, versions: Mapping[str, int]
 ) -> Iterator[Charter]:
     """Yield the next charter of each scope, as a copy of the newest or of the chosen version."""
-    newest = find_newest(clusters, CHARTER)
+    newest, now_ms = find_newest(clusters, CHARTER), signing.clock.wall_ms()
     known = {
         (document.scope, document.number): document.body
         for _, catalog in clusters.values()
         for document in catalog.documents.iter_by_type(CHARTER)
     } | {(document.scope, document.number): document.body for document in newest.values()}
     chosen = {scope: document.number for scope, document in newest.items()} | dict(versions)
-    if not chosen.get("*"):
-        raise UsageError("the whole network needs a charter", "choose one with --charter VERSION")
+    if not chosen.get("*"):  # The thief may have left no acceptable version.
+        chosen.pop("*", None)
+        yield Charter(network=signing.identity.network, version=1, at=now_ms)
     for scope, version in chosen.items():
         if not version and scope in newest:
             continue
@@ -183,6 +238,18 @@ def _draft_halts(signing: SigningSession, clusters: Clusters) -> list[Order]:
     return [halts[key] for key in sorted(halts)]
 
 
+def _draft_vetoes(clusters: Clusters) -> list[Decision]:
+    """Return a copy of each veto, without its reason. Its proposal would otherwise take effect."""
+    vetoes = {
+        (body.scope, body.subject): replace(body, reason="", encrypted=None)
+        for _, catalog in clusters.values()
+        for document in catalog.documents.iter_by_type(DECISION)
+        if isinstance(body := document.body, Decision)
+        if body.decision == "deny" and "@" not in body.scope
+    }
+    return [vetoes[key] for key in sorted(vetoes)]
+
+
 def sign_reset(signing: SigningSession, plan: ResetPlan, new_signer: Signer) -> Root:
     """Publish a plan's documents, then sign and return the root that puts them into effect.
 
@@ -206,6 +273,7 @@ def sign_reset(signing: SigningSession, plan: ResetPlan, new_signer: Signer) -> 
         stewards=tuple(stewards),
         roles=tuple(Role(role=role, keys=keys[-1:] if role == "root" else keys) for role in ROLES),
         until=None,
+        keep=None,
         # A unique number keeps the documents of an interrupted reset void.
         generation=max((trust.root.generation or 0) + 1, now_ms),
     )

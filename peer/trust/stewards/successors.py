@@ -33,13 +33,15 @@ from soma_protocol.governance.documents import (
     Revocation,
     Roster,
 )
-from soma_protocol.governance.remote_roster import scope_overlaps
+from soma_protocol.governance.effective import is_authorized
+from soma_protocol.governance.remote_roster import scope_overlaps, to_document_summary
 from soma_protocol.governance.trust import StewardBody, Trust
 from soma_protocol.governance.verify import StewardDocument, sign_document, verify_document
 from soma_protocol.records import replace
 from soma_protocol.signing import Signer
 
 B = TypeVar("B", bound=StewardBody)
+_RESET_REMEDY = "leave out the thief's entries with --drop NAME or --charter [SCOPE=]N"
 
 
 class Cluster(NamedTuple):
@@ -94,8 +96,8 @@ def draft_lapsing_documents(clusters: Clusters, after: Trust, now_ms: int) -> li
     trust = next(iter(clusters.values())).catalog.trust
 
     def lapses(document: StewardDocument) -> bool:
-        body, keys = document.body, document.keys
-        return trust.authorizes(body, keys) and not after.authorizes(body, keys)
+        summary = to_document_summary(document)
+        return is_authorized(summary, trust) and not is_authorized(summary, after)
 
     rosters = [entry for entry in find_newest(clusters, ROSTER).values() if entry.scope in clusters]
     documents = list(filter(lapses, [*rosters, *find_newest(clusters, CHARTER).values()]))
@@ -170,7 +172,14 @@ def publish_successors(
         except RuleError as error:
             raise HumanNeededError(
                 f"you cannot sign the {format_title(body)} again ({error.reason})",
-                "ask a steward who has every role to run this command",
+                _RESET_REMEDY
+                if is_reset
+                else "ask a steward who has every role to run this command",
+            ) from error
+        except ValueError as error:
+            raise HumanNeededError(
+                f"you cannot sign the {format_title(body)} again ({error})",
+                _RESET_REMEDY if is_reset else "sign a shorter version first",
             ) from error
     for document in documents:
         signing.archive.store(document)

@@ -85,6 +85,14 @@ class Location:
 
 
 @record(kw_only=True)
+class KeptDocument:
+    """The digest of a document for which a root vouches, and the keys that signed it."""
+
+    hash: Hash
+    keys: Annotated[tuple[Key, ...], AtMost(limits.signatures_max)]
+
+
+@record(kw_only=True)
 class Root:
     """The root of trust, which lists the stewards and the documents that each may sign.
 
@@ -96,6 +104,7 @@ class Root:
         prev: The digest of the previous version.
         until: The expiry time, after which peers warn that the stewards must sign a new root.
         generation: The number of the latest reset, or None before the first.
+        keep: Documents that count as signed by its stewards. Only version 0.4 adds any (AUTH-29).
         locations: The shared folders of the clusters that have moved.
         encrypted: Whether the network encrypts its files. Only version 1 decides this (CRYPT-1).
     """
@@ -109,6 +118,7 @@ class Root:
     roles: Annotated[tuple[Role, ...], AtMost(limits.stewards_max)]
     until: Millis | None = None
     generation: Seq | None = None
+    keep: Annotated[tuple[KeptDocument, ...], AtMost(limits.kept_documents_max)] | None = None
     locations: Annotated[tuple[Location, ...], AtMost(limits.members_max)] | None = None
     encrypted: bool | None = None
 

@@ -127,6 +127,11 @@ def compute_effective_documents(
     for type_ in (DELEGATION, REVOCATION, ORDER):
         documents = by_type.get(type_, ())
         by_type[type_] = [entry for entry in documents if not is_void(entry, root_trusts[-1])]
+        if root_trusts[-1].root.keep:
+            by_type[type_] = [
+                replace(entry, keys=root_trusts[-1].resolve_signers(entry.hash, entry.keys))
+                for entry in by_type[type_]
+            ]
     delegations = by_type.pop(DELEGATION, [])
     signed_delegations = [
         SignedDelegation(_load_body_as(document, Delegation), document.keys, document.hash)
@@ -257,7 +262,9 @@ def is_void(document: DocumentSummary, trust: Trust) -> bool:
 
 def is_authorized(document: DocumentSummary, trust: Trust) -> bool:
     """Return whether the signers of a stored document may currently sign it."""
-    return trust.authorizes(document.load_body(), document.keys)
+    return trust.authorizes(
+        document.load_body(), trust.resolve_signers(document.hash, document.keys)
+    )
 
 
 def _collect_active_halts(orders: list[DocumentSummary], trust: Trust) -> dict[str, Order]:

@@ -112,6 +112,12 @@ class Trust:
         """Return whether a reset has voided a document (AUTH-28)."""
         return not isinstance(body, Root) and body.generation != self.root.generation
 
+    def resolve_signers(self, digest: str, keys: frozenset[str]) -> frozenset[str]:
+        """Return the keys that answer for a document: the root's if it is kept, else its own."""
+        if any(kept.hash == digest and keys == set(kept.keys) for kept in self.root.keep or ()):
+            return frozenset(steward.key for steward in self.root.stewards)
+        return keys
+
     def authorizes(self, body: StewardBody, keys: frozenset[str]) -> bool:
         """Return whether the keys that signed a verified document may sign it now."""
         return (

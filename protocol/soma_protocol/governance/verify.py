@@ -192,9 +192,9 @@ def _verify_next_root(data: bytes, envelope: Envelope, trust: Trust) -> StewardD
         is None
     ):
         raise RuleError("ROOT-10", "none of its own root keys has signed the new root")
-    if envelope.signed.get("keep"):
+    if root.keep and root.generation:
         raise RuleError(
-            "AUTH-29", "the root lists documents that stay valid, which is no longer supported"
+            "AUTH-29", "the root keeps documents after a reset, which is no longer supported"
         )
     return document
 
@@ -205,7 +205,8 @@ def _verify_non_root(data: bytes, envelope: Envelope, trust: Trust) -> StewardDo
     _check_single_signer(body, document.keys)
     if trust.expired and get_document_action(body) not in STOP_ACTIONS:
         raise RuleError("ROOT-11", "the root has expired; its stewards must sign a new one")
-    if (error := find_authorization_error(body, document.scope, document.keys, trust)) is not None:
+    signers = trust.resolve_signers(document.hash, document.keys)
+    if (error := find_authorization_error(body, document.scope, signers, trust)) is not None:
         raise error
     return document
 
@@ -236,7 +237,7 @@ def _verify_signed(data: bytes, envelope: Envelope, trust: Trust) -> StewardDocu
             for key in role.keys
         }
         unauthorized = [key for key in unauthorized if key not in new_keys]
-    if unauthorized:
+    if unauthorized and trust.resolve_signers(envelope.hash, keys) == keys:
         raise RuleError(
             "AUTH-4", f"signed by key {unauthorized[0][:8]}…, which has no authority over {scope}"
         )
@@ -331,6 +332,7 @@ def verify_head(data: bytes, trust: Trust) -> DocumentHead:
     actions = [
         action for action in SIGNING_ROLES if document_type_for_action(action) == head.document_type
     ]
+    keys = trust.resolve_signers(head.hash, keys)
     is_current = head.document_type == ROOT or head.generation == trust.root.generation
     is_authorized = is_current and any(
         trust.find_grant(action, head.scope, keys) for action in actions

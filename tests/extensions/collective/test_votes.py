@@ -17,6 +17,7 @@ from soma_protocol.governance import verify
 from soma_protocol.governance.documents import Decision
 from soma_protocol.messages import Note, Question
 from soma_registry import layout
+from tests.support.governance.stewards import Stewards, reset_stewards
 from tests.support.governance.votes import (
     KEY,
     cast_votes,
@@ -185,3 +186,13 @@ def test_newcomer_learns_a_decision_half_a_year_later() -> None:
     network.sign_roster(members)
     network.run_rounds(3)
     assert_all_agree(network, pace="slow")
+
+
+@pytest.mark.parametrize("resume", [False, True])
+def test_veto_outlasts_a_reset_unless_the_user_resumes(resume: bool) -> None:
+    """AUTH-30, VOTE-14."""
+    network = make_trusting_network(*THREE)
+    veto_proposal(network, agree_on(network, "fast"))
+    reset_stewards(Stewards(network).signing("kay"), resume=resume)
+    network.run_rounds()
+    assert_all_agree(network, **({"pace": "fast"} if resume else {}))

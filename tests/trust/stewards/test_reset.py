@@ -6,6 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from peer.kernel.delivery.card import publish_card
 from peer.kernel.tick.phases import run_tick
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import (
@@ -16,14 +17,18 @@ from peer.trust.governance.remote_members import (
 from peer.trust.governance.root_chain import fetch_root_chain
 from peer.trust.stewards.delegation import RootChange, revoke_key, sign_next_root
 from peer.trust.stewards.halts import sign_halt, sign_resume
+from peer.trust.stewards.reset import draft_reset
 from peer.trust.stewards.signing import SigningSession, get_roster_and_draft
 from soma_protocol import limits, wire
-from soma_protocol.errors import HomeError, RuleError, WrongShareError
-from soma_protocol.governance.documents import ROSTER, Root
+from soma_protocol.errors import HomeError, HumanNeededError, RuleError, WrongShareError
+from soma_protocol.file_encryption import derive_decryption_key
+from soma_protocol.governance.cluster_keys import open_current_key
+from soma_protocol.governance.documents import ROSTER, Goal, KeptDocument, MemberKey, Root, Roster
 from soma_protocol.governance.verify import verify_document
 from soma_protocol.records import replace
 from soma_protocol.signing import root_fingerprint
 from soma_registry import layout, peer_folder
+from soma_registry.steward_documents import iter_document_paths
 from tests.support.governance.stewards import Stewards
 from tests.support.network import CLUSTER, DAY_MS, Network, get_document_path, make_network
 
@@ -148,7 +153,7 @@ def test_stolen_key_cannot_sign_for_the_new_generation_or_undo_it(stewards: Stew
         assert caught.value.rule == rule
 
 
-def test_root_with_a_keep_list_is_refused_by_peers_newcomers_and_stewards(
+def test_reset_with_a_keep_list_is_refused_by_peers_newcomers_and_stewards(
     stewards: Stewards, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """AUTH-29, FORMAT-9."""
@@ -158,7 +163,7 @@ def test_root_with_a_keep_list_is_refused_by_peers_newcomers_and_stewards(
         patch.setattr(
             wire, "dump", lambda body: dump(body) | (keep if isinstance(body, Root) else {})
         )
-        path = stewards.rotate(("kay", "lee"), "kay")
+        path = stewards.rotate(("kay", "lee"), "kay", generation=1)
     assert "AUTH-29" in str(network.tick("core").problems + network.tick("core").problems)
     assert stewards.get_root_version("core") == 1
     with pytest.raises(WrongShareError):
@@ -196,3 +201,108 @@ def test_newcomer_reads_void_orders_once_and_reports_no_problem(stewards: Stewar
     with network.inject_faults("smith") as share:
         run_tick(network.peers["smith"])
     assert not [call for call in share.calls if call.op == "read" and "orders/" in call.path]
+
+
+def get_roster(stewards: Stewards) -> Roster:
+    """Tick all peers, and return the roster that core applies."""
+    stewards.tick()
+    roster = get_authorization(stewards.network.peers["core"]).roster
+    assert roster is not None
+    return roster
+
+
+@pytest.mark.parametrize("card", ["intact", "deleted", "forged"])
+def test_thiefs_encryption_key_beside_a_genuine_fingerprint_opens_nothing(
+    stewards: Stewards, card: str
+) -> None:
+    """AUTH-30."""
+    network = stewards.network
+    scout, thief = network.peers["scout"], derive_decryption_key(stewards.keys["max"])
+    network.encryption[scout.signer.key] = thief.key
+    stewards.sign(stewards.roster(), "max")
+    if card == "deleted":
+        network.memory.remove(layout.card_path("scout"))
+    elif card == "forged":
+        publish_card(scout.identity, network.memory, stewards.keys["max"], network.clock, None)
+    stewards.reset(stewards.signing("kay"))
+    roster = get_roster(stewards)
+    assert open_current_key(roster, {scout.signer.key: thief}) is None
+    own_keys = {scout.signer.key: derive_decryption_key(scout.signer)}
+    assert bool(open_current_key(roster, own_keys)) == (card == "intact")
+
+
+def test_malformed_key_in_the_thiefs_roster_does_not_hide_the_plan(stewards: Stewards) -> None:
+    roster = stewards.roster()
+    core, scout = roster.members
+    scout = replace(scout, keys=(*scout.keys, MemberKey(key="B" * 43, encryption="B" * 43)))
+    stewards.sign(replace(roster, members=(core, scout)), "max")
+    assert draft_reset(stewards.signing("kay")).id
+    stewards.reset(stewards.signing("kay"), drop=["scout"])
+    assert list_members(stewards) == {"core"}
+
+
+def test_oversized_charter_without_an_earlier_version_cannot_block_a_reset(
+    stewards: Stewards,
+) -> None:
+    """A copy is larger than its original, because it names the reset."""
+    goals = [Goal(id=f"g{number}", text="x" * limits.text_chars_max) for number in range(17)]
+    charter = replace(stewards.charter(), goals=(*goals, Goal(id="last", text="x")))
+    room = limits.steward_bytes_max - len(stewards.sign_to_bytes(charter, "max"))
+    stewards.sign(replace(charter, goals=(*goals, Goal(id="last", text="x" * room))), "max")
+    for path in list(iter_document_paths(stewards.network.memory)):
+        if "1.charter." in path:
+            stewards.network.memory.remove(path)
+    kay = stewards.signing("kay")
+    with pytest.raises(HumanNeededError):
+        stewards.reset(kay)
+    stewards.reset(kay, charters={"*": 0})
+    assert set(stewards.tick().values()) == {"idle"}
+    assert stewards.list_goals("core") == []
+
+
+@pytest.mark.parametrize("is_pinned", [True, False])
+def test_dropped_cluster_loses_its_bridges_and_its_indirect_routes(
+    stewards: Stewards, is_pinned: bool
+) -> None:
+    """AUTH-30."""
+    roster = stewards.roster()
+    core, scout = roster.members
+    roster = replace(roster, members=(replace(core, roles=("link/den",)), scout))
+    stewards.sign(roster.with_link("den", "a" * 26, None) if is_pinned else roster, "max")
+    stewards.reset(stewards.signing("kay"), drop=["den"])
+    roster = get_roster(stewards)
+    assert (roster.linked, roster.unlinked, roster.members[0].roles) == (None, ("den",), ())
+
+
+def test_peer_from_which_the_reset_is_withheld_obeys_the_thief_until_it_arrives(
+    stewards: Stewards,
+) -> None:
+    """This is a documented limit."""
+    memory, kay = stewards.network.memory, stewards.signing("kay")
+    forged = stewards.sign_to_bytes(stewards.charter("obey", version=9), "max")
+    before = set(iter_document_paths(memory))
+    stewards.reset(kay)
+    for path in set(iter_document_paths(memory)) - before:
+        memory.remove(path)
+    stewards.publish(forged)
+    stewards.tick()
+    assert stewards.list_goals("core") == ["obey"]
+    kay.restore_missing()
+    stewards.tick()
+    assert stewards.list_goals("core") == []
+
+
+def test_keep_list_covers_only_its_documents_and_ends_with_a_reset(stewards: Stewards) -> None:
+    """AUTH-29."""
+    kept = stewards.charter("kept")
+    entry = KeptDocument(hash=stewards.sign(kept, "ned"), keys=(stewards.keys["ned"].key,))
+    stewards.rotate(("kay",), "kay", keep=(entry,))
+    stewards.sign(stewards.charter("later"), "ned")
+    stewards.tick()
+    assert stewards.list_goals("core") == ["kept"]
+    kay = stewards.signing("kay")
+    with pytest.raises(RuleError):
+        verify_document(stewards.sign_to_bytes(kept, "eve"), kay.load_catalog().trust)
+    stewards.reset(kay, charters={"*": 1})
+    stewards.tick()
+    assert stewards.list_goals("core") == []

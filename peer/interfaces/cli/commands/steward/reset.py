@@ -45,9 +45,9 @@ from soma_protocol.errors import HumanNeededError, UsageError
     "charters",
     multiple=True,
     metavar="[SCOPE=]N",
-    help="Return to version N of a charter, or end it with 0; repeatable",
+    help="Return to version N of a charter, or drop its content with 0; repeatable",
 )
-@click.option("--resume", is_flag=True, help="Leave out the halts")
+@click.option("--resume", is_flag=True, help="Leave out the halts and vetoes")
 @click.option("--confirm", metavar="ID", help="Sign the plan that an earlier run showed")
 @root_key_option
 @passphrase_option
@@ -62,9 +62,9 @@ def reset_stewards(
 ) -> None:
     """Void everything that stewards have signed, and become the only steward, with a new key.
 
-    The members, charters and halts that are in effect are shown, and signed again once you confirm
-    them. They include the thief's changes until you remove those with the options. Invitations,
-    pools and approvals end, and each cluster gets a new encryption key.
+    The members, charters, halts and vetoes that are in effect are shown, and signed again once you
+    confirm them. They include the thief's changes until you remove those with the options.
+    Invitations, pools and approvals end, and each cluster gets a new encryption key.
 
     A reset needs a root key, and cannot stop a thief who has one and acts first; see `peer steward
     offline`.
@@ -86,6 +86,7 @@ def reset_stewards(
         "root": fingerprint,
         "root_version": root.version,
         "unread_clusters": plan.list_unread_clusters(),
+        "unconfirmed_members": plan.list_unconfirmed_members(),
         "unreachable": sorted(signing.unreachable_locations),
         "exposed_peers": local_peers,
     }
@@ -117,13 +118,22 @@ def _confirm_plan(plan: ResetPlan, confirmed_id: str | None) -> None:
     for cluster in plan.list_unread_clusters():
         output.print_warning(
             f"this home cannot read the shared folder of {cluster}, so its list of members may be "
-            "out of date; join or repair that folder before the reset"
+            "out of date, and their encryption keys may be the thief's; join or repair that "
+            "folder before the reset"
+        )
+    for address in plan.list_unconfirmed_members():
+        name = address.partition("@")[0]
+        output.print_warning(
+            f"a key of {address} will receive nothing, because the shared folder has no card for "
+            f"it; if it is genuine, run `peer join DIR --name {name}` on its machine before the "
+            f"reset, or later and then `peer member admit {name}` here"
         )
     if confirmed_id == plan.id:
         return
     if confirmed_id is not None:
         output.print_warning("this is not the plan that you confirmed; review it again")
     output.print_note("remove the thief's changes with --drop NAME and --charter N")
+    output.print_note("also drop the members of a stolen machine, and any with an unknown key")
     if not (is_terminal(sys.stdin) and click.confirm("Sign this reset?", default=None, err=True)):
         raise HumanNeededError(
             "nothing was signed", f"to sign this plan, repeat the command with --confirm {plan.id}"
