@@ -259,9 +259,21 @@ class Classifier:
             self._relations[name] = party
         return self._relations[name]
 
-    def allows(self, action: Action, *authors: str) -> bool:
-        """Return whether the content of some authors may cause an action, without asking anyone."""
-        return is_allowed(action, map(self.classify, authors))
+    def allows(self, action: Action, *authors: str, item_id: str | None = None) -> bool:
+        """Return whether the content of some authors may cause an action, without asking anyone.
+
+        Args:
+            action: The action.
+            *authors: Short names, full addresses, or "" for the local peer.
+            item_id: The first author's item that has the content, if any. Its key must still be
+                valid, because a thief or an earlier holder of the name may have signed it.
+        """
+        parties = [*map(self.classify, authors)]
+        if item_id and (member := self._find_member(authors[0])):
+            key = self._home.knowledge.get_signing_keys([item_id]).get(item_id)
+            if not self.is_valid_signer(f"{member.name}@{self._cluster}", key):
+                parties.append(Party.UNKNOWN)
+        return is_allowed(action, parties)
 
     def allows_signer(self, action: Action, author: str, key: str | None) -> bool:
         """Return the same as `allows`, for the content that one author has signed with a key."""
@@ -362,20 +374,14 @@ def list_own_machines(peer: LocalPeer) -> list[str]:
     return build_classifier(peer).list_own_machines()
 
 
-def allows(peer: LocalPeer, action: Action, *authors: str) -> bool:
-    """Return whether the content of some authors may cause an action, without asking anyone.
-
-    Args:
-        peer: The local peer.
-        action: The action.
-        *authors: Short names, full addresses, or "" for the local peer.
-    """
-    return build_classifier(peer).allows(action, *authors)
+def allows(peer: LocalPeer, action: Action, *authors: str, item_id: str | None = None) -> bool:
+    """Return whether the content of some authors may cause an action. See `Classifier.allows`."""
+    return build_classifier(peer).allows(action, *authors, item_id=item_id)
 
 
-def is_hidden_from_caller(peer: LocalPeer, *authors: str) -> bool:
+def is_hidden_from_caller(peer: LocalPeer, *authors: str, item_id: str | None = None) -> bool:
     """Return whether a model is calling, and may not be shown these authors' text (SESS-7)."""
-    return peer.caller.is_agent and not allows(peer, Action.SHOW_TEXT, *authors)
+    return peer.caller.is_agent and not allows(peer, Action.SHOW_TEXT, *authors, item_id=item_id)
 
 
 def show(peer: LocalPeer, text: str | RemoteText) -> str:

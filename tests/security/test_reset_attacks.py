@@ -159,7 +159,7 @@ def test_revoked_member_cannot_go_on_with_a_retired_key(team: Team) -> None:
 
 @pytest.mark.integration
 def test_printed_commands_replace_every_key_that_was_stolen_with_the_home(team: Team) -> None:
-    team.run("kay", "agent add helper --as kay --command true --role Help")
+    team.run("kay", "agent add helper --as kay --run true --yes", str(team.base / "helper"))
     team.run("kay", "tick --all")
     home = str(team.base / "kay")
     stolen = {identity.key for _, identity in list_identities(home, "peers")}

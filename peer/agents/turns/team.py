@@ -47,7 +47,7 @@ def list_team(peer: LocalPeer) -> tuple[list[Row], int]:
         if allows(peer, Action.SHOW_TEXT, name)
     ]
     names.sort(key=lambda name: not (name in neighbours and neighbours[name].agent))
-    beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms())
+    beliefs = build_owner_beliefs(peer.home, peer.identity, peer.clock.wall_ms(), peer)
     scorer = ReputationScorer(peer.home, peer.address)
     titles = {work.id: work.text for work in list_team_work(peer)}
     rows = []
@@ -108,6 +108,8 @@ def _list_topics(peer: LocalPeer, node: KnowledgeNode) -> list[str]:
     """Return an insight's topics, or for an answer those of a teammate's question."""
     topics = extract_topics(node.item)
     question = peer.home.knowledge.get(node.item.head.re or "") if node.kind == "answer" else None
-    if question is not None and allows(peer, Action.SHOW_TEXT, *list_writers(question)):
+    if question is not None and allows(
+        peer, Action.SHOW_TEXT, *list_writers(question), item_id=question.id
+    ):
         topics = extract_topics(question.item)
     return [topic for topic in topics if topic != LOCAL_TOPIC] or [NO_TOPIC]

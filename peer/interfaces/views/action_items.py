@@ -81,7 +81,7 @@ def summarize_action_items(items: Sequence[ActionItem]) -> str:
 
 def redact_untrusted(peer: LocalPeer, item: ActionItem, author: str) -> ActionItem:
     """Tell an agent only that an untrusted author needs the user, and not in that peer's words."""
-    if not is_hidden_from_caller(peer, author):
+    if not is_hidden_from_caller(peer, author, item_id=item.id if author == item.sender else None):
         return item
     text = f"{author}: {item.kind.replace('_', ' ')} {WITHHELD_TEXT}"
     return replace(item, subject="", text=text, remedy="the user can run `peer status attention`")

@@ -45,7 +45,7 @@ def summarize_activity(
         problem
         for problem in peer.home.problems.list_since(since_ms)
         if problem.kind != "outage" and (problem.resolved_at or not omit_current)
-        if not is_hidden_from_caller(peer, problem.author or "")
+        if not is_hidden_from_caller(peer, problem.author or "", item_id=problem.item)
     ]
     ranked = [
         *_summarize_dead_peers(problems),
@@ -117,7 +117,7 @@ def _summarize_publications(peer: LocalPeer, since_ms: int) -> Iterator[RankedEn
         if message.stored_at >= since_ms
         and not message.is_local
         and message.kind in ("insight", "question")
-        and not is_hidden_from_caller(peer, message.author)
+        and not is_hidden_from_caller(peer, message.author, item_id=message.id)
     ]
     received_ms = {message.id: message.stored_at for message in rows}
 

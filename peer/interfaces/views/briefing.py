@@ -70,7 +70,7 @@ def list_sections(peer: LocalPeer, session_name: str = "") -> list[Section]:
     hidden_ids = _find_hidden_ids(peer)
 
     def describe_node(node: KnowledgeNode) -> Entry:
-        is_trusted = allows(peer, Action.SHOW_TEXT, node.author)
+        is_trusted = allows(peer, Action.SHOW_TEXT, node.author, item_id=node.id)
         author = label_author(beliefs, node) if is_trusted else peer.short_name(node.author)
         label = f"{node.id[:8]} {node.kind} from {author}"
         return _quote(peer, label, node.author, node.text, node.id)
@@ -130,7 +130,9 @@ def _is_readable(peer: LocalPeer, item_id: str) -> bool:
 
 def _quote(peer: LocalPeer, label: str, sender: str, text: str, item_id: str = "") -> Entry:
     """Return an entry, which quotes a sender's text only if the agent may be shown it."""
-    if sender and not allows(peer, Action.SHOW_TEXT, sender, *list_askers(peer, item_id)):
+    if sender and not allows(
+        peer, Action.SHOW_TEXT, sender, *list_askers(peer, item_id), item_id=item_id
+    ):
         return Entry(label if item_id else f"{label}, from {sender}")
     return Entry(label, _quote_line(text))
 
@@ -142,7 +144,7 @@ def _quote_line(text: str) -> str:
 
 def _describe_message(peer: LocalPeer, message: Message) -> Entry:
     # The sender chooses the names of its agent and its session.
-    is_trusted = allows(peer, Action.SHOW_TEXT, message.sender)
+    is_trusted = allows(peer, Action.SHOW_TEXT, message.sender, item_id=message.id)
     sender = message.sender_label if is_trusted else message.sender
     label = f"{message.id[:8]} {message.kind}, {sender} to {message.to}"
     node = peer.home.knowledge.get(message.id)

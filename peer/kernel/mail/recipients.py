@@ -121,7 +121,7 @@ def _resolve_text(
         resolve_recipient(peer, authorization, name)
     head = load_readable_head(parent)
     # The author chose the session's name, which the caller would see as the recipient.
-    is_shown = not is_hidden_from_caller(peer, parent.author)
+    is_shown = not is_hidden_from_caller(peer, parent.author, item_id=parent.id)
     return Recipient(parent.author, head.from_session if head and is_shown else None)
 
 

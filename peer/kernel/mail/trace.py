@@ -101,7 +101,7 @@ def build_trace(
     identity: Identity,
     message: StoredMessage,
     reported_events: list[MessageEvent] | None = None,
-    is_hidden: Callable[[str], bool] = lambda author: False,
+    is_hidden: Callable[[StoredMessage], bool] = lambda message: False,
 ) -> Trace:
     """Return the delivery history of a message from the local home's records.
 
@@ -110,14 +110,14 @@ def build_trace(
         identity: Its identity.
         message: A message that it sent or received.
         reported_events: The session events of a sent message in a receipt that is not stored yet.
-        is_hidden: Whether the reader may not see an author's text, such as its session's name.
+        is_hidden: Whether the reader may not see a message's text, such as its session's name.
     """
     answered: list[_RawEvent] = []
     for stored, reply in Mailbox(home, identity).list_replies(message):
-        author = reply.sender if is_hidden(stored.author) else reply.sender_address
+        author = reply.sender if is_hidden(stored) else reply.sender_address
         if stored.state not in _UNSENT_STATES:
             answered.append((stored.stored_at, "answered", f"by {author}, {stored.id[:8]}"))
-    route, bridge_events = _reconstruct_route(home, identity, message, is_hidden(message.author))
+    route, bridge_events = _reconstruct_route(home, identity, message, is_hidden(message))
     if message.is_local and _is_cross_cluster(identity, message):
         bridge_events = _list_bridge_events(home, identity, message)
     session_events = home.message_events.list_events(message.id)

@@ -56,7 +56,7 @@ def list_announced_items(peer: LocalPeer) -> Iterator[AnnouncedWork]:
         if (
             node.received_day >= first_day
             and name != peer.name
-            and allows(peer, Action.SHOW_TEXT, name)
+            and allows(peer, Action.SHOW_TEXT, name, item_id=node.id)
         ):
             title = extract_title(body.text)
             yield AnnouncedWork(

@@ -253,7 +253,9 @@ def filter_for_agent(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> list[Kn
     items = list(nodes)
     classifier = build_classifier(peer)
     others = [
-        node for node in items if not classifier.allows(Action.SHOW_TEXT, *list_writers(node))
+        node
+        for node in items
+        if not classifier.allows(Action.SHOW_TEXT, *list_writers(node), item_id=node.id)
     ]
     linked = LinkedFilter(peer)
     admitted = [*filter_trustworthy(peer, others), *linked.limit_probation(linked.filter(others))]

@@ -37,6 +37,7 @@ from peer.knowledge.insights.visibility import (
     list_unexporting_agents,
 )
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.policy import build_classifier
 from soma_protocol import DAY_MS, HOUR_MS, limits
 from soma_protocol.failure_detector import classify_liveness
 from soma_protocol.governance.documents import ORDER, Order, Roster, scope_contains
@@ -166,6 +167,9 @@ def _list_critical_alerts(peer: LocalPeer) -> list[Item]:
     latest: dict[tuple[str, str], Item] = {}
     rows = statistics.list_published_alerts(peer.home.db)
     items = [load_stored_item(data, understood=True) for data in rows]
+    keys = peer.home.knowledge.get_signing_keys([item.id for item in items])
+    is_valid_signer = build_classifier(peer).is_valid_signer
+    items = [item for item in items if is_valid_signer(item.head.author, keys.get(item.id))]
     # Pages can arrive out of order, and an update always follows the alert that it refers to.
     for item in sorted(items, key=lambda item: (item.head.re is None, -item.head.at)):
         if authorization.admits(item.head.author):

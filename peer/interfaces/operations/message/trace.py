@@ -76,7 +76,7 @@ def trace_message(peer: PeerHandle, id: str, *, check_share: bool = False) -> Tr
         peer.identity,
         message,
         reported,
-        lambda author: is_hidden_from_caller(peer.local, author),
+        lambda stored: is_hidden_from_caller(peer.local, stored.author, item_id=stored.id),
     )
     if not check_share or message.author != peer.address or message.auto:
         return history

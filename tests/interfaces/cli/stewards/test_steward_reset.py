@@ -99,7 +99,7 @@ def test_repeated_offline_command_reports_that_the_first_run_took_effect(team: T
 
 @pytest.mark.parametrize(
     ("option", "code"),
-    [("--drop lab", 3), ("--charter 9", 3), ("--charter eu=1", 3), ("--charter 0", 2)],
+    [("--drop lab", 3), ("--charter 9", 3), ("--charter eu=1", 3), ("--charter x", 2)],
 )
 def test_reset_refuses_unknown_names_and_versions(team: Team, option: str, code: int) -> None:
     team.run("kay", f"steward reset {option}", code=code)
