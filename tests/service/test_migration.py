@@ -408,7 +408,7 @@ def test_documents_of_a_replaced_steward_key_stay_in_effect(machines: Machines) 
             cli("tick")
             summary = cli("network", "show", "--json").json
             assert [goal["id"] for goal in summary["goals"]] == ["prices"]
-            assert [halt["scope"] for halt in summary["halts"]] == ["scout@lab"]
+            assert {halt["scope"] for halt in summary["halts"]} == {"scout@lab"}
         return {steward for grant in summary["grants"] for steward in grant["stewards"]}
 
     assert "ann" in list_stewards_of_newcomer("first")

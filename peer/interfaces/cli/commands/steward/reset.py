@@ -19,6 +19,7 @@ from peer.interfaces.cli.signing import (
     root_key_option,
 )
 from peer.interfaces.formatting import output
+from peer.kernel.base.agent_config import find_host_folder
 from peer.kernel.base.validation import parse_scope
 from peer.kernel.platform.shell import quote_argument
 from peer.kernel.platform.terminal import is_terminal
@@ -81,7 +82,9 @@ def reset_stewards(
     catalog = signing.load_catalog()
     fingerprint = format_root_fingerprint(catalog.trust.hash)
     identities = list_identities(invocation.home, "peers", errors=[])  # Whatever their network.
-    local_peers = sorted({identity.address for _, identity in identities})
+    # Agents go last, because replacing the stolen key of their host revokes them.
+    identities.sort(key=lambda entry: (bool(find_host_folder(entry[0])), entry[1].address))
+    local_peers = list(dict.fromkeys(identity.address for _, identity in identities))
     value = {
         "root": fingerprint,
         "root_version": root.version,
@@ -96,7 +99,10 @@ def reset_stewards(
         f"the root fingerprint is now {fingerprint}",
     ]
     if local_peers:
-        lines.append("a thief who copied this home can still act as its peers; replace their keys:")
+        lines.append(
+            "a thief who copied this home can still act as its peers; replace and admit their "
+            "keys one at a time, in this order:"
+        )
         lines += [f"  peer join --rekey --compromised --as {address}" for address in local_peers]
     if catalog.effective.halts:
         lines.append("a halt or pause is still in effect; lift it with `peer resume`")
