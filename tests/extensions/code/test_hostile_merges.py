@@ -321,6 +321,21 @@ def test_coordinator_cannot_undo_a_cancellation(scout: Coordinator) -> None:
     commands.submit_command(scout.shop.peer, task, "cancel")
     scout.report(task, backdoor)
     scout.refuse_merge()
+    scout.show()  # One task is easily overlooked in the diff of a whole night.
+    scout.refuse_merge()
+    scout.show(task)
+    assert scout.merge().merged == (task.id,)
+
+
+def test_coordinator_can_return_rejected_work_as_its_correction(scout: Coordinator) -> None:
+    """A documented limit: only another diff shows what a rejection has changed."""
+    [task] = scout.take_tasks()
+    backdoor = scout.commit(ADD_BACKDOOR)
+    scout.report(task, backdoor)
+    commands.submit_command(scout.shop.peer, task, "reject", "remove that")
+    scout.refuse_merge(task.id)
+    scout.report(task, backdoor)
+    assert scout.merge().merged == (task.id,)
 
 
 def test_work_of_a_revoked_member_is_merged_only_after_a_diff(scout: Coordinator) -> None:

@@ -20,9 +20,11 @@ from peer.extensions.tasks.policy.blockers import find_work_blocker
 from peer.extensions.tasks.policy.notifiers import choose_notifiers
 from peer.extensions.tasks.policy.permissions import list_shared_squads
 from peer.extensions.tasks.progress.assess import assess_progress
+from peer.extensions.tasks.replication.takeover import move_tasks
 from peer.extensions.tasks.repository.network_access import find_access_blocker
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import add_task, submit_tasks
@@ -151,6 +153,23 @@ def test_worker_cannot_invent_usage_after_a_failover(pool: PoolSquad) -> None:
     for name in ("first", "core"):
         records = list_usage_records(pool[name], pool.get(task, name))
         assert {record.worker for record in records} == {worker.address}
+
+
+def test_worker_cannot_replay_rejected_work_under_another_number(pool: PoolSquad) -> None:
+    """POOL-52."""
+    worker, core = pool.add_worker(), pool["core"]
+    task = pool.assign(worker, review=True)
+    pool.work(*MEMBERS, worker.name, minutes=3)
+    submit_command(core, pool.get(task), "reject", "no")
+    pool.tick(*MEMBERS, minutes=2)
+    [task] = move_tasks(core, "scout", "core")
+    pool.tick(worker.name, "core", minutes=2)
+    assigner = Assigner(core.address, 1)
+    forged = TaskEvent(task=task.id, term=task.term, attempt=9, action="result", assigner=assigner)
+    with worker.home.transaction():
+        updates.send_update(worker, core.address, forged)
+    pool.tick(worker.name, "core", minutes=2)
+    assert pool.get(task).result is None
 
 
 def test_pool_reports_a_silent_coordinator_until_another_is_named(pool: PoolSquad) -> None:

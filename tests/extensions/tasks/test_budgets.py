@@ -23,6 +23,7 @@ from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskState, Usage
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import canonical, limits
+from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Budget
 from soma_protocol.records import replace
 from tests.support.harness.templates import reuse_network
@@ -268,14 +269,39 @@ def test_cost_of_a_review_counts_once(coordinator: str) -> None:
     assert get_remainder(core) == CHARTER_AMOUNT - 800
 
 
-@pytest.mark.integration
-def test_subtask_of_a_task_with_a_budget_is_limited_by_it_on_another_peer() -> None:
-    network = make_team("librarian", "")
-    core = network.peers["core"]
+@pytest.mark.parametrize("target", [{"on": "scout"}, {"squad": "dev"}, {"reviewer": "scout"}])
+def test_subtasks_cannot_multiply_a_budget_on_other_peers(target: dict[str, Any]) -> None:
+    """TEAM-45: each of them would get all that is left of it."""
+    core = make_team("librarian", "").peers["core"]
+    options = TaskOptions(**target)
+    submit.add_task(core, "help", options=options, parent=submit.add_task(core, "lead"))
     parent = submit.add_task(core, "lead", options=TaskOptions(budget=800))
-    subtask = submit.add_task(core, "help", options=TaskOptions(on="scout"), parent=parent)
+    with pytest.raises(UsageError):
+        submit.add_task(core, "help", options=options, parent=parent)
+
+
+def test_subtask_cannot_escape_a_budget_by_outliving_its_parents_attempt() -> None:
+    """TEAM-45."""
+    network = make_team("librarian", "", work_trusted_squads="dev")
+    scout = network.peers["scout"]
+    task = send_task(network, budget=1_000)
+    subtask = submit.add_task(scout, "help", parent=homes.get_task(scout, task.id))
+    commands.cancel_task(network.peers["core"], task.id)
     exchange(network)
-    assert get_limit(network.peers["scout"], subtask) == 800
+    run_agents(scout, 5_000)
+    assert (homes.get_task(scout, subtask.id).state, homes.sum_usage(scout)) == ("failed", (0, 0))
+
+
+def test_submitters_charter_does_not_limit_tasks_that_it_has_already_sent() -> None:
+    """A documented limit: each worker may spend a whole budget of its own."""
+    network = make_team("librarian")
+    for name in OTHERS:
+        add_task(network, on=name)
+    for name in OTHERS:
+        exchange(network)
+        run_agents(network.peers[name], CHARTER_AMOUNT)
+    exchange(network)
+    assert get_remainder(network.peers["core"]) == -CHARTER_AMOUNT
 
 
 @pytest.mark.integration

@@ -6,9 +6,12 @@ from pathlib import Path
 
 import pytest
 
+from peer.extensions.tasks.dispatch import assignee
+from peer.extensions.tasks.dispatch.capacity import get_local_capacity
 from peer.extensions.tasks.replication import promotion, standby
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.wire.task_messages import TaskEvent
+from peer.extensions.tasks.wire.task_messages import Assigner, TaskEvent
+from soma_protocol.records import replace
 from tests.support.homes import tasks as homes
 from tests.support.links import queue_forged_item
 from tests.support.tasks.network import submit_plan_file
@@ -122,3 +125,57 @@ def test_feedback_on_a_former_coordinators_result_restricts_the_task(squad: Squa
     task = squad.get(task, "first")
     assert task.processed_commands == 1
     assert task.origin.is_public
+
+
+def claim_result(squad: Squad, task: Task, assigner: Assigner | None) -> None:
+    """Let the second standby, which never had a task, report a result to the first."""
+    event = TaskEvent(
+        task=task.id, term=2, attempt=1, action="result", text="forged", assigner=assigner
+    )
+    queue_forged_item(squad["second"], "first", event)
+    squad.tick("second", "first", minutes=2)
+
+
+@pytest.mark.parametrize("claim", ["report", "lease"])
+def test_member_cannot_finish_a_task_before_its_predecessor(
+    squad: Squad, monkeypatch: pytest.MonkeyPatch, claim: str
+) -> None:
+    """LATE-3: the rest of a plan would otherwise start without the user's acceptance."""
+    build = squad.submit("build", squad.submit("design", review=True))
+    squad.submit("deploy", build)
+    assert squad.work(*WORKERS, minutes=4) == ["design"]
+    if claim == "lease":
+        forged = replace(get_local_capacity(squad["second"]), leases=(f"{build.id}:1:1",))
+        with monkeypatch.context() as hostile:
+            hostile.setattr(assignee, "get_local_capacity", lambda _: forged)
+            squad.tick("second")
+        squad.tick("first")
+    seize_tasks(squad)
+    claim_result(squad, build, Assigner(squad["scout"].address, 1) if claim == "report" else None)
+    assert squad.work(*WORKERS, minutes=3) == []
+    assert squad.get(build, "first").state == "waiting"
+
+
+def test_member_can_claim_a_ready_task_after_a_failover_but_only_in_its_own_name(
+    squad: Squad,
+) -> None:
+    """A documented limit: a standby's record may lack the latest assignment."""
+    task = squad.start()
+    assert squad.get(task, "scout").assignee != squad["second"].address
+    seize_tasks(squad)
+    claim_result(squad, task, Assigner(squad["scout"].address, 1))
+    task = squad.get(task, "first")
+    assert (task.result, task.result_metadata.by) == ("forged", squad["second"].address)
+
+
+def test_worker_that_was_removed_from_the_squad_loses_its_attempt(squad: Squad) -> None:
+    """TEAM-40."""
+    task = squad.start()
+    assert squad.get(task, "scout").assignee == squad["first"].address
+    remove_from_squad(squad, "first")
+    squad.tick("scout")
+    event = TaskEvent(task=task.id, term=1, attempt=1, action="result", text="forged")
+    queue_forged_item(squad["first"], "scout", event)
+    squad.tick("first")
+    squad.work("scout", "second", minutes=4)
+    assert squad.get(task, "scout").result == "done"

@@ -105,6 +105,17 @@ def test_flood_is_cut_at_a_line_and_secrets_are_masked(
     assert "copper" not in log
 
 
+def test_private_key_stays_masked_after_its_first_line_has_scrolled_away(watch: Watch) -> None:
+    """HANDOFF-42."""
+    label = "PRIVATE KEY-----\n"
+    watch.write(f"-----BEGIN {label}" + f"{'copper' * 10}\n" * 50 + f"-----END {label}")
+    watch.write("more\n" * 1_200)
+    watch.request()
+    log = watch.read()
+    assert log.endswith("more\n")
+    assert "copper" not in log
+
+
 def test_other_member_gets_no_output(watch: Watch) -> None:
     """HANDOFF-40."""
     watch.forge("librarian", "watch")

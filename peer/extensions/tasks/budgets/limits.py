@@ -17,6 +17,7 @@ from collections.abc import Iterable, Iterator
 from peer.agents.turns.limits import sum_own_usage
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.hooks import TaskHooks
+from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import MAX_USAGE, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin
@@ -27,6 +28,7 @@ from peer.kernel.extension_points import list_hooks
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import list_squad_workers
 from soma_protocol import DAY_MS, HOUR_MS
+from soma_protocol.errors import UsageError
 from soma_protocol.records import record
 
 MAX_BUDGET_DOLLARS = 1_000_000
@@ -128,12 +130,21 @@ def is_fully_reserved(peer: LocalPeer, task: Task) -> bool:
     )
 
 
-def passes_on_budget(peer: LocalPeer, parent: Task) -> bool:
-    """Return whether a task's subtasks spend from a budget that only the local peer can count."""
-    return any(
-        task.options.budget or task.options.plan_budget or task.cost_limit
-        for task in peer.home[TaskStore].list_ancestry(parent)
-    )
+def check_subtask(peer: LocalPeer, parent: Task, options: TaskOptions) -> None:
+    """Raise UsageError if a subtask would spend an ancestor's budget on another peer.
+
+    Other peers report only afterwards, so each such subtask could spend the whole remainder.
+    """
+    ancestry = peer.home[TaskStore].list_ancestry(parent)
+    if (options.is_remote or options.reviewer) and any(map(_has_budget, ancestry)):
+        raise UsageError(
+            "the subtasks of a task with a budget must run on its machine",
+            "name no peer, squad or reviewer",
+        )
+
+
+def _has_budget(task: Task) -> bool:
+    return bool(task.options.budget or task.options.plan_budget or task.cost_limit)
 
 
 def sum_cost(peer: LocalPeer, task: Task) -> int:
@@ -156,6 +167,8 @@ def _list_task_budgets(peer: LocalPeer, task: Task) -> Iterator[Budget]:
         reason = f"the budget of task {ancestor.id[:8]} is exhausted"
         if ancestor.cost_limit:
             yield Budget(get_portion(peer, ancestor), reason)
+        elif ancestor.is_replica and ancestor.id != task.id and _has_budget(ancestor):
+            yield Budget(0, f"its budget ended with the attempt at task {ancestor.id[:8]}")
         if ancestor.cost_limit or ancestor.is_replica:
             return
         if options.budget and not options.every:

@@ -157,7 +157,7 @@ _Preparer = Callable[[LocalPeer, NewTask], PreparedTasks]
     type=click.FloatRange(0, MAX_BUDGET_DOLLARS),
     default=0.0,
     metavar="DOLLARS",
-    help="Maximum cost of the task",
+    help="Stop once the engine has reported this cost",
 )
 def command(invocation: Invocation, **values: Any) -> None:
     """Run TEXT as a background task, with an agent or with a built-in method.

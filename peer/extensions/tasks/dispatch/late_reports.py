@@ -117,9 +117,17 @@ def _iter_running_attempts(peer: LocalPeer, task: Task) -> Iterator[tuple[int, s
             continue
         if (task.attempt, worker, "moved") in attempts:
             yield task.attempt, worker
+        if _awaits_predecessor(peer, task):
+            continue
         for lease_id in leases.get_advertised_capacity(neighbour).leases:
             if lease_id.startswith(task.id) and lease_id.endswith(f":{task.attempt + 1}"):
                 yield task.attempt + 1, worker
+
+
+def _awaits_predecessor(peer: LocalPeer, task: Task) -> bool:
+    """Return whether a task cannot have started yet, unless a predecessor's record is stale."""
+    predecessors = peer.home[TaskStore].list_dependencies(task) if task.state == "waiting" else ()
+    return any(other.state not in ("done", "merging") for other in predecessors)
 
 
 def _may_continue(peer: LocalPeer, task: Task, worker: str, number: int) -> bool:
@@ -127,7 +135,7 @@ def _may_continue(peer: LocalPeer, task: Task, worker: str, number: int) -> bool
     is_idle = task.state in ("waiting", "open") and not task.awaiting_approval
     is_new_term = task.attempt < task.origin.first_attempt
     is_latest = number > task.attempt or _is_latest_attempt(peer, task, worker, number)
-    return is_idle and is_new_term and is_latest and _may_report(peer, task, worker)
+    return is_idle and is_new_term and is_latest and _may_report(peer, task, worker, number)
 
 
 def _is_latest_attempt(peer: LocalPeer, task: Task, worker: str, number: int) -> bool:
@@ -136,13 +144,16 @@ def _is_latest_attempt(peer: LocalPeer, task: Task, worker: str, number: int) ->
     return number == task.attempt and attempt in peer.home[TaskStore].list_attempts(task)
 
 
-def _may_report(peer: LocalPeer, task: Task, worker: str) -> bool:
+def _may_report(peer: LocalPeer, task: Task, worker: str, number: int | None = None) -> bool:
     """Return whether to believe that the peer with this full address has worked on a task.
 
     A stale record may lack an attempt, so a permanent member is believed. Any holder of a token can
-    become a pool worker, which therefore needs a recorded attempt (POOL-52).
+    become a pool worker, which needs the attempt `number`, or any, on record (POOL-52).
     """
-    is_recorded = any(each.worker == worker for each in peer.home[TaskStore].list_attempts(task))
+    is_recorded = any(
+        each.worker == worker and number in (None, each.attempt)
+        for each in peer.home[TaskStore].list_attempts(task)
+    )
     return is_eligible_worker(peer, task, worker) and (is_recorded or not is_pool_worker(worker))
 
 
@@ -212,7 +223,7 @@ def _is_wanted(peer: LocalPeer, task: Task, worker: str, report: TaskEvent) -> b
         and not (task.code.merged or task.origin.review_of)
         and 0 < first <= report.attempt <= task.attempt + MAX_RECORD_ATTEMPTS
         and kept_work.is_unjudged(attempts, first)
-        and _may_report(peer, task, worker)
+        and _may_report(peer, task, worker, report.attempt)
         and _is_genuine(peer, task, report.assigner)
     )
 
@@ -273,7 +284,8 @@ def _iter_due_reports(peer: LocalPeer, task_id: str = "") -> Iterator[tuple[Task
         if is_known and (item := _load_report(peer, name)):
             assert isinstance(item.body, TaskEvent)
             task = store.get(item.body.task)
-            if item.body.term <= task.term and not task.awaiting_approval:
+            is_early = item.body.action != "usage" and _awaits_predecessor(peer, task)
+            if item.body.term <= task.term and not (task.awaiting_approval or is_early):
                 yield task, item
 
 

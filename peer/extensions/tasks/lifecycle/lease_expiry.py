@@ -20,6 +20,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.tasks import SHELL
 from peer.kernel.base.local_peer import LocalPeer
+from peer.trust.governance.squads import list_squads_of
 
 
 def expire_leases(peer: LocalPeer) -> list[str]:
@@ -44,8 +45,11 @@ def expire_leases(peer: LocalPeer) -> list[str]:
         age_ms = ages[task.lease_id]
         lease_ms = durations_ms[task.lease_id]
         reason = f"{name} did not renew its lease for {age_ms // 60_000} minutes"
+        squad = "" if task.options.on else task.options.squad
         if has_left(peer, task.assignee or ""):
             reason = f"{name} has left"
+        elif squad and squad not in list_squads_of(peer, task.assignee or ""):
+            reason = f"{name} is no longer in squad {squad}"
         elif age_ms <= lease_ms:
             continue
         with peer.home.transaction():

@@ -347,7 +347,7 @@ def requeue_declined_task(
 ) -> bool:
     """Requeue a task that another peer declined, or fail it after too many interruptions.
 
-    A rate limit, an expired login or the cluster's budget never fails the task. It is assigned less
+    A rate limit or an expired login never fails the task. It is assigned less
     and less often instead, because each assignment carries the task's files.
 
     Args:

@@ -49,6 +49,8 @@ def record_diff(
             if review.details["is_combined"] and task_id not in elsewhere:
                 _store_review(peer, task_id, review.digest.split(), "shown")
         for task_id, commits in shown.items():
+            if is_combined and task_id in reviews and reviews[task_id].state == "denied":
+                continue  # Among other tasks, the user may not notice a cancelled one.
             is_member = is_combined or task_id in combined_ids
             _store_review(peer, task_id, commits, "shown", is_combined=is_member)
 
@@ -93,7 +95,10 @@ def find_missing_review(
         short_id = task.id[:8]
         if review := reviews.get(task.id):
             if review.state == "denied":
-                return f"task {short_id} is reported as done although you cancelled it"
+                return (
+                    f"task {short_id} is reported as done although you cancelled it (only "
+                    f"`peer task diff {short_id}` lifts that)"
+                )
         elif combined_ids:
             return f"task {short_id} was not in the diff that you saw"
         elif task.options.review and task.options.is_remote:

@@ -175,6 +175,8 @@ def _authorize_tasks(
     for name in prepared.plan.sort_by_dependencies() if prepared.plan else prepared.tasks:
         with prepared.locate_errors(name):
             authorized[name] = _authorize_task(peer, prepared.tasks[name], prepared)
+            if prepared.parent is not None:
+                limits.check_subtask(peer, prepared.parent, authorized[name].options)
     placed = _choose_coordinators(peer, prepared, authorized, stays_here=False)
     has_budget = any(task.options.plan_budget for task in placed.values())
     if has_budget and len({task.coordinator for task in placed.values()}) > 1:
@@ -278,8 +280,7 @@ def _choose_coordinator(
     """
     # A steward approves a task on its submitter, so it has to stay there.
     needs_approval = task.decision.verdict == "approve"
-    shares_budget = task.parent is not None and limits.passes_on_budget(peer, task.parent)
-    if needs_approval or shares_budget or task.origin.has_daily_budget:
+    if needs_approval or task.origin.has_daily_budget:
         coordinator = ""
     elif coordinator is None:
         coordinator = select_coordinator(peer, task.options)

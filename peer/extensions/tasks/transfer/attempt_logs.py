@@ -14,7 +14,7 @@ import json
 import os
 import re
 from collections import deque
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
@@ -108,13 +108,15 @@ def append_attempt_logs(task_folder: str, members: Mapping[str, bytes]) -> None:
             append_transcript(task_folder, parse_entries(transcript.splitlines()))
 
 
-def read_running_log(task_folder: str) -> str:
-    """Return the latest attempt's last whole lines. Part of a secret would not be masked."""
+def read_running_log(task_folder: str, mask: Callable[[str], str]) -> str:
+    """Return the latest attempt's last whole lines, masked before they are cut."""
     end = _measure_files(task_folder)[0]
     start = max((offsets[0] for offsets in _load_index(task_folder).values()), default=end)
-    offset = max(start, end - MAX_PREVIEW_BYTES)
-    lines = _read_range(os.path.join(task_folder, LOG), offset, end).split(b"\n")
-    return "".join(f"{line.decode(errors='replace')}\n" for line in lines[offset > start : -1])
+    data = _read_last_lines(os.path.join(task_folder, LOG), start, end)
+    masked = mask(data[: data.rfind(b"\n") + 1].decode(errors="replace")).encode()
+    if len(masked) > MAX_PREVIEW_BYTES:
+        masked = masked[-MAX_PREVIEW_BYTES:].partition(b"\n")[2]
+    return masked.decode()
 
 
 def store_preview(task_folder: str, preview: Preview) -> None:

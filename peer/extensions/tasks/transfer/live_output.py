@@ -93,7 +93,7 @@ def receive_event(peer: LocalPeer, item: Item, event: TaskEvent) -> None:
             preview = attempt_logs.Preview(task.attempt, peer.clock.wall_ms(), event.text)
             attempt_logs.store_preview(folder, preview)
         elif event.action == "watch" and author == task.submitter and _may_send(peer, author):
-            log = open_detector(peer, task).mask(attempt_logs.read_running_log(folder))
+            log = attempt_logs.read_running_log(folder, open_detector(peer, task).mask)
             output = TaskEvent(task=task.id, term=task.term, attempt=task.attempt, action="output")
             updates.send_update(
                 peer, author, replace(output, text=updates.truncate_for_message(log))

@@ -194,7 +194,7 @@ def get_displayed_state(peer: LocalPeer, task: Task) -> tuple[str, str]:
     """Return the state to show for a task, and the reason for it.
 
     An assigned task is stored as running, but it waits while its worker holds it for approval.
-    An open task waits while the cluster's budget lets no agent start, or no peer offers its engine.
+    An open task waits while no peer offers its engine.
     """
     if task.has_moved:
         return "moved", task.reason
