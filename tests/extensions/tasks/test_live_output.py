@@ -106,7 +106,7 @@ def test_flood_is_cut_at_a_line_and_secrets_are_masked(
 
 
 def test_private_key_stays_masked_after_its_first_line_has_scrolled_away(watch: Watch) -> None:
-    """HANDOFF-42."""
+    """HANDOFF-40."""
     label = "PRIVATE KEY-----\n"
     watch.write(f"-----BEGIN {label}" + f"{'copper' * 10}\n" * 50 + f"-----END {label}")
     watch.write("more\n" * 1_200)
