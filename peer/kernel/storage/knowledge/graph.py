@@ -204,12 +204,25 @@ class KnowledgeStore(Store):
         return {row[0]: KnowledgeNode(*row) for row in self._db.read_batched(sql, row_ids)}
 
     def list_by_topics(self, topics: Sequence[str], max_nodes: int) -> list[KnowledgeNode]:
-        """Return the newest insights on any of some topics, from all authors in turn."""
-        newest = _build_round_robin_clause(
+        """Return insights on any of some topics, newest first.
+
+        A fifth of the places go to the most endorsed, so that a flood cannot hide them. The rest go
+        to the newest, from all authors in turn.
+        """
+        condition = (
             "kind = 'insight' AND row_id IN (SELECT node_row_id FROM node_topic"
             f" WHERE topic IN ({make_placeholders(topics)}))"
         )
-        return self._select_nodes(f"{newest} ORDER BY row_id DESC", *topics, max_nodes)
+        quota = max_nodes // 5
+        return self._select_nodes(
+            f"row_id IN (SELECT row_id FROM node WHERE {condition}"
+            " AND supporter_count > 0 ORDER BY supporter_count DESC, row_id DESC LIMIT ?)"
+            f" OR {_build_round_robin_clause(condition)} ORDER BY row_id DESC",
+            *topics,
+            quota,
+            *topics,
+            max_nodes - quota,
+        )
 
     def list_by_author(
         self, author: str | None, kinds: Sequence[str], max_nodes: int
