@@ -323,6 +323,7 @@ def test_coordinator_cannot_undo_a_cancellation(scout: Coordinator) -> None:
     scout.refuse_merge()
     scout.show()  # One task is easily overlooked in the diff of a whole night.
     scout.refuse_merge()
+    scout.refuse_merge(task.id, reviewed={task.id: [backdoor]})  # As the dashboard merges.
     scout.show(task)
     assert scout.merge().merged == (task.id,)
 

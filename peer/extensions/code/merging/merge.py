@@ -72,6 +72,7 @@ from peer.extensions.tasks.lifecycle.merge_records import (
 from peer.extensions.tasks.lifecycle.states import is_ready
 from peer.extensions.tasks.policy.user_review import (
     ReviewedCommits,
+    find_cancellation,
     find_missing_review,
     load_reviewed_commits,
 )
@@ -160,6 +161,8 @@ def merge_tasks(
             branch = group[0][0]
             members = [task for _, queued in group for task in queued]
             with collect_failure(failures, members, f"{branch.name} in {branch.repository.path}"):
+                if cancellation := find_cancellation(peer, members):
+                    raise build_review_error(cancellation)
                 if reviewed is None:
                     _require_review(peer, branch, members, landed, is_all=not ids)
                 _check_snapshots(group)

@@ -59,6 +59,7 @@ from peer.extensions.tasks.lifecycle.states import is_ready
 from peer.extensions.tasks.policy.blockers import find_work_blocker
 from peer.extensions.tasks.policy.user_review import (
     ReviewedCommits,
+    find_cancellation,
     find_missing_review,
     load_reviewed_commits,
     record_command,
@@ -136,6 +137,8 @@ def publish_tasks(
             row, tasks = selection
             with collect_failure(failures, tasks, describe_target(peer, tasks[0], into)):
                 require_ready(tasks)
+                if cancellation := find_cancellation(peer, tasks):
+                    raise build_review_error(cancellation, tasks)
                 is_all = not (ids or row or tasks[0].options.pull_request)
                 problem = find_missing_review(peer, tasks, is_all=is_all, elsewhere=selected_ids)
                 if problem and reviewed is None:

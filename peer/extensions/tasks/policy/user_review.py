@@ -75,6 +75,18 @@ def load_reviewed_commits(peer: LocalPeer) -> ReviewedCommits:
     return {task_id: review.digest.split() for task_id, review in _load_reviews(peer).items()}
 
 
+def find_cancellation(peer: LocalPeer, tasks: Sequence[Task]) -> str | None:
+    """Describe a done task that the user has cancelled and not reviewed since, or return None."""
+    reviews = _load_reviews(peer)
+    for task in tasks:
+        if task.id in reviews and reviews[task.id].state == "denied":
+            return (
+                f"task {task.id[:8]} is reported as done although you cancelled it (only "
+                f"`peer task diff {task.id[:8]}` lifts that)"
+            )
+    return None
+
+
 def find_missing_review(
     peer: LocalPeer, tasks: Sequence[Task], *, is_all: bool, elsewhere: Collection[str] = ()
 ) -> str | None:
@@ -93,17 +105,13 @@ def find_missing_review(
         return f"task {min(withdrawn_ids)[:8]} was in the diff that you saw, but is not ready now"
     for task in tasks:
         short_id = task.id[:8]
-        if review := reviews.get(task.id):
-            if review.state == "denied":
-                return (
-                    f"task {short_id} is reported as done although you cancelled it (only "
-                    f"`peer task diff {short_id}` lifts that)"
-                )
-        elif combined_ids:
+        if task.id in reviews:
+            continue
+        if combined_ids:
             return f"task {short_id} was not in the diff that you saw"
-        elif task.options.review and task.options.is_remote:
+        if task.options.review and task.options.is_remote:
             return f"task {short_id} is reported as done although you have not accepted it here"
-        elif reason := _describe_doubtful_author(peer, task):
+        if reason := _describe_doubtful_author(peer, task):
             return f"task {short_id} has work of {reason}"
     return None
 
