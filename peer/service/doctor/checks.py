@@ -56,7 +56,7 @@ from soma_protocol.errors import (
     ShareUnavailableError,
     UsageError,
 )
-from soma_registry import peer_folder, steward_documents
+from soma_registry import layout, peer_folder, steward_documents
 from soma_registry.git.remote import GitError
 from soma_registry.git.url import parse_git_location
 from soma_registry.interface import Share
@@ -265,6 +265,11 @@ def _check_share(identity: Identity, clock: Clock, folder: str | None = None) ->
 
 
 def _check_own_files(share: Share, identity: Identity, folder: str) -> Findings:
+    own_path = os.path.join(identity.share, layout.peer_folder(identity.name))
+    for path in (os.path.join(own_path, name) for name in ("outbox", "receipts")):
+        if os.path.isdir(path) and not os.access(path, os.W_OK):
+            remedy = "make this user its owner, and allow writing"
+            yield finding_critical(f"{identity.name}: folder", f"{path} is not writable", remedy)
     try:
         with lock.try_acquire(folder) as acquired:
             # A running tick writes its own probe, which this one would disturb.
