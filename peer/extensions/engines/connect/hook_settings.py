@@ -84,7 +84,7 @@ class HookEntry:
                     group["matcher"] = self.matcher
             if not our_hooks:
                 matcher = {"matcher": self.matcher} if self.matcher else {}
-                hook = {"type": "command", **fields, "timeout": self.timeout}
+                hook = {"type": "command", "timeout": self.timeout, **fields}
                 groups.append(matcher | {"hooks": [hook]})
 
         return edit_object(text, self.file, ("hooks",), add_hook)
