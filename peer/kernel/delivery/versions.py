@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-from functools import lru_cache
 
 from peer.kernel.base import version
 from peer.kernel.base.local_peer import LocalPeer
@@ -36,7 +35,6 @@ def report_versions(peer: LocalPeer, members: frozenset[str]) -> list[str]:
     return [f"{problem.text!s}; {problem.remedy}" for problem in problems.list_open(OTHER_VERSION)]
 
 
-@lru_cache(maxsize=8)
 def _parse_version(software: str) -> tuple[int, ...]:
     """Return the major and minor version of this software, or () for another implementation."""
     match = re.match(r"soma-network ([0-9]{1,4})\.([0-9]{1,4})\.", software)

@@ -22,9 +22,10 @@ import pytest
 
 from benchmarks import night
 from peer import Peer
-from peer.extensions.tasks.storage.store import TaskStore
 from peer.kernel.base.version import PEER_COMMAND
 from soma_protocol.names import get_worker_pool
+from tests.support.homes import get_neighbours
+from tests.support.homes.tasks import count_tasks, get_task, list_attempts, list_tasks
 from tests.support.servers.local_nats import LocalNatsServers
 
 nats = pytest.importorskip("nats")
@@ -129,22 +130,22 @@ class Cluster(NamedTuple):
 
     def count_workers(self) -> int:
         """Count the pool workers of which the coordinator stores a heartbeat."""
-        return sum(bool(get_worker_pool(name)) for name in self.coordinator.home.neighbours.all())
+        return sum(bool(get_worker_pool(name)) for name in get_neighbours(self.coordinator))
 
     def wait_until(self, condition: Callable[[], bool]) -> None:
         """Poll a condition, and raise RuntimeError after a failure or a timeout."""
         deadline_s = time.monotonic() + _TIMEOUT_S
         while not condition():
             self.workers.require_running()
-            states = self.coordinator.home[TaskStore].count_by_state()
-            failed = self.coordinator.home[TaskStore].list_by_state(("failed", "needs_input"))
+            states = count_tasks(self.coordinator)
+            failed = list_tasks(self.coordinator, "failed", "needs_input")
             if failed or time.monotonic() > deadline_s:
                 raise RuntimeError(f"no progress: {states} {[task.reason for task in failed]}")
             time.sleep(0.5)
 
     def wait_for_results(self, peer: Peer, count: int) -> None:
         """Wait until at least a number of tasks is done on a peer."""
-        self.wait_until(lambda: peer.home[TaskStore].count_by_state().get("done", 0) >= count)
+        self.wait_until(lambda: count_tasks(peer).get("done", 0) >= count)
 
 
 def test_each_task_has_one_result_while_workers_and_a_server_fail() -> None:
@@ -153,9 +154,10 @@ def test_each_task_has_one_result_while_workers_and_a_server_fail() -> None:
 
         assert cluster.workers.terminate() == []
         assert list(_verify_results(cluster)) == []
-        store = cluster.coordinator.home[TaskStore]
-        tasks = store.list_by_state(("done",))
-        attempts = [attempt for task in tasks for attempt in store.list_attempts(task)]
+        tasks = list_tasks(cluster.coordinator, "done")
+        attempts = [
+            attempt for task in tasks for attempt in list_attempts(cluster.coordinator, task)
+        ]
     authors = [attempt.worker for attempt in attempts if attempt.outcome == "done"]
     assert len(set(authors)) > WORKERS
     assert len(attempts) > len(authors) == TASKS
@@ -214,13 +216,12 @@ async def _find_leader(servers: LocalNatsServers) -> int:
 
 def _verify_results(cluster: Cluster) -> Iterator[str]:
     """Describe each task that does not have exactly one result, from a pool worker."""
-    store = cluster.coordinator.home[TaskStore]
     for peer in (cluster.coordinator, cluster.submitter):
-        if (states := peer.home[TaskStore].count_by_state()) != {"done": TASKS}:
+        if (states := count_tasks(peer)) != {"done": TASKS}:
             yield f"the tasks on {peer.name} are {states}"
-    for task in cluster.submitter.home[TaskStore].list_by_state(("done",)):
-        original = store.get(task.id)
-        attempts = store.list_attempts(original)
+    for task in list_tasks(cluster.submitter, "done"):
+        original = get_task(cluster.coordinator, task.id)
+        attempts = list_attempts(cluster.coordinator, original)
         authors = [attempt.worker for attempt in attempts if attempt.outcome in ("done", "landed")]
         if list(map(get_worker_pool, authors)) != ["ci"] or original.failed_attempts:
             yield f"{task.name} has the attempts {attempts}"

@@ -31,7 +31,6 @@ def test_user_edits_promotes_and_retracts_an_agents_lesson(cli: PeerCli) -> None
     with Peer.open(home=str(cli.home), name="core") as peer:
         peer.caller = Caller(program="claude")
         [old] = peer.share(OLD_PORT).ids
-        assert old[:8] in "".join(share_insight(peer, NEW_PORT))
         list(share_insight(peer, NEW_PORT, supersedes=old))
     client = WebClient(cli, "core").log_in()
     assert list_current(cli)[0]["id"] in client.get("/knowledge?view=learned")

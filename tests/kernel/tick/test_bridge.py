@@ -49,8 +49,8 @@ def read_texts(side: ClusterCli, name: str) -> list[str]:
 def test_one_tick_command_forwards_in_both_directions(
     lab: ClusterCli, plant: ClusterCli, arguments: str
 ) -> None:
-    lab("message", "alert", "fire", "--severity", "critical", "--as", "kay")
-    plant("message", "alert", "flood", "--severity", "critical")
+    lab("send", "pia@plant", "fire", "--as", "kay")
+    plant("send", "kay@lab", "flood")
     reports = lab("tick", *arguments.split(), "--json").json
     assert "fire" in read_texts(plant, "pia")
     assert "flood" in read_texts(lab, "kay")
@@ -100,13 +100,13 @@ def test_missing_folder_of_the_linked_cluster_does_not_fail_the_tick(
     assert lab("tick", "--as", "gate", "--json").json["problems"] == []
 
 
-def test_reply_to_an_alert_from_another_cluster_reaches_its_author(
+def test_reply_to_a_message_from_another_cluster_reaches_its_author(
     lab: ClusterCli, plant: ClusterCli
 ) -> None:
-    alert_id = plant("message", "alert", "flood", "--severity", "critical").stdout.strip()
+    message_id = plant("send", "kay@lab", "flood").stdout.strip()
     lab("tick", "--as", "gate")
     lab("tick", "--as", "kay")
-    lab("message", "reply", alert_id, "do you need help?", "--as", "kay")
+    lab("message", "reply", message_id, "do you need help?", "--as", "kay")
     lab("tick", "--as", "gate")
     assert "do you need help?" in read_texts(plant, "pia")
 
