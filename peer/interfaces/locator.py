@@ -133,10 +133,6 @@ class Locator:
             return matches[0]
         return ("peers", *self._select_one("peers", name))
 
-    def find_reader_identity(self) -> Identity:
-        """Return an identity that names the selected network and cluster, joined or not."""
-        return self.find_visitor_identity() or self.find_network_identity()[2]
-
     def find_visitor_identity(self) -> Identity | None:
         """Return a keyless identity for reading a shared folder that this home has not joined.
 

@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 from peer.knowledge.globs import prefix_scope
-from soma_protocol.effect import Effect, RecordEvidence, Send, StoreKnowledge
+from soma_protocol.effect import Effect, Send, StoreKnowledge
 from soma_protocol.handler import FoundInsight, HandlerView, Received, is_direct_question
-from soma_protocol.knowledge import extract_topics
 from soma_protocol.messages import (
     Answer,
-    Dispute,
-    Endorsement,
     Insight,
     Question,
 )
@@ -20,17 +17,12 @@ MAX_INSIGHT_CHARS = 2_000
 
 def store_knowledge(received: Received, view: HandlerView) -> list[Effect]:
     """Handle an item by adding it to the knowledge graph under its topics."""
-    return [StoreKnowledge(topics=extract_topics(received.item))]
+    return [StoreKnowledge()]
 
 
 def record_opinion(received: Received, view: HandlerView) -> list[Effect]:
     """Handle an endorsement or dispute by recording it as evidence about its target."""
-    body = received.item.body
-    target_id = received.item.head.re
-    assert isinstance(body, Endorsement | Dispute)
-    if target_id is None:
-        return []
-    return [RecordEvidence(target=target_id, kind=body.kind)]
+    return [] if received.item.head.re is None else [StoreKnowledge()]
 
 
 def answer_question(received: Received, view: HandlerView) -> list[Effect]:

@@ -36,24 +36,9 @@ class Publish:
 
 @record(kw_only=True)
 class StoreKnowledge:
-    """A message handler's request to store the message as knowledge, under additional topics."""
+    """A message handler's request to store the message as knowledge."""
 
     name: ClassVar[str] = "store-knowledge"
-    topics: tuple[str, ...]
-
-
-@record(kw_only=True)
-class RecordEvidence:
-    """A message handler's request to record the message as endorsing or disputing another.
-
-    Attributes:
-        target: The id of the item that is endorsed or disputed.
-        kind: The kind of the handled item.
-    """
-
-    name: ClassVar[str] = "record-evidence"
-    target: str
-    kind: str
 
 
 @record(kw_only=True)
@@ -96,6 +81,4 @@ class RecordEscalation:
     resolved: bool = False
 
 
-Effect = (
-    Send | Publish | StoreKnowledge | RecordEvidence | Escalate | ResolveAlert | RecordEscalation
-)
+Effect = Send | Publish | StoreKnowledge | Escalate | ResolveAlert | RecordEscalation

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from typing import Protocol
 
 from soma_protocol.effect import Effect
-from soma_protocol.governance.documents import Goal
 from soma_protocol.knowledge import Belief
 from soma_protocol.messages import Item, Question
 from soma_protocol.page import ALL
@@ -32,10 +31,6 @@ class HandlerView(Protocol):
     @property
     def address(self) -> str:
         """The local peer's full address."""
-
-    @property
-    def goals(self) -> tuple[Goal, ...]:
-        """The active charter goals for the local peer, from the broadest scope first."""
 
     @property
     def is_mailbox(self) -> bool:
@@ -65,12 +60,10 @@ class Received:
     Attributes:
         item: The item.
         audience: The local peer's address for a direct message, or `all` for a published item.
-        cause: If the item answers a question that the local peer forwarded, the original question.
     """
 
     item: Item
     audience: str
-    cause: Item | None = None
 
 
 def is_direct_question(received: Received) -> bool:

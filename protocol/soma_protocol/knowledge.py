@@ -70,14 +70,12 @@ class Belief:
         state: Whether it is current, not yet valid, expired, superseded or retracted.
         supporters: The peers that endorse it, sorted.
         doubters: The peers that dispute it, sorted.
-        inconsistent: The peers that did both and are not counted.
     """
 
     opinion: Opinion
     state: InsightState
     supporters: tuple[str, ...] = ()
     doubters: tuple[str, ...] = ()
-    inconsistent: tuple[str, ...] = ()
 
     @property
     def contested(self) -> bool:
@@ -174,7 +172,6 @@ def compute_belief(
         _insight_state(insight, author_edges, now_ms),
         tuple(sorted(supporters)),
         tuple(sorted(doubters)),
-        tuple(sorted(inconsistent)),
     )
 
 

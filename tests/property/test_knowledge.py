@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 from collections.abc import Sequence
-from dataclasses import replace
 from math import comb
 
 import pytest
@@ -166,15 +165,14 @@ def test_repeated_endorsement_or_dispute_of_an_insight_by_one_author_counts_once
 
 
 @given(STANCES, TRUSTS, st.sampled_from(["refutes", "supersedes"]))
-def test_peer_that_both_endorses_and_disputes_an_insight_is_flagged_and_ignored(
+def test_peer_that_both_endorses_and_disputes_an_insight_is_ignored(
     edges: list[IncomingEdge], trust: dict[str, float], no: EdgeKind
 ) -> None:
     """KNOW-3."""
     both = [IncomingEdge("supports", ME, "yes"), IncomingEdge(no, ME, "no")]
     without = compute_belief(INSIGHT, edges, trust.__getitem__, NOW)
     belief = compute_belief(INSIGHT, [*edges, *both], trust.__getitem__, NOW)
-    assert ME in belief.inconsistent
-    assert replace(belief, inconsistent=without.inconsistent) == without
+    assert belief == without
 
 
 @given(st.floats(0, 1), st.floats(0, 1))

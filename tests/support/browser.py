@@ -64,17 +64,6 @@ class Browser:
         script = "return document.querySelectorAll(arguments[0]).length"
         return int(self.driver.execute_script(script, css))
 
-    def type_keys(self, keys: str) -> None:
-        """Press keys, each in the element that has the focus by then."""
-        from selenium.webdriver import ActionChains
-
-        ActionChains(self.driver).send_keys(keys).perform()
-
-    def wait_for_page(self, path: str) -> None:
-        """Wait until the page with a path has loaded and run its scripts."""
-        script = "return document.readyState === 'complete' && location.pathname"
-        self.wait_until(lambda: self.driver.execute_script(script) == path)
-
     def read(self, css: str) -> str:
         """Return an element's text in one step, because a live page may replace the element."""
         script = "return document.querySelector(arguments[0])?.innerText ?? ''"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from functools import partial
 
 from peer.simulation.batching import BatchingView
@@ -36,8 +35,3 @@ class PushCounter:
             self.pushes.append((name, self._clock.wall_ms()))
             if self.is_refusing:
                 raise ShareUnavailableError("the host is limiting requests")
-
-
-def count_busiest_minute(times_ms: Sequence[int]) -> int:
-    """Return the largest number of the given times that lie within sixty seconds."""
-    return max(sum(0 <= other - start <= 60_000 for other in times_ms) for start in times_ms)

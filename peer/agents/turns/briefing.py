@@ -259,7 +259,7 @@ def _keep_trusted(peer: LocalPeer, messages: Sequence[StoredMessage]) -> list[St
     return [
         message
         for message in messages
-        # An automatic message of the agent's own may be a stranger's question that it referred.
+        # An automatic message of the agent's own may quote an untrusted peer.
         if message.id in trusted_ids or (message.is_local and not message.auto)
         if message.has_content
         if message.kind in causes.MESSAGE_KINDS

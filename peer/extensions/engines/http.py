@@ -61,16 +61,13 @@ class _NoRedirects(urllib.request.HTTPRedirectHandler):
         return None
 
 
-def post_json(
-    url: str, payload: dict[str, Any], headers: Mapping[str, str], timeout_s: int = 30
-) -> dict[str, Any]:
+def post_json(url: str, payload: dict[str, Any], headers: Mapping[str, str]) -> dict[str, Any]:
     """Send a JSON POST request and return the JSON object in the response.
 
     Args:
         url: The URL. Redirects are not followed.
         payload: The request body.
         headers: Additional request headers.
-        timeout_s: The socket timeout.
 
     Returns:
         The response object, or an empty dictionary if the body is not a JSON object.
@@ -78,7 +75,7 @@ def post_json(
     Raises:
         HttpRequestError: The connection failed or the server returned an error status.
     """
-    response = send_request(url, payload, headers, timeout_s)
+    response = send_request(url, payload, headers, timeout_s=30)
     if response.status >= HTTPStatus.MULTIPLE_CHOICES:
         error_text = one_line(response.redact(response.text), 200)
         raise HttpRequestError(f"the server returned HTTP {response.status}: {error_text}")

@@ -182,7 +182,7 @@ def plan_return(peer: LocalPeer, task: Task, *, with_markers: bool = False) -> R
         start = read_commit(branch.mirror, task, list_shown_commits(task)[0]).parent
     work = TaskCommit(task, start, tip)
     step, conflicts = _merge_work(peer, branch, work, with_markers=with_markers)
-    check_paths(peer, branch, [step])
+    check_paths(branch, [step])
     diff = read_replay_diff(peer, branch.mirror, step)
     return ReturnPlan(branch, step, diff, conflicts)
 
@@ -275,7 +275,7 @@ def _write_files(peer: LocalPeer, plan: ReturnPlan) -> None:
     current = open_branch(peer, task)
     if (current.head, current.worktree) != (branch.head, branch.worktree):
         raise MergeError(f"{branch.name} has just moved, so nothing was changed", again)
-    check_paths(peer, branch, [plan.step])
+    check_paths(branch, [plan.step])
     exclude_changed_programs(plan.directory, branch.mirror.git, old, new)
     try:
         update_working_tree(branch.repository, branch.mirror, old, new, dry_run=True)

@@ -18,16 +18,16 @@ def pack_archive(members: Mapping[str, bytes]) -> bytes:
     return zlib.compress(b"".join([index, b"\n", *members.values()]))
 
 
-def unpack_archive(data: bytes, max_bytes: int | None = None) -> dict[str, bytes]:
+def unpack_archive(data: bytes) -> dict[str, bytes]:
     """Return the files of another peer's `pack_archive`, by their untrusted names.
 
     Raises:
-        SomaError: The archive is damaged, or has more than `max_bytes` before compression.
+        SomaError: The archive is damaged, or exceeds `MAX_ARCHIVE_BYTES` before compression.
     """
     members = {}
     try:
         stream = zlib.decompressobj()
-        unpacked = stream.decompress(data, max_bytes or MAX_ARCHIVE_BYTES)
+        unpacked = stream.decompress(data, MAX_ARCHIVE_BYTES)
         index, _, contents = unpacked.partition(b"\n")
         offset = 0
         for member, size in json.loads(index[:_MAX_INDEX_BYTES]).items():

@@ -57,10 +57,16 @@ def complete_hints(text: str) -> str:
     The user can then paste a suggested command, and it acts on the same peer.
     """
     context = click.get_current_context(silent=True)
-    if context is None or "peer " not in text or not context.meta.get(GIVEN_OPTIONS_KEY):
+    if context is None or "peer " not in text:
         return text
-
-    return _add_options_to_commands(text, context)
+    given = context.meta.get(GIVEN_OPTIONS_KEY, {})
+    options = {name: given.get(f"{name[2:]}_option") for name in ("--home", "--network", "--as")}
+    if not any(options.values()):
+        return text
+    current_command = context.command_path.partition(" ")[2]
+    return re.sub(
+        COMMAND_PATTERN, lambda match: _add_options(match[0], options, current_command), text
+    )
 
 
 def matches_command(command_path: str, commands: tuple[str, ...]) -> bool:
@@ -71,21 +77,9 @@ def matches_command(command_path: str, commands: tuple[str, ...]) -> bool:
 def _is_steward_command(command_path: str) -> bool:
     """Return whether the `--as` of a command names a steward rather than a peer."""
     peer_commands = _PEER_SUBCOMMANDS + list_commands_with("peer")
-    if command_path == "charter goal" or matches_command(command_path, peer_commands):
+    if matches_command(command_path, peer_commands):
         return False
     return matches_command(command_path, _STEWARD_COMMANDS)
-
-
-def _add_options_to_commands(text: str, context: click.Context) -> str:
-    """Complete each command in `text` with the options stored in a click context."""
-    given = context.meta.get(GIVEN_OPTIONS_KEY, {})
-    options = {name: given.get(f"{name[2:]}_option") for name in ("--home", "--network", "--as")}
-    if not any(options.values()):
-        return text
-    current_command = context.command_path.partition(" ")[2]
-    return re.sub(
-        COMMAND_PATTERN, lambda match: _add_options(match[0], options, current_command), text
-    )
 
 
 def _add_options(command: str, given: dict[str, str | None], current_command: str) -> str:

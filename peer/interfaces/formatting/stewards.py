@@ -10,13 +10,8 @@ def format_stewards(summary: dict[str, Any]) -> Iterator[str]:
     """Yield the stewards and signing rights from a network summary."""
     for steward in summary["stewards"]:
         yield f"  steward  {steward['name']}  {steward['fingerprint']}"
-    yield from _format_signing_rules(summary["grants"])
-
-
-def _format_signing_rules(rows: list[dict[str, Any]]) -> Iterator[str]:
-    """Yield the delegated roles."""
     roles_by_rule: dict[tuple[str, ...], list[str]] = {}
-    for row in rows:
+    for row in summary["grants"]:
         if row["delegated"]:
             signers = _format_signers(row["stewards"])
             scope = "" if row["scope"] == "*" else f" for {row['scope']}"

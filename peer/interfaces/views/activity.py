@@ -8,8 +8,7 @@ Only the most recent published items are scanned.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
-from typing import TypeVar
+from collections.abc import Iterator
 
 from peer.interfaces.views.models import ActivityEntry, RankedEntry
 from peer.kernel.base.local_peer import LocalPeer
@@ -19,9 +18,6 @@ from peer.kernel.mail.message import Message
 from peer.kernel.storage.problems import Problem
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import is_hidden_from_caller, show
-
-T = TypeVar("T")
-GroupKey = tuple[str, str]
 
 MAX_ENTRIES = 7
 MAX_SCANNED = 300  # For each source of events.
@@ -39,7 +35,7 @@ def summarize_activity(
     Args:
         peer: The local peer.
         since_ms: The Unix time at which the summary starts.
-        omit_current: Leave out work and open problems, for callers that list them separately.
+        omit_current: Leave out open problems, for callers that list them separately.
     """
     problems = [
         problem
@@ -78,7 +74,7 @@ def _summarize_dead_peers(problems: list[Problem]) -> Iterator[RankedEntry]:
         yield (
             4 if len(recovered) == len(group) else 9,
             start_ms,
-            make_entry(start_ms, text, subject_kind="peer", id=single_name),
+            _make_entry(start_ms, text, subject_kind="peer", id=single_name),
         )
 
 
@@ -91,10 +87,10 @@ def _summarize_problems(peer: LocalPeer, problems: list[Problem]) -> Iterator[Ra
             suffix = ", now resolved" if problem.resolved_at else ""
             text = f"{peer.short_name(problem.author)} reported a problem{suffix}"
             quote = show(peer, problem.text).removeprefix(f"{problem.author}: ")
-            entry = make_entry(problem.since_ms, text, quote, "message", problem.item or "")
+            entry = _make_entry(problem.since_ms, text, quote, "message", problem.item or "")
         else:
             suffix = " (resolved)" if problem.resolved_at else ""
-            entry = make_entry(
+            entry = _make_entry(
                 problem.since_ms, one_line(show(peer, problem.text), _MAX_QUOTE_CHARS) + suffix
             )
         yield 3 if problem.resolved_at else 7, problem.since_ms, entry
@@ -104,7 +100,7 @@ def _summarize_halts(peer: LocalPeer, since_ms: int) -> Iterator[RankedEntry]:
     for halt in get_authorization(peer).all_halts.values():
         if halt.at >= since_ms:
             target = "all peers" if halt.scope == "*" else peer.short_name(halt.scope)
-            yield 8, halt.at, make_entry(halt.at, f"a steward halted {target}", halt.reason)
+            yield 8, halt.at, _make_entry(halt.at, f"a steward halted {target}", halt.reason)
 
 
 def _summarize_publications(peer: LocalPeer, since_ms: int) -> Iterator[RankedEntry]:
@@ -121,10 +117,10 @@ def _summarize_publications(peer: LocalPeer, since_ms: int) -> Iterator[RankedEn
     ]
     received_ms = {message.id: message.stored_at for message in rows}
 
-    def key(message: Message) -> tuple[str, str]:
-        return message.kind, message.sender_label
-
-    for (kind, sender), messages in group_by(mailbox.to_messages(rows), key):
+    groups: dict[tuple[str, str], list[Message]] = defaultdict(list)
+    for message in mailbox.to_messages(rows):
+        groups[message.kind, message.sender_label].append(message)
+    for (kind, sender), messages in groups.items():
         latest = messages[0]
         count = len(messages)
         if kind == "question":
@@ -140,11 +136,11 @@ def _summarize_publications(peer: LocalPeer, since_ms: int) -> Iterator[RankedEn
         yield (
             2,
             received_ms[latest.id],
-            make_entry(received_ms[latest.id], text, latest.text, subject_kind, latest.id),
+            _make_entry(received_ms[latest.id], text, latest.text, subject_kind, latest.id),
         )
 
 
-def make_entry(
+def _make_entry(
     timestamp_ms: int, text: str, quote: str = "", subject_kind: str = "", id: str = ""
 ) -> ActivityEntry:
     """Create an entry for an event at a Unix time, with its quotation shortened to one line."""
@@ -158,13 +154,3 @@ def _join_names(names: list[str]) -> str:
     if len(names) > _MAX_NAMES:
         return f"{', '.join(names[: _MAX_NAMES - 1])} and {len(names) - _MAX_NAMES + 1} more"
     return " and ".join(filter(None, (", ".join(names[:-1]), names[-1])))
-
-
-def group_by(
-    values: Iterable[T], key: Callable[[T], GroupKey]
-) -> Iterable[tuple[GroupKey, list[T]]]:
-    """Group values by key, in order of first occurrence."""
-    groups: dict[GroupKey, list[T]] = defaultdict(list)
-    for value in values:
-        groups[key(value)].append(value)
-    return groups.items()

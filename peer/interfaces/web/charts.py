@@ -21,8 +21,8 @@ def _render_svg(width: float, height: float, label: str, parts: Iterable[str]) -
     return Markup(f"<svg {size}{accessibility}{''.join(parts)}</svg>")
 
 
-def _render_path(css_class: str, data: str, attributes: str = "") -> str:
-    return f'<path class="{css_class}" d="{data}"{attributes}/>'
+def _render_path(css_class: str, data: str) -> str:
+    return f'<path class="{css_class}" d="{data}"/>'
 
 
 def _render_rect(

@@ -19,7 +19,7 @@ from peer.kernel.base.caller import Caller, get_agent_name
 from peer.kernel.base.clock import Clock, Entropy, SystemClock, SystemEntropy
 from peer.kernel.base.config.settings import SETTINGS_FILE, Settings, load_settings
 from peer.kernel.base.encryption.file_keys import PeerKeys
-from peer.kernel.base.push_turns import compute_jitter_ms
+from peer.kernel.base.jitter import compute_jitter_ms
 from peer.kernel.base.shared_folder import (
     DeadlineShare,
     call_with_timeout,

@@ -1,4 +1,4 @@
-"""The text layout that the report, the activity summary, the briefing and the digest share.
+"""The text layout that the report, the activity summary and the briefing share.
 
 Each of them has its own JSON records, and converts them to these sections to print them.
 """

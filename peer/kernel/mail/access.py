@@ -56,7 +56,7 @@ def may_read(peer: LocalPeer, message: StoredMessage, parent_id: str | None) -> 
     if peer.caller.session_id is None or message.audience == ALL or is_users_task(peer):
         return True
     if is_agent_home(peer.home):  # All of its mail is for its turns, except that of guests.
-        is_written_here = message.is_local and not message.auto  # A referral quotes its asker.
+        is_written_here = message.is_local and not message.auto  # It may quote any peer.
         return is_written_here or bool(find_allowed_ids(peer, Action.SHOW_TEXT, [message]))
     if message.kind in STEWARD_KINDS:
         return False

@@ -313,8 +313,8 @@ class Database:
         finally:
             self.read(f"PRAGMA busy_timeout = {BUSY_TIMEOUT_S * 1000:.0f}")
 
-    def purge_deleted(self, fts_tables: Iterable[str]) -> bool:
-        """Overwrite deleted text in full-text indexes and in the write-ahead log.
+    def purge_deleted(self, table: str) -> bool:
+        """Overwrite deleted text in a full-text table and in the write-ahead log.
 
         FTS5 keeps deleted words in old index segments until these are merged.
 
@@ -322,12 +322,9 @@ class Database:
             False if a reader in another process prevented it, so that it must be retried.
         """
         try:
-            for table in fts_tables:
-                if self.read_one("SELECT 1 FROM sqlite_master WHERE name = ?", table) is not None:
-                    with self.transaction(durable=False):
-                        self._connection.execute(
-                            f"INSERT INTO {table} ({table}) VALUES ('optimize')"
-                        )
+            if self.read_one("SELECT 1 FROM sqlite_master WHERE name = ?", table) is not None:
+                with self.transaction(durable=False):
+                    self._connection.execute(f"INSERT INTO {table} ({table}) VALUES ('optimize')")
             row = self.read_one("PRAGMA wal_checkpoint(TRUNCATE)")
         except sqlite3.DatabaseError as error:
             raise self._translate_error(error) from error

@@ -11,11 +11,9 @@ class StorageHooks:
     """Keeps an extension's tables consistent with the core's. Calls are inside a transaction.
 
     Attributes:
-        full_text_tables: The FTS5 tables from which erased text must be purged.
         needed_items_sql: A query for the ids of the items that retention must keep, or "".
     """
 
-    full_text_tables: Sequence[str] = ()
     needed_items_sql = ""
 
     def erase_item(self, db: Database, item_id: str) -> None:

@@ -2,10 +2,8 @@
 
 These rules guarantee that every chain of automatic items ends:
 
-- An automatic question may be answered, and an answer may be passed back to the peer that waits for
-  it. No other automatic item causes a message.
-- Replies are at most `MAX_AUTO_DEPTH` deep, and a peer asks at most `MAX_AUTO_QUESTIONS` questions
-  per thread.
+- A direct automatic question may be answered. No other automatic item causes a message.
+- Replies are at most `MAX_AUTO_DEPTH` deep.
 - Sends to one peer are rate limited to `MAX_AUTO_SENDS_PER_HOUR`. The user is notified the first
   time that a limit is hit.
 
@@ -35,7 +33,6 @@ from soma_protocol.effect import (
     Escalate,
     Publish,
     RecordEscalation,
-    RecordEvidence,
     ResolveAlert,
     Send,
     StoreKnowledge,
@@ -47,14 +44,12 @@ from soma_protocol.messages import (
     Body,
     Item,
     ItemHead,
-    Question,
     build_item,
 )
 from soma_protocol.page import ALL
 from soma_protocol.remote_text import RemoteText
 
 MAX_AUTO_DEPTH = 4
-MAX_AUTO_QUESTIONS = 16  # per peer and thread
 
 
 def apply_effects(peer: LocalPeer, effects: list[Effect], received: Received) -> list[str]:
@@ -103,7 +98,7 @@ def _queue_reply(peer: LocalPeer, effect: Send | Publish, received: Received) ->
     ):
         return []
     try:
-        head = _build_reply_head(peer, effect.body, _get_reply_target(effect, received))
+        head = _build_reply_head(peer, effect.body, item)
         reply = build_item(head, screen_body(peer, effect.body, is_automatic=True))
         if "@" in peer.short_name(audience) and len(reply.data) > limits.relayed_bytes_max:
             raise ValueError(
@@ -137,32 +132,18 @@ def _validate_effect(peer: LocalPeer, effect: Effect, received: Received) -> str
     return _check_loop_rules(effect, received)
 
 
-def _get_reply_target(effect: Send | Publish, received: Received) -> Item:
-    """Return the item that an effect replies to: the received one, or the original question."""
-    cause = received.cause
-    body = effect.body
-    if cause is None or not isinstance(effect, Send):
-        return received.item
-    is_for_asker = isinstance(body, Answer) and effect.to == cause.head.author
-    return cause if is_for_asker or isinstance(body, Question) else received.item
-
-
 def _check_loop_rules(effect: Send | Publish, received: Received) -> str | None:
     """Return the loop prevention rule that forbids this reply, or None."""
     item = received.item
-    target = _get_reply_target(effect, received)
     if item.head.kind == "note":
         return "a note cannot trigger an automatic message"
-    if isinstance(effect.body, Answer) and isinstance(target.body, Answer):
+    if isinstance(effect.body, Answer) and isinstance(item.body, Answer):
         return "an answer cannot be answered automatically"
     if not item.head.auto:
         return None
-    may_continue = isinstance(item.body, Answer) or is_direct_question(received)
-    if may_continue and isinstance(effect, Send):
-        if isinstance(effect.body, Question):
-            return None
-        if isinstance(effect.body, Answer) and effect.to == target.head.author:
-            return None
+    is_for_asker = isinstance(effect, Send) and effect.to == item.head.author
+    if is_direct_question(received) and is_for_asker and isinstance(effect.body, Answer):
+        return None
     return (
         "to prevent loops, an automatic message gets an automatic reply only if it is a question, "
         "and only the asker may receive the reply"
@@ -173,14 +154,11 @@ def _check_rate_limits(peer: LocalPeer, effect: Effect, received: Received) -> s
     """Return the limit on automatic messages that an effect would exceed, and open a problem."""
     if not isinstance(effect, Send | Publish):
         return None
-    target = _get_reply_target(effect, received)
-    is_question = isinstance(effect.body, Question)
+    item = received.item
     audience = getattr(effect, "to", ALL)
-    thread = target.head.thread or target.id
-    if target.head.depth + is_question >= MAX_AUTO_DEPTH:
+    thread = item.head.thread or item.id
+    if item.head.depth >= MAX_AUTO_DEPTH:
         reason = f"automatic replies are limited to a depth of {MAX_AUTO_DEPTH}"
-    elif is_question and peer.home.sent.count_automatic_questions(thread) >= MAX_AUTO_QUESTIONS:
-        reason = f"more than {MAX_AUTO_QUESTIONS} automatic questions in one conversation"
     elif not is_within_auto_send_limit(peer, audience):
         reason = f"more than {MAX_AUTO_SENDS_PER_HOUR} automatic sends to {audience} in an hour"
     else:
@@ -202,9 +180,7 @@ def _apply_local_effect(peer: LocalPeer, effect: Effect, item: Item, audience: s
     now_ms = peer.clock.wall_ms()
     author = item.head.author
     match effect:
-        case StoreKnowledge(topics=topics):
-            ingest.ingest_knowledge(peer, item, audience, topics)
-        case RecordEvidence():
+        case StoreKnowledge():
             ingest.ingest_knowledge(peer, item, audience)
         case Escalate() if audience == ALL and is_agent_home(home):
             pass  # The agent's host receives the same item, and shows it to their user.

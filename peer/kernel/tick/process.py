@@ -27,9 +27,8 @@ from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import RuleError
-from soma_protocol.governance.documents import Goal
 from soma_protocol.handler import FoundInsight, Received
-from soma_protocol.messages import Answer, Copies, Item, Question, Relay
+from soma_protocol.messages import Copies, Question, Relay
 from soma_protocol.page import ALL, RESTRICTED
 
 MAX_BATCH_ITEMS = 100
@@ -48,18 +47,11 @@ class HomeView:
         self._peer = peer
         self._sender = received.item.head.author
         self._readers = list_reply_readers(received.item)
-        if received.cause is not None:
-            self._readers |= list_reply_readers(received.cause)
 
     @property
     def address(self) -> str:
         """The local peer's full address."""
         return self._peer.address
-
-    @property
-    def goals(self) -> tuple[Goal, ...]:
-        """The charter goals that apply to the local peer."""
-        return get_authorization(self._peer).policy.goals
 
     @property
     def is_mailbox(self) -> bool:
@@ -185,24 +177,12 @@ def _process_item(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
     with peer.home.db.savepoint():
         item = load_stored_item(pending.data, understood=True)
         if handler:
-            received = Received(item, pending.audience, _find_original_question(peer, item))
+            received = Received(item, pending.audience)
             item_effects = handler(received, HomeView(peer, received))
             problems += effects.apply_effects(peer, item_effects, received)
         if receiver and item.body and (problem := receiver(peer, item, pending.audience)):
             problems.append(problem)
     return problems
-
-
-def _find_original_question(peer: LocalPeer, item: Item) -> Item | None:
-    """Return the question that caused the automatic question which this item answers, if any."""
-    if not isinstance(item.body, Answer) or item.head.re is None:
-        return None
-    own_question = peer.home.sent.get_automatic_question(item.head.re, item.head.author)
-    original_id = (
-        None if own_question is None else load_stored_item(own_question, understood=True).head.re
-    )
-    data = None if original_id is None else peer.home.received.get_question(original_id)
-    return None if data is None else load_stored_item(data, understood=True)
 
 
 def _process_copies(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:

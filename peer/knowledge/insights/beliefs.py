@@ -70,8 +70,7 @@ class Beliefs:
             address: The full address of the home's peer.
             now_ms: The peer's wall clock.
             visible: Selects the items that may be returned; None returns all of them. Use
-                `peer.knowledge.insights.visibility.build_reader_beliefs` for any reader but the
-                owner.
+                `peer.knowledge.insights.visibility.filter_visible` for any reader but the owner.
             is_owner: Whether the reader is the owner although `visible` is given.
         """
         self.is_restricted = visible is not None and not is_owner

@@ -29,7 +29,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Iterable, Sequence
-from functools import partial
 
 from peer.kernel.base.agent_config import exports_insights, is_agent_home
 from peer.kernel.base.local_peer import LocalPeer
@@ -135,12 +134,6 @@ def build_owner_beliefs(
         return visible if agent_peer is None else filter_searchable(agent_peer, visible)
 
     return Beliefs(home, identity.address, now_ms, select_visible, is_owner=True)
-
-
-def build_reader_beliefs(peer: LocalPeer, readers: Collection[str]) -> Beliefs:
-    """Build a view of the peer's knowledge that returns only the items that `readers` may see."""
-    visible = partial(filter_visible, peer, readers)
-    return Beliefs(peer.home, peer.address, peer.clock.wall_ms(), visible)
 
 
 def list_reply_readers(item: Item) -> set[str]:

@@ -101,7 +101,7 @@ def build_agent_config(
         )
     else:
         config = previous
-    config = _choose_runner(replace(config, **_parse_limits(host, options)), options)
+    config = _choose_runner(replace(config, **_parse_limits(options)), options)
     for extra in options.extra:
         config = extra.apply(host, config, options, is_new=previous is None)
     if not (config.engines or config.command or config.function):
@@ -189,7 +189,7 @@ def _list_scripts(config: AgentConfig) -> Iterator[str]:
             yield from (os.path.normpath(path), os.path.realpath(path))
 
 
-def _parse_limits(host: LocalPeer, options: AgentOptions) -> dict[str, Any]:
+def _parse_limits(options: AgentOptions) -> dict[str, Any]:
     """Return the fields for those of the role, the schedule, limits and switches that are given."""
     fields: dict[str, Any] = {
         "role": options.role,

@@ -6,7 +6,7 @@ import os
 from contextlib import closing, suppress
 
 from peer.kernel.base.config.settings import load_settings
-from peer.kernel.base.push_turns import compute_jitter_ms
+from peer.kernel.base.jitter import compute_jitter_ms
 from peer.kernel.base.schedule import Schedule
 from peer.kernel.storage import open_home_in, state_keys
 from peer.kernel.storage.paths import Identity

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from typing import Any
 
 from peer.simulation.checkers import Checker
@@ -164,44 +163,20 @@ class EffectsChecker(Checker):
         return sum(instance.read_item(item_id).get("re") == value for _, item_id in rows)
 
 
-MAX_AUTO_QUESTIONS = 16  # Per home and thread.
-# Each question is answered, and the answer is passed back through up to four peers.
-MAX_AUTO_ANSWERS = 4 * MAX_AUTO_QUESTIONS
-
-
 class TerminationChecker(Checker):
-    """Check that one message causes a bounded number of automatic replies.
-
-    The bound holds whatever handlers the agents install. In one thread, a home asks at most 16
-    automatic questions, all at a depth below four. All honest homes together write at most 64
-    answers per member.
-    """
+    """Check that a chain of automatic questions and answers ends, whatever the handlers do."""
 
     name = "termination"
 
     def on_run_end(self) -> None:
-        """Check that no conversation has too many automatic questions or answers."""
-        answers = Counter[str]()
+        """Check that an automatic question got only answers, and an automatic answer no reply."""
         for instance in self.world.list_honest_members():
-            asked = Counter[str]()
             rows = instance.home.db.read(
-                "SELECT thread, kind, depth FROM item WHERE is_local = 1 AND auto = 1"
-                " AND kind IN ('question', 'answer') ORDER BY row_id"
+                "SELECT reply.kind, parent.kind FROM item AS reply JOIN item AS parent"
+                " ON parent.id = json_extract(CAST(reply.data AS TEXT), '$.re')"
+                " WHERE reply.is_local = 1 AND reply.auto = 1 AND parent.auto = 1"
+                " AND reply.kind IN ('question', 'answer') ORDER BY reply.row_id"
             )
-            for thread, kind, depth in rows:
-                (asked if kind == "question" else answers)[thread] += 1
-                if kind == "question" and depth >= MAX_DEPTH:
-                    self.fail(
-                        instance.name,
-                        "exceeded the reply depth limit: asked an automatic question at depth "
-                        f"{depth} in thread {thread[:8]}",
-                    )
-            for thread, count in sorted(asked.items()):
-                if count > MAX_AUTO_QUESTIONS:
-                    self.fail(
-                        instance.name,
-                        f"asked too many automatic questions ({count}) in thread {thread[:8]}",
-                    )
-        for thread, count in sorted(answers.items()):
-            if count > MAX_AUTO_ANSWERS * len(self.world.instances):
-                self.fail("", f"thread {thread[:8]} caused too many automatic answers ({count})")
+            for kind, parent in rows:
+                if kind == "question" or parent == "answer":
+                    self.fail(instance.name, f"an automatic {parent} caused an automatic {kind}")

@@ -482,14 +482,13 @@ def inject_chatty_handlers(world: World, instance: Instance, rng: SeededRng) -> 
         return None
 
     def reply_to_everything(received: Received, view: HandlerView) -> list[Effect]:
-        origin = received.item if received.cause is None else received.cause
         others = [
             member.identity.address
             for member in world.list_honest_members()
             if member is not instance
         ]
         return [
-            Send(to=origin.head.author, body=Answer(text="so it is")),
+            Send(to=received.item.head.author, body=Answer(text="so it is")),
             Publish(body=Question(text="and what do you all say?")),
             *(Send(to=to, body=Question(text="and what do you say?")) for to in others),
         ]

@@ -388,20 +388,6 @@ def test_state_follows_a_clone_without_the_full_history(shop: RepositoryPeer, op
     assert read_states(shop, task) == "offered"
 
 
-def add_commits(shop: RepositoryPeer, count: int) -> None:
-    """Add commits that each change the last line of the file `list`."""
-    start = run_git(shop.repo, "show", "main:list")
-    commits = [
-        "commit refs/heads/main\ncommitter Kay <kay@example.org> now\ndata 0\n"
-        + ("" if index else "from main^0\n")
-        + f"M 100644 inline list\ndata <<END\n{start}\nlast {index}\nEND\n"
-        for index in range(count)
-    ]
-    command = ["git", "fast-import", "--quiet", "--date-format=now"]
-    subprocess.run(command, input="".join(commits).encode(), cwd=shop.repo, check=True)
-    run_git(shop.repo, "reset", "--hard")
-
-
 def test_task_that_undoes_an_unmerged_one_is_not_merged_without_it(shop: RepositoryPeer) -> None:
     """MORN-2."""
     shop.commit_files({"a": "safe\n"})

@@ -6,7 +6,6 @@ import json
 import os
 import secrets
 import subprocess
-import time
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -31,11 +30,6 @@ pytestmark = pytest.mark.integration
 
 def connect(project: GiteaProject, user: str = BOT) -> GiteaForge:
     return GiteaForge(project.location, project.server.tokens[user])
-
-
-def wait_for_next_second() -> None:
-    second = int(time.time())
-    wait_until(lambda: int(time.time()) > second)
 
 
 def create_organization_project(gitea: GiteaServer) -> GiteaProject:

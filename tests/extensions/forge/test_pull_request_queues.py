@@ -29,7 +29,6 @@ __all__ = ["shop", "squad"]
 pytestmark = pytest.mark.integration
 
 _FIX = "echo right | tee price.txt"
-_RESOLVE = "grep -q '^<<<<<<<' price.txt && echo both | tee price.txt"
 
 
 class Remote:

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from peer.extensions.memory.triggers.derivation import MAX_TRIGGERS, derive_triggers
 from peer.extensions.memory.triggers.errors import find_error_pattern
-from peer.extensions.memory.triggers.paths import matches_glob, matches_pattern
+from peer.extensions.memory.triggers.paths import matches_pattern
 from peer.extensions.memory.triggers.probe import TriggerProbe, list_possible_keys
 
 LOCKED = "sqlite3.OperationalError: database is locked"
@@ -203,5 +203,5 @@ def test_name_matches_as_in_fnmatch(pattern: str, name: str) -> None:
 
 def test_hostile_globs_cause_bounded_work() -> None:
     """TRIGGER-1: neither would finish with backtracking or a full expansion."""
-    assert not matches_glob("*a" * 90 + "b", "a" * 200)
+    assert not matches_pattern("*a" * 90 + "b", "a" * 200)
     assert len(derive_triggers("", ["{a,b}" * 50], [])) <= MAX_TRIGGERS

@@ -9,16 +9,14 @@ from typing import Any
 import pytest
 
 from peer.kernel.tick import routing
-from peer.kernel.tick.effects import MAX_AUTO_DEPTH, MAX_AUTO_QUESTIONS
+from peer.kernel.tick.effects import MAX_AUTO_DEPTH
 from peer.trust.governance.charter_rules import MAX_AUTO_SENDS_PER_HOUR
 from soma_protocol import canonical
 from soma_protocol.effect import Effect, Publish, Send
-from soma_protocol.handler import Handler, HandlerView, Received
-from soma_protocol.messages import Answer, Dispute, Insight, Note, Question, item_id
+from soma_protocol.handler import HandlerView, Received
+from soma_protocol.messages import Answer, Dispute, Insight, Note, Question
 from tests.support import homes
 from tests.support.network import CLUSTER, FIVE_PEERS, Network, make_insight, make_trusting_network
-
-Handlers = dict[str, Handler]
 
 
 def _always_reply(received: routing.Received, view: routing.HandlerView) -> list[Effect]:
@@ -48,86 +46,19 @@ def _list_automatic_items(network: Network, name: str) -> list[dict[str, Any]]:
     ]
 
 
-def _make_delegating_handlers(to: str) -> Handlers:
-    """Return handlers that forward each question to `to` and pass its answer back."""
-
-    def ask(received: Received, view: HandlerView) -> list[Effect]:
-        assert isinstance(received.item.body, Question)
-        return [Send(to=_to_address(to), body=Question(text=received.item.body.text))]
-
-    def pass_back(received: Received, view: HandlerView) -> list[Effect]:
-        if received.cause is None:
-            return []
-        assert isinstance(received.item.body, Answer)
-        text = f"{received.item.body.text}, says {to}"
-        return [Send(to=received.cause.head.author, body=Answer(text=text))]
-
-    return {"question": ask, "answer": pass_back}
-
-
-@pytest.mark.integration
-def test_answer_to_question_delegated_through_several_peers_returns_to_the_asker() -> None:
-    """AUTO-1, AUTO-2, KNOW-13."""
-    network = make_trusting_network(*FIVE_PEERS)
-    handlers: dict[str, Handlers] = {
-        "core": {},
-        "scout": _make_delegating_handlers("librarian"),
-        "librarian": _make_delegating_handlers("smith"),
-        "smith": {
-            "question": lambda received, view: [
-                Send(to=received.item.head.author, body=Answer(text="42"))
-            ]
-        },
-    }
-    for name, table in handlers.items():
-        network.peers[name].handlers = table
-    question_id = network.send("core", "scout", Question(text="how many?")).ids[0]
-    network.run_rounds(8)
-    (answer,) = network.messages("core")
-    fields = canonical.decode(answer.data)
-    assert fields["body"]["text"] == "42, says smith, says librarian"
-    assert (fields["re"], fields["thread"], fields["auto"], fields["depth"]) == (
-        question_id,
-        question_id,
-        True,
-        1,
-    )
-    depths = [item["depth"] for name in FIVE_PEERS for item in _list_automatic_items(network, name)]
-    assert sorted(depths) == [1, 1, 2, 2, 3]
-    assert network.record_round_writes() == []
-    assert [network.problem_keys(name) for name in FIVE_PEERS] == [[]] * 5
-
-
-@pytest.mark.integration
-def test_unsolicited_answer_is_not_forwarded() -> None:
-    """AUTO-2."""
-    network = make_trusting_network(*FIVE_PEERS)
-    network.peers["scout"].handlers = _make_delegating_handlers("librarian")
-    network.send("core", "scout", Question(text="how many?"))
-    network.run_rounds(1)
-    (question,) = _list_automatic_items(network, "scout")
-    _ = network.tick("scout")
-    question_id = item_id(canonical.encode(question))
-    network.send("smith", "scout", Answer(text="none"), re=question_id)
-    network.run_rounds(3)
-    assert len(_list_automatic_items(network, "scout")) == 1
-    assert network.messages("core") == []
-
-
 def _reply_and_ask_everyone(received: Received, view: HandlerView) -> list[Effect]:
     """Answer every item, and send a question about it to every peer."""
     others = [_to_address(name) for name in FIVE_PEERS if _to_address(name) != view.address]
-    origin = received.item if received.cause is None else received.cause
     return [
         Publish(body=Question(text="and you all?")),
-        Send(to=origin.head.author, body=Answer(text="so it is")),
+        Send(to=received.item.head.author, body=Answer(text="so it is")),
         *(Send(to=to, body=Question(text="and what do you say?")) for to in others),
     ]
 
 
 @pytest.mark.integration
-def test_conversation_between_runaway_handlers_ends_and_opens_one_problem_per_peer() -> None:
-    """AUTO-2, AUTO-4, AUTO-5."""
+def test_conversation_between_runaway_handlers_ends_after_one_round_of_answers() -> None:
+    """AUTO-2."""
     network = make_trusting_network(*FIVE_PEERS)
     with _use_handler(
         "question", "answer", "insight", "alert", "note", handler=_reply_and_ask_everyone
@@ -136,13 +67,9 @@ def test_conversation_between_runaway_handlers_ends_and_opens_one_problem_per_pe
         for _ in range(6):
             network.run_rounds(1, hours=2)
         assert network.record_round_writes() == []
-        assert {tuple(network.problem_keys(name)) for name in FIVE_PEERS} == {("auto_send_limit",)}
-        network.run_rounds(3, hours=12)
     for name in FIVE_PEERS:
-        written = _list_automatic_items(network, name)
-        assert sum(item["kind"] == "question" for item in written) <= MAX_AUTO_QUESTIONS
-        assert max(item["depth"] for item in written) <= MAX_AUTO_DEPTH
-        assert network.problem_keys(name) == [], "the problem has expired"
+        written = {(item["kind"], item["depth"]) for item in _list_automatic_items(network, name)}
+        assert written == ({("question", 1), ("answer", 1)} if name == "scout" else {("answer", 2)})
 
 
 def test_two_auto_replying_peers_exchange_only_one_answer() -> None:
@@ -234,6 +161,9 @@ def test_automatic_sends_to_one_peer_are_rate_limited_per_hour() -> None:
     count = homes.count_automatic(network.peers["scout"], network.peers["core"].address)
     assert count == MAX_AUTO_SENDS_PER_HOUR + 1
     assert len(network.processed("scout")) == 64
+    assert "auto_send_limit" in network.problem_keys("scout")
+    network.run_rounds(4, hours=12)
+    assert "auto_send_limit" not in network.problem_keys("scout")
 
 
 def test_manual_messages_do_not_count_against_automatic_send_limit() -> None:

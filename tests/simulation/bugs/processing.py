@@ -87,13 +87,13 @@ BUGS = (
         scenario="reply-loops",
     ),
     Bug(
-        "automatic-questions-unlimited",
-        "Does not limit the automatic questions in one conversation.",
+        "automatic-question-chain",
+        "Lets an automatic question cause another question.",
         (
             Edit(
-                "peer.kernel.tick.effects:_check_rate_limits",
-                "peer.home.sent.count_automatic_questions(thread) >= MAX_AUTO_QUESTIONS",
-                "False",
+                "peer.kernel.tick.effects:_check_loop_rules",
+                "is_for_asker and isinstance(effect.body, Answer)",
+                "is_for_asker",
             ),
         ),
         scenario="reply-loops",

@@ -21,20 +21,6 @@ def write_file(path: Path, text: str) -> None:
     path.write_bytes(text.encode())
 
 
-def snapshot_tree(folder: Path) -> dict[str, object]:
-    """Return the links, directories and files below a directory, with modes and content."""
-    snapshot: dict[str, object] = {}
-    for path in folder.rglob("*"):
-        name = str(path.relative_to(folder))
-        if path.is_symlink():
-            snapshot[name] = path.readlink()
-        elif path.is_dir():
-            snapshot[name] = path.stat().st_mode
-        else:
-            snapshot[name] = (path.stat().st_mode, path.stat().st_nlink, path.read_bytes())
-    return snapshot
-
-
 def write_files(directory: Path, files: Mapping[str, object]) -> None:
     """Write files by relative path. Content that is not a string is encoded as JSON."""
     for name, content in files.items():

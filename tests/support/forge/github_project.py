@@ -83,10 +83,6 @@ class GitHubProject:
         self.issues[number]["body"] = body
         self.edit_times[number] = self.touch(number)
 
-    def rename_issue(self, number: int, title: str) -> None:
-        self.issues[number]["title"] = title
-        self._add_event(number, "RenamedTitleEvent")
-
     def add_label(self, number: int, label: str, *, by: str = MAINTAINER) -> None:
         self.issues[number]["labels"].append({"name": label})
         self._add_event(number, "LabeledEvent", label={"name": label}, actor=build_actor(by))

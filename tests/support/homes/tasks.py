@@ -78,11 +78,6 @@ def has_recurring_task(owner: ReadableHome) -> bool:
     return bool(_read_rows(owner, "SELECT 1 FROM task WHERE state = 'scheduled'"))
 
 
-def list_plan_tasks(owner: HomeOwner, task: Task) -> list[Task]:
-    """Return all tasks of a task's plan."""
-    return _get_home(owner)[TaskStore].list_by_plan(task.plan or "")
-
-
 def list_subtasks(owner: HomeOwner, task: Task) -> list[Task]:
     """Return the tasks that a task created, oldest first."""
     return _get_home(owner)[TaskStore].list_subtasks(task)

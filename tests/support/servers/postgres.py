@@ -130,10 +130,6 @@ def run_postgres() -> Iterator[PostgresServer]:
             server.stop()
 
 
-def is_postgres_installed() -> bool:
-    return _find_programs() is not None
-
-
 def _find_programs() -> Path | None:
     config = shutil.which("pg_config", path=_PROGRAMS) or shutil.which("pg_config")
     if config is None or os.name != "posix":

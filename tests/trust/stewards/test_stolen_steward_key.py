@@ -58,12 +58,6 @@ def revoked(stewards: Stewards, request: pytest.FixtureRequest) -> Revoke:
     return revoke
 
 
-def may_resume(stewards: Stewards, name: str) -> bool:
-    """Return whether core accepts a steward's key for resume orders."""
-    trust = get_authorization(stewards.network.peers["core"]).trust
-    return trust.may_sign("resume", f"core@{CLUSTER}", stewards.keys[name].key)
-
-
 def test_halt_lifted_by_thief_applies_again_after_revocation(
     stewards: Stewards, revoked: Revoke
 ) -> None:

@@ -380,7 +380,7 @@ def replay_tasks(
     if not branch.is_uncommitted:
         branch.repository.require_identity()  # The checks can take minutes.
     _check_reviewed(branch, commits[-1].commit, originals, reviewed)
-    check_paths(peer, branch, commits)
+    check_paths(branch, commits)
     tasks = list(dict.fromkeys(step.task for step in commits))
     is_derived = len(tasks) > 1 or commits != originals
     require_acceptance(peer, tasks, commits if is_derived else (), repository=branch.repository)
@@ -460,7 +460,7 @@ def _check_overwrites(branch: UserBranch, tip: str) -> None:
         )
 
 
-def check_paths(peer: LocalPeer, branch: UserBranch, commits: Sequence[TaskCommit]) -> None:
+def check_paths(branch: UserBranch, commits: Sequence[TaskCommit]) -> None:
     """Raise MergeError if the commits would overwrite the user's files or bypass a git filter."""
     if not branch.is_remote:
         _check_overwrites(branch, commits[-1].commit)

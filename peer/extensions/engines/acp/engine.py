@@ -21,7 +21,6 @@ from peer.extensions.engines.base.whole_agent import (
 from peer.extensions.engines.sandbox.launch import Launch
 from peer.kernel.base.version import python_command
 from peer.kernel.platform.shell import split_command
-from soma_protocol.errors import UsageError
 from soma_protocol.records import project, replace
 
 _MISSING_LOGIN = re.compile(
@@ -76,15 +75,6 @@ class AcpEngine(DriverEngine):
             UsageError: The program's configuration cannot be used for this turn.
             OSError: The program is not installed, or its files cannot be written.
         """
-
-    def launch_terminal(self, turn: EngineRequest, server: Sequence[str]) -> Launch:
-        """Return the command of the program's own interface; raise UsageError if it has none.
-
-        Args:
-            turn: The session to open, and its limits. A prompt that is not empty is submitted.
-            server: The command of the task's MCP server, as the agent can start it.
-        """
-        raise UsageError(f"{self.program} has no interactive interface")
 
     def explain_error(self, error: str) -> str:
         """Return an error of the agent, followed by its likely fix if there is one."""

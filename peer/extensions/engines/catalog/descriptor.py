@@ -52,7 +52,8 @@ class AgentProgram:
     edit_tools: Mapping[str, str] = {}  # Each tool's file argument, whose name must end in "path".
     acp_retry_patterns: Mapping[str, str] = {}  # Capture a retried error in a "thought" or "log".
 
-    # Its "rules", "skills", "commands" and "settings", as files or directories.
+    # Its "rules", "skills", "commands" and "settings", as files or directories. A turn cannot
+    # change any of these in its agent's directory.
     repository_paths: Mapping[str, Sequence[str]] = {}
     personal_paths: Mapping[str, Sequence[str]] = {}  # Relative to `personal_directory`.
     personal_directory = ("", "")  # With the entry of `login_path_variables` that moves it.

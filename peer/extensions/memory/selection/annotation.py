@@ -20,4 +20,4 @@ class Annotator:
         """Return an entry with its warnings."""
         node = entry.insight.node
         caveats = list_caveats(node, self._history)
-        return replace(entry, text=append_caveats(entry.text, node.id, caveats), caveats=caveats)
+        return replace(entry, text=append_caveats(entry.text, node.id, caveats))

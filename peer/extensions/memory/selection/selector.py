@@ -133,7 +133,6 @@ class _SelectionBuilder:
 
     def __init__(self, peer: LocalPeer, situation: Situation) -> None:
         store = peer.home[ShownInsightStore]
-        self._peer = peer
         self._situation = situation
         self._annotator = Annotator(situation)
         self._seen = store.list_digests(situation.conversation)

@@ -6,7 +6,6 @@ from collections.abc import Collection, Sequence
 from typing import Literal
 
 from peer.extensions.memory.staleness import FileHistory
-from peer.knowledge.insights.curation.caveats import Caveat
 from peer.knowledge.insights.relevance import RelevantInsight, Scope
 from soma_protocol.records import record
 
@@ -69,7 +68,6 @@ class PromptEntry:
         keys: The keys that record it as shown.
         budget: The name of the conversation's budget that it uses.
         size: The bytes that it adds to the prompt.
-        caveats: The warnings that `text` ends with.
     """
 
     insight: RelevantInsight
@@ -78,7 +76,6 @@ class PromptEntry:
     keys: tuple[str, ...]
     budget: str = ""
     size: int = 0
-    caveats: tuple[Caveat, ...] = ()
 
 
 @record

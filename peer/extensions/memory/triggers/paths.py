@@ -18,14 +18,6 @@ _WORD_BREAKS = str.maketrans(dict.fromkeys('"|;=“”\u2018\u2019，。、：�
 _PLAIN_FILES = ("Makefile", "Dockerfile", "Justfile", "justfile", "Gemfile", "Jenkinsfile")
 
 
-def matches_glob(glob: str, path: str) -> bool:
-    """Return whether a path matches a glob with `*`, `?`, `**`, `{a,b}` and `[ab]`.
-
-    A glob starts at the root, and the name of a directory covers its contents.
-    """
-    return any(matches_pattern(pattern, path) for pattern in expand_glob(glob))
-
-
 def expand_glob(glob: str) -> list[str]:
     """Return the patterns without alternatives that equal a glob."""
     globs = [glob.strip()[:MAX_PATH_CHARS]]

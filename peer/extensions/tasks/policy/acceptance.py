@@ -71,8 +71,7 @@ class Finding(JsonModel):
     Attributes:
         task: The task's ID.
         path: The file's untrusted path, or "" if the finding is the evidence.
-        reason: The evidence, or the main reason for which the file is held back. It is
-            `stranger` if a checked result is held only because of its issue's author.
+        reason: The evidence, or the main reason for which the file is held back.
         description: All reasons, for people.
         digest: Identifies the change, also after a rebase. If several commits change the file, a
             dot and a digest of those steps follow.
@@ -120,11 +119,10 @@ def has_unaccepted_evidence(peer: LocalPeer, task: Task) -> bool:
     """Return whether a result of the user is not `checked`, and the user has not accepted that.
 
     A merge settles only results that have code. After a rebase, an acceptance counts again once the
-    gate has inspected the new commits. No evidence suffices for a stranger's issue.
+    gate has inspected the new commits.
     """
     evidence = derive_evidence(task)
-    is_sufficient = evidence == "checked"
-    if evidence is None or is_sufficient or task.is_foreign:
+    if evidence is None or evidence == "checked" or task.is_foreign:
         return False
     if evidence == "no_change" or not list_shown_commits(task):
         return digest_empty_result(task, evidence) not in _load_accepted(peer, task)

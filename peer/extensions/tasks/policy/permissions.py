@@ -125,7 +125,7 @@ def authorize_task(
     decision = _evaluate_run_policy(
         peer, method, options, origin, is_from_agent=parent is not None, is_remote=options.is_remote
     )
-    _reject_if_forbidden(peer, decision)
+    _reject_if_forbidden(decision)
     needs_approval = options.is_remote or decision.verdict == "approve"
     _reject_unseen_files(method, options, needs_approval=needs_approval)
     return decision
@@ -152,7 +152,7 @@ def check_predecessors(peer: LocalPeer, parent: Task, predecessors: Sequence[Tas
         )
 
 
-def _reject_if_forbidden(peer: LocalPeer, decision: PolicyDecision) -> None:
+def _reject_if_forbidden(decision: PolicyDecision) -> None:
     """Raise HumanNeededError if policy forbids a task."""
     if decision.verdict == "forbidden":
         raise HumanNeededError(f"{decision.rule}; only a steward can change that")
@@ -226,7 +226,7 @@ def admit_foreign_task(peer: LocalPeer, task: Task) -> str:
     if not runs_here and _may_run_freely(peer, [task.submitter]) and not list_commands(peer, task):
         return ""  # This peer only coordinates. The worker decides for itself.
     decision = _evaluate_task(peer, task, is_remote=not runs_here)
-    _reject_if_forbidden(peer, decision)
+    _reject_if_forbidden(decision)
     if decision.verdict != "approve" or is_approved(peer, task):
         return ""
     if len(peer.home[ApprovalStore].list_open()) >= limits.held_tasks_max:
@@ -388,7 +388,7 @@ def authorize_start(peer: LocalPeer, task: Task) -> bool:
     try:
         _require_worker(peer, task)
         decision = _evaluate_task(peer, task)
-        _reject_if_forbidden(peer, decision)
+        _reject_if_forbidden(decision)
         if decision.verdict != "approve" or is_approved(peer, task):
             return True
         with home.transaction():

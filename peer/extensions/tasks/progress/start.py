@@ -189,11 +189,11 @@ def _combine_stages(peer: LocalPeer, tasks: Sequence[Task]) -> StartStatus:
         statuses, key=lambda status: stages.index(status.stage), default=_make_status("idle")
     )
     standbys, summary = _describe_standbys(peer, tasks)
-    warning = _describe_budget_risk(peer, tasks)
+    warning = _describe_budget_risk(tasks)
     return replace(status, standbys=standbys, standby_summary=summary, budget_warning=warning)
 
 
-def _describe_budget_risk(peer: LocalPeer, tasks: Sequence[Task]) -> str:
+def _describe_budget_risk(tasks: Sequence[Task]) -> str:
     """Return a warning if a standby or the submitter can take over a task with a budget, or ""."""
     shared = [task for task in tasks if task.is_replica and task.options.squad]
 

@@ -422,9 +422,9 @@ class TaskStore(TaskHistory):
             cached=True,
         )
 
-    def list_replicas(self, label: str = "") -> list[Task]:
-        """Return the tasks that other peers coordinate, optionally only those with a label."""
-        return self._select(f"{_FOREIGN} AND coordinator <> '' AND {_HAS_LABEL}", label, label)
+    def list_replicas(self) -> list[Task]:
+        """Return the tasks that other peers coordinate."""
+        return self._select(f"{_FOREIGN} AND coordinator <> ''")
 
     def list_own_replicas(self, *, include_archived: bool = False) -> list[Task]:
         """Return the user's tasks that other peers coordinate, each after its dependencies."""

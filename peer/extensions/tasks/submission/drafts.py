@@ -114,7 +114,7 @@ def parse_draft(peer: LocalPeer, draft: Draft) -> Plan:
         options = task.options
         if (options.engine, options.model) != (limits.engine, limits.model):
             with plan.locate_errors(name, "engine"):
-                check_tool_choice(peer, options, build_planned_origin(peer, draft.task))
+                check_tool_choice(peer, options, build_planned_origin(draft.task))
         if limits.budget:
             options = replace(options, plan_budget=min(options.plan_budget, remaining))
             plan.tasks[name] = replace(task, options=options)
@@ -142,7 +142,7 @@ def _build_request(peer: LocalPeer, task: Task) -> NewTask:
     return NewTask(task.text, options=inherited, files=files)
 
 
-def build_planned_origin(peer: LocalPeer, task: Task) -> TaskOrigin:
+def build_planned_origin(task: Task) -> TaskOrigin:
     """Return the origin of the tasks of a draft. An agent wrote them, so they are sandboxed."""
     return TaskOrigin(
         by_agent=True,
@@ -196,7 +196,7 @@ def accept_draft(peer: LocalPeer, id: str, shown_hash: str | None = None) -> Sub
             shown_hash = load_draft(peer, task).shown_hash
         draft = require_open_draft(peer, task.id, shown_hash)
     plan = parse_draft(peer, draft)
-    origin = build_planned_origin(peer, task)
+    origin = build_planned_origin(task)
     prepared = prepare_tasks(peer, plan, "script", key=task.id, origin=origin)
     prepared.key = task.id
     prepared.warnings += prepared.describe_snapshots(peer)

@@ -161,13 +161,12 @@ def count_tasks(peer: LocalPeer, everything: bool, label: str) -> int:
     return unfinished + len(list_open_results(peer, label))
 
 
-def count_displayed_states(peer: LocalPeer, label: str = "") -> dict[str, int]:
+def count_displayed_states(peer: LocalPeer) -> dict[str, int]:
     """Count tasks as lists show them: as `stalled` or `unknown`, or else by displayed state."""
     store = peer.home[TaskStore]
-    label = parse_label(label)
-    counts = Counter(store.count_by_state(label))
-    tasks = store.list_by_state(ACTIVE_STATES, label)
-    tasks += [task for task in store.list_replicas(label) if task.state not in ACTIVE_STATES]
+    counts = Counter(store.count_by_state())
+    tasks = store.list_by_state(ACTIVE_STATES)
+    tasks += [task for task in store.list_replicas() if task.state not in ACTIVE_STATES]
     results = assess_tasks(peer, tasks)
     for task in tasks:
         progress = results[task.id]

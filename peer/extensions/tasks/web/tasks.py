@@ -36,7 +36,6 @@ from peer.trust.policy import list_own_machines
 from soma_protocol.errors import NotFoundError, UsageError
 
 MAX_LOG_BYTES = 40_000
-MAX_TRANSCRIPT_BYTES = 400_000
 
 
 def list_targets(peer: Peer, neighbours: Sequence[Neighbour]) -> list[tuple[str, str]]:

@@ -126,7 +126,7 @@ class Attempt:
 
     @cached_property
     def equipment(self) -> Equipment:
-        """The rules, skills and subagents of the task's agent; fixed while it runs."""
+        """The rules and skills of the task's agent; fixed while it runs."""
         return load_task_equipment(self.peer, self.task)
 
     @cached_property

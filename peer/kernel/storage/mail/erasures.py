@@ -119,8 +119,7 @@ class ErasureStore(Store):
                 for (item_id,) in self._db.read("SELECT id FROM item WHERE state = 'erased'"):
                     self._erase_copies(item_id)
                 self._db.write("DELETE FROM key_value WHERE name = ?", REPEAT_ERASURES_KEY)
-        tables = [table for hooks in list_hooks(StorageHooks) for table in hooks.full_text_tables]
-        if self._db.purge_deleted(("knowledge_fts", *tables)):
+        if self._db.purge_deleted("knowledge_fts"):
             with self._db.transaction(durable=False):
                 self._db.write(
                     "DELETE FROM key_value WHERE name = ?", state_keys.PURGE_PENDING.name

@@ -538,15 +538,6 @@ class ReceivedStore(Store):
             self._db.read_cached("SELECT 1 FROM item WHERE state = 'new' AND kind = ?", kind)
         )
 
-    def get_question(self, item_id: str) -> bytes | None:
-        """Return the encoded question with this id from another peer, or None."""
-        row = self._db.read_one(
-            "SELECT data FROM item WHERE id = ? AND is_local = 0 AND kind = 'question'"
-            " AND understood = 1 AND state <> 'erased'",
-            item_id,
-        )
-        return None if row is None else bytes(row[0])
-
     def set_item_state(self, row_ids: Iterable[int], state: str, now_ms: int) -> None:
         """Mark received items as processed or quarantined.
 

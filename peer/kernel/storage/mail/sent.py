@@ -176,24 +176,6 @@ class SentStore(Store):
             is not None
         )
 
-    def get_automatic_question(self, item_id: str, audience: str) -> bytes | None:
-        """Return the encoded question that a local handler sent to an audience, or None."""
-        row = self._db.read_one(
-            "SELECT data FROM item WHERE id = ? AND audience = ? AND is_local = 1 AND auto = 1"
-            " AND kind = 'question'",
-            item_id,
-            audience,
-        )
-        return None if row is None else bytes(row[0])
-
-    def count_automatic_questions(self, thread: str) -> int:
-        """Count the questions that local handlers sent in a thread."""
-        return self._db.read_int(
-            "SELECT count(*) FROM item WHERE thread = ? AND thread <> id AND is_local = 1"
-            " AND auto = 1 AND kind = 'question'",
-            thread,
-        )
-
     def list_pending_audiences(self) -> list[str]:
         """Return the sorted recipients (or `all`) for which something remains to be sent.
 

@@ -13,8 +13,6 @@ from peer.knowledge.insights.models import KnowledgeItem
 from soma_protocol.messages import Insight
 from tests.support.peer_cli import PeerCli, make_network
 
-NASTY = 'x"] ; "evil" [label="\x1b[2J </svg><script>alert(1)</script> & \\" ]'
-
 
 @pytest.fixture
 def peer(tmp_path: Path) -> PeerCli:

@@ -54,7 +54,6 @@ class Program(AgentProgram):
         "rules": ("CLAUDE.md", "rules"),
         "skills": ("skills",),
         "commands": ("commands",),
-        "settings": ("settings.json",),
     }
     note_directories = ("agent-memory", "agent-memory-local", "projects")
 

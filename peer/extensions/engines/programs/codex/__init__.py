@@ -31,7 +31,6 @@ class Program(AgentProgram):
     personal_paths = {
         "rules": ("AGENTS.md", "AGENTS.override.md"),
         "skills": ("skills",),
-        "settings": ("config.toml", "hooks.json"),
     }
     note_directories = ("memories",)
 

@@ -27,7 +27,6 @@ class Program(AgentProgram):
     personal_paths = {
         "rules": ("GEMINI.md",),
         "skills": ("skills",),
-        "settings": ("settings.json",),
     }
 
     loads_nested_rules = True

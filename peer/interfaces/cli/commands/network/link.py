@@ -1,4 +1,4 @@
-"""`peer network show`: manage the links over which clusters gossip knowledge and route messages."""
+"""`peer network link`: manage the links over which clusters gossip knowledge and route messages."""
 
 from __future__ import annotations
 
