@@ -57,6 +57,7 @@ sync_clusters() {
 # RESULT at a cost of $0.03.
 install_fake_claude() {
     _install_claude <<SCRIPT
+[ "\$1" != auth ] || exit 0
 read -r prompt
 ${2:-}
 echo '$(_result_event 0.03 "\"result\":\"$1\"")'
