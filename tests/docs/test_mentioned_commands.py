@@ -14,6 +14,7 @@ from peer.interfaces.cli import cli
 from peer.interfaces.cli.groups import find_command_words
 from tests.support.peer_cli import ROOT
 
+_ABOUT_EARLIER_VERSIONS = {ROOT / "CHANGELOG.md", ROOT / "peer/service/migration/obstacles.py"}
 _NAMES = "|".join(cli.list_commands(click.Context(cli)))
 # Outside of code markup, "peer" may be a noun, so a command's name has to follow it.
 _MENTION = re.compile(
@@ -82,7 +83,7 @@ def test_every_mentioned_command_and_option_exists() -> None:
     files = {file for pattern in patterns for file in ROOT.glob(pattern)}
     count = 0
     problems = []
-    for file in sorted(files - {ROOT / "CHANGELOG.md"}):
+    for file in sorted(files - _ABOUT_EARLIER_VERSIONS):
         for text in read_texts(file):
             lines = ["".join(groups) for groups in _MENTION.findall(text)]
             count += len(lines)

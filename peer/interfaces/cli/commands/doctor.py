@@ -33,10 +33,9 @@ SEVERITY_LABELS = {"ok": "ok  ", "warn": "warn", "critical": "FAIL"}
 def command(invocation: Invocation, fix: bool) -> None:
     """Check the shared folder, permissions, keys, database, clock and installed commands.
 
-    Each problem is shown with its fix. --fix applies the safe fixes: permissions of the home, your
-    own files in the shared folder, leftovers of a killed process, and the parts that `peer setup`
-    installs. Exits with 0 if there is no problem, 5 for a problem with the shared folder, and 1
-    otherwise.
+    Each problem is shown with its fix. --fix applies the safe fixes: permissions of the home, and
+    the parts that `peer setup` installs. Exits with 0 if there is no problem, 5 for a problem with
+    the shared folder, and 1 otherwise.
     """
     fix_results: list[FixResult] = []
     if fix:

@@ -45,9 +45,7 @@ def revoke(
     """Revoke the keys of WHO within SCOPE. This cannot be undone.
 
     WHO is a member, an unused invitation, a pool, a delegated steward or a key.
-    A member's items still in transit
-    become invalid, and the private data that it had received is listed. The
-    agents that it hosts are revoked with it.
+    A member's items still in transit become invalid. The agents that it hosts are revoked with it.
 
     The documents of a steward become invalid too, except halts, denials, and a
     charter or roster without an earlier version by another steward. Changes also survive in

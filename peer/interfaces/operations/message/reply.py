@@ -48,8 +48,6 @@ def reply(
 ) -> Result[Sent]:
     """Reply to a message, and mark it as read.
 
-    If the sender forwarded another peer's question, the reply goes to both.
-
     Args:
         fyi: Start no turn of an agent, unless this answers its question.
 
