@@ -381,6 +381,20 @@ def test_restored_coordinator_stops_and_gets_the_replica_again(night: Night) -> 
     assert night.get(second).term > second.term
 
 
+def test_command_of_a_restored_submitter_is_not_taken_for_a_forgotten_one(night: Night) -> None:
+    """TEAM-73."""
+    task = night.submit("paint it")
+    night.tick("scout", "core")
+    backup, saved_settings = night.network.backup("core"), night["core"].settings
+    commands.submit_command(night["core"], task, "tell", "in blue")
+    night.tick("scout")
+    night.network.restart("core", backup).settings = saved_settings
+    night.network.repair("core")
+    commands.submit_command(night["core"], task, "cancel")
+    night.tick("core", "scout", rounds=3)
+    assert night.get(task, "scout").state == night.get(task).state == "cancelled"
+
+
 def test_restored_submitter_does_not_give_one_term_to_two_coordinators(night: Night) -> None:
     """TEAM-77."""
     task = night.submit("paint it")

@@ -89,6 +89,7 @@ def _receive_copy(peer: LocalPeer, item: Item, body: TaskSubmission | TaskState)
         replica.stop_cancelled_attempt(peer, body.task, item.head.author)
         return None
     store = peer.home[TaskStore]
+    previous_seq = body.task.processed_commands
     for command in body.commands if store.is_coordinated_here(body.task.id) else ():
         task = store.get(body.task.id)
         is_same = (task.submitter, task.succession) == (
@@ -96,7 +97,8 @@ def _receive_copy(peer: LocalPeer, item: Item, body: TaskSubmission | TaskState)
             body.task.origin.succession,
         )
         # A rebase names another queue, and a missed command calls for a new submission.
-        is_next = command.action != "rebase" and command.seq == task.processed_commands + 1
+        is_next = command.action != "rebase" and previous_seq <= task.processed_commands
+        previous_seq = command.seq
         if is_same and is_next and command.term < task.term:
             event = replace(command, task=task.id, term=task.term)
             coordinator.apply_command_event(peer, task, event, task.submitter)

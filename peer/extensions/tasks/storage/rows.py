@@ -108,7 +108,7 @@ class Task(NamedTuple):
         revision: Raised by the coordinator with every change.
         code: Its merge queue and commits.
         chat_messages: The ids of the latest commands from the user's chat, separated by spaces.
-        processed_commands: The number of the submitter's commands that the coordinator has
+        processed_commands: The `seq` of the submitter's last command that the coordinator has
             processed.
         pending_commands: On the submitter, the later commands, oldest first.
         lease_ms: On a worker, the duration of the attempt's lease, or 0 if it has none.

@@ -50,6 +50,7 @@ from soma_protocol.errors import UsageError
 from soma_protocol.records import field_names, project, replace
 
 _HEAD_BYTES = 5 * 1024  # Room for an item's head and its list of attachments.
+MAX_COMMAND_TIME_S = 2**33  # The number of a command may jump to any Unix time up to this one.
 _MAX_COUNTER_STEP = 2**16  # Between two records. A counter at its limit could never be raised.
 _MIN_DETAIL_BYTES = 64
 _NOTE_IDENTITY_CHARS = 12  # Every shortened copy of a note keeps this much of its text.
@@ -308,7 +309,10 @@ def has_same_definition(task: Task, record: TaskRecord) -> bool:
 
 def has_plausible_counters(record: TaskRecord, known: Task | TaskRecord) -> bool:
     """Return whether the counters of an untrusted record are near those of an earlier state."""
-    names = ("attempt", "processed_commands", "failed_attempts", "interruptions")
+    last_seq = max(known.processed_commands, MAX_COMMAND_TIME_S)
+    if record.processed_commands - last_seq > _MAX_COUNTER_STEP:
+        return False
+    names = ("attempt", "failed_attempts", "interruptions")
     return all(getattr(record, name) - getattr(known, name) <= _MAX_COUNTER_STEP for name in names)
 
 

@@ -217,8 +217,11 @@ def queue_command(
 ) -> None:
     """Store a user's command on a replica and queue it for the coordinator, in a transaction."""
     pending = task.pending_commands
+    last_seq = max([task.processed_commands, *(earlier.seq for earlier in pending)])
+    # A restored home has forgotten its latest numbers, and a repeated one would be ignored.
+    now_s = min(peer.clock.wall_ms() // 1_000, records.MAX_COMMAND_TIME_S)
     command = PendingCommand(
-        seq=max([task.processed_commands, *(earlier.seq for earlier in pending)]) + 1,
+        seq=max(last_seq + 1, now_s),
         attempt=task.attempt,
         action=action,
         text=updates.truncate_for_message(text),

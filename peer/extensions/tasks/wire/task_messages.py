@@ -383,7 +383,7 @@ class TaskProgress:
         reason_code: The same for programs, or "" if none acts on this reason.
         failed_attempts: The number of failed attempts since the last retry.
         interruptions: The number of declined or expired attempts since then.
-        processed_commands: The number of the submitter's commands that have been processed.
+        processed_commands: The `seq` of the submitter's last command that has been processed.
         chat_messages: The ids of the latest commands from the user's chat, separated by spaces.
         question: The agent's unanswered question.
     """
@@ -517,7 +517,7 @@ class TaskEvent:
             the user, `sync`, or `move`, which announces a new term. From a coordinator: `deny` (a
             batch or command) or `resign`. A late report without work has the action `usage`.
         reason_code: For `decline` and `hold`, the code of the reason in `text`.
-        seq: The position of a command among the submitter's commands on this task. For `resign`,
+        seq: The number of a command, which exceeds all earlier ones on this task. For `resign`,
             the highest term that the sender knows.
         data: Further arguments of a command. For `move`, `coordinator` is the new coordinator.
         result_metadata: The facts about a result.
