@@ -115,6 +115,18 @@ SCENARIO_OVERRIDES: dict[str, dict[str, Any]] = {
         "faults": {"restored": 60},
         "traffic": {"insight": 40},
     },
+    # A second bridge would forward the items that the restored one skips.
+    "restored-bridge": {
+        "links": (("lab", "eu"),),
+        "peers": (2, 2),
+        "quiet": 8,
+        "faults": {},
+        "traffic": {"insight": 100},
+        "at": (
+            {"round": 0, "fault": "lost-machine", "peer": "eu-2@lab"},
+            {"round": 2, "fault": "restored", "peer": "eu-1@lab"},
+        ),
+    },
     "linked-questions": {
         "links": (("lab", "eu"),),
         "peers": (2, 2),

@@ -27,7 +27,7 @@ BUGS = (
                 "if epoch:",
             ),
         ),
-        scenario="linked",
+        scenario="restored-bridge",
     ),
     Bug(
         "question-visit-not-counted",
