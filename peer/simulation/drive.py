@@ -74,10 +74,6 @@ DRIVE_LAGS: dict[str, tuple[Lag, ...]] = {
     "direct": (),
     "git": (),
     "synced": (Lag(max_ms=600_000, new=True, replaced=True, in_listings=True, in_reads=True),),
-    "cached": (
-        Lag(max_ms=30_000, new=False, replaced=True, in_listings=False, in_reads=True),
-        Lag(max_ms=30_000, new=True, replaced=False, in_listings=False, in_reads=True),
-    ),
 }
 
 
@@ -139,22 +135,50 @@ class Drive:
             if other.lags and other is not view and other.store is store:
                 other.delay_change(path, before)
 
-    def write_external(self, path: str, data: bytes) -> None:
-        """Write a file as an external actor (not a peer), creating its folder if needed."""
-        before = peek_node(self.store, path)
-        folder, _, name = path.rpartition("/")
-        ensure_folder(self.store, folder)[name] = data
-        self.record_change(None, self.store, path, before)
+    def write_node(self, store: MemoryShare, path: str, node: Node) -> bool:
+        """Put a file, folder or special file at a path as an external actor (not a peer).
 
-    def remove_external(self, path: str) -> None:
-        """Remove a path, if it exists, as an external actor (not a peer)."""
-        before = peek_node(self.store, path)
+        Args:
+            store: The partition of the drive to change.
+            path: The path in the shared folder.
+            node: Bytes for a file, a dict for a folder, or None for a special file.
+
+        Returns:
+            False if a parent of the path is not a folder.
+        """
         folder, _, name = path.rpartition("/")
         try:
-            del self.store.get_folder_nodes(folder)[name]
-        except (KeyError, ShareError):
-            return
-        self.record_change(None, self.store, path, before)
+            nodes = ensure_folder(store, folder)
+        except ShareError:
+            return False
+        before = nodes.get(name)
+        nodes[name] = node
+        self.record_change(None, store, path, before)
+        return True
+
+    def remove_node(self, store: MemoryShare, path: str) -> bool:
+        """Remove a path and everything under it as an external actor (not a peer).
+
+        Args:
+            store: The partition of the drive to change.
+            path: The path in the shared folder.
+
+        Returns:
+            False if the path did not exist.
+        """
+        folder, _, name = path.rpartition("/")
+        try:
+            nodes = store.get_folder_nodes(folder)
+        except ShareError:
+            return False
+        if name not in nodes:
+            return False
+        removed_files = dict(walk_files(store, path)) if isinstance(nodes[name], dict) else {}
+        before = nodes.pop(name)
+        self.record_change(None, store, path, before)
+        for file_path, data in removed_files.items():
+            self.record_change(None, store, file_path, data)
+        return True
 
     def list_files(self, below: str = "") -> dict[str, bytes]:
         """Return the content of every regular file under a folder, keyed by path."""
@@ -196,19 +220,19 @@ class Drive:
             if side_data is None:
                 # A deletion applies only if the other side did not modify the file.
                 if main_data == base_data:
-                    self.remove_external(path)
+                    self.remove_node(self.store, path)
             elif "/" in path and not isinstance(
                 peek_node(self.store, path.rpartition("/")[0]), dict
             ):
                 continue  # The main side has a file where this side has a folder.
             elif main_data is None or main_data == base_data:
-                self.write_external(path, side_data)
+                self.write_node(self.store, path, side_data)
             else:
                 winner, loser = (
                     (side_data, main_data) if rng.roll_permille(500) else (main_data, side_data)
                 )
-                self.write_external(path, winner)
-                self.write_external(make_conflict_name(path, rng), loser)
+                self.write_node(self.store, path, winner)
+                self.write_node(self.store, make_conflict_name(path, rng), loser)
 
 
 class DriveView:
@@ -216,7 +240,6 @@ class DriveView:
 
     Attributes:
         step: Called before every call and after every write.
-        skip: Asked whether a batch of reads may count as that many steps at once.
         on_write: Called with the path and content of every written file.
         unconfirmed: The (path, bytes) of files in failed batches, until a checker has seen them.
     """
@@ -228,7 +251,6 @@ class DriveView:
         self.lags: list[Lag] = []
         self.interceptors = Interceptors()
         self.step: StepHook | None = None
-        self.skip: Callable[[int], bool] | None = None
         self.on_write: Callable[[str, bytes], None] | None = None
         self.calls = 0
         self.unconfirmed: list[tuple[str, bytes]] = []
@@ -256,16 +278,12 @@ class DriveView:
     def read_many(
         self, paths: Sequence[str], bytes_max: int, known: Sequence[bytes | None] | None = None
     ) -> list[bytes | ShareError | None]:
-        """Read several files, in one fast batch if no fault affects this machine."""
-        is_faulty = self.interceptors or self._stale
-        if is_faulty or self.skip is None or not self.skip(len(paths)):
+        """Read several files, in one fast batch if no fault can affect this machine."""
+        if self.step or self.interceptors or self._stale:
             return read_sequentially(self.read, paths, bytes_max, known)
         self.calls += len(paths)
         self.drive.advance_time(CALL_MS * len(paths))
-        return read_sequentially(self._read_directly, paths, bytes_max, known)
-
-    def _read_directly(self, path: str, bytes_max: int) -> bytes:
-        return self.store.read(path, bytes_max)
+        return read_sequentially(self.store.read, paths, bytes_max, known)
 
     def read_range(self, path: str, offset: int, bytes_max: int) -> bytes:
         """Read at most `bytes_max` bytes of a file from `offset`, as this machine sees it."""
@@ -274,32 +292,18 @@ class DriveView:
     def list_entries(self, folder: str, names_max: int, rank: Rank | None = None) -> list[Entry]:
         """List the names and sizes in a folder as this machine sees it, possibly outdated."""
         self.begin_call("entries", folder)
-        stale = self._get_stale_listing(folder)
-        if not stale:
+        if not self._get_stale_listing(folder):
             return self.store.list_entries(folder, names_max, rank)
-        sizes = dict(self.store.list_entries(folder, _UNLIMITED))
-        for name, (node, _, _, _) in stale.items():
-            if node is None:
-                sizes.pop(name, None)
-            elif is_listed(name):
-                sizes[name] = len(node) if isinstance(node, bytes) else None
-        return [
-            Entry(name, sizes[name]) for name in select_names(sizes, names_max, rank, is_listed)
-        ]
+        sizes = self._list_sizes(folder)
+        names = select_names(sizes, names_max, rank, is_listed)
+        return [Entry(name, sizes[name]) for name in names]
 
     def list_names(self, folder: str, names_max: int, rank: Rank | None = None) -> list[str]:
         """List the names in a folder as this machine sees it, possibly outdated."""
         self.begin_call("names", folder)
-        stale = self._get_stale_listing(folder)
-        if not stale:
+        if not self._get_stale_listing(folder):
             return self.store.list_names(folder, names_max, rank)
-        names = set(self.store.list_names(folder, _UNLIMITED))
-        for name, (node, _, _, _) in stale.items():
-            if node is None:
-                names.discard(name)
-            elif is_listed(name):
-                names.add(name)
-        return select_names(names, names_max, rank, is_listed)
+        return select_names(self._list_sizes(folder), names_max, rank, is_listed)
 
     def write(self, path: str, data: bytes) -> None:
         """Write a file to the simulated drive; other machines may see it only after a delay."""
@@ -362,46 +366,28 @@ class DriveView:
 
     def peek_heartbeats(self) -> dict[str, bytes]:
         """Return the heartbeat that a read would return for each peer, without counting calls."""
-        try:
-            folders = self.store.get_folder_nodes("peers")
-        except ShareError:
-            return {}
-        heartbeats = {}
-        for name, children in folders.items():
-            node = children.get(HEARTBEAT) if isinstance(children, dict) else None
-            if isinstance(node, bytes):
-                heartbeats[name] = node
-        for folder in [folder for folder in self._stale if folder.startswith("peers/")]:
-            data = self.peek_file(f"{folder}/{HEARTBEAT}")
-            name = folder.removeprefix("peers/")
-            if data is not None:
-                heartbeats[name] = data
-            else:
-                heartbeats.pop(name, None)
-        return heartbeats
+        names = peek_node(self.store, "peers")
+        return {
+            name: data
+            for name in (names if isinstance(names, dict) else ())
+            if (data := self.peek_file(f"peers/{name}/{HEARTBEAT}")) is not None
+        }
 
     def peek_names(self, folder: str) -> list[str]:
         """Return the names that a listing would return now, without counting a call."""
         try:
-            names = set(self.store.list_names(folder, _UNLIMITED))
+            return sorted(self._list_sizes(folder))
         except ShareError:
             return []
+
+    def _list_sizes(self, folder: str) -> dict[str, int | None]:
+        sizes = dict(self.store.list_entries(folder, _UNLIMITED))
         for name, stale in self._get_stale_listing(folder).items():
             if stale.node is None:
-                names.discard(name)
-            else:
-                names.add(name)
-        return sorted(names)
-
-    def list_refreshed_since(self, at_ms: int) -> list[str]:
-        """Return the paths that were stale at simulated time `at_ms` and are now up to date."""
-        now = self.drive.now()
-        return [
-            f"{folder}/{name}".lstrip("/")
-            for folder, entries in self._stale.items()
-            for name, entry in entries.items()
-            if at_ms < entry.until_ms <= now
-        ]
+                sizes.pop(name, None)
+            elif is_listed(name):
+                sizes[name] = len(stale.node) if isinstance(stale.node, bytes) else None
+        return sizes
 
     def _get_stale_entry(self, path: str) -> StaleEntry | None:
         if not self._stale:
@@ -477,15 +463,7 @@ def walk_files(store: MemoryShare, below: str) -> Iterator[tuple[str, bytes]]:
 
 def count_files(store: MemoryShare) -> int:
     """Count the regular files in an in-memory shared folder."""
-    count = 0
-    pending = [store.get_folder_nodes("")]
-    for nodes in pending:
-        for node in nodes.values():
-            if isinstance(node, dict):
-                pending.append(node)
-            elif node is not None:
-                count += 1
-    return count
+    return sum(1 for _ in walk_files(store, ""))
 
 
 def ensure_folder(store: MemoryShare, folder: str) -> dict[str, Node]:
@@ -544,8 +522,7 @@ class Interceptors(dict[str, Interceptor]):
 
     Attributes:
         hidden_paths: The paths that the current process could not see as they were when it started.
-            Either the read failed or hung, a fault changed the path as it was being read, or a slow
-            call let the view catch up in the meantime.
+            Either the read failed or hung, or a fault changed the path as it was being read.
     """
 
     def __init__(self) -> None:
@@ -562,7 +539,6 @@ class Interceptors(dict[str, Interceptor]):
         """
         drive = view.drive
         for interceptor in [*self.values()]:
-            at_ms = drive.now()
             changes = drive.changes
             try:
                 interceptor(op, path)
@@ -573,8 +549,6 @@ class Interceptors(dict[str, Interceptor]):
             if drive.changes != changes:
                 folder = path if op in ("entries", "names") else path.rpartition("/")[0]
                 self.hidden_paths.add(folder or path)
-            if drive.now() != at_ms:
-                self.hidden_paths.update(view.list_refreshed_since(at_ms))
 
     def was_hidden(self, path: str) -> bool:
         """Return whether a fault hid a path, or a parent folder, from the current process."""

@@ -12,7 +12,7 @@ from typing import Any
 import orjson
 
 from peer.simulation.ledger import Ledger
-from peer.simulation.parsing import ROSTER, is_public_path, parse_direct_path, parse_document
+from peer.simulation.parsing import ROSTER, is_public_path, parse_direct_path
 from peer.trust.stewards.roster_keys import derive_steward_keys
 from peer.trust.stewards.signing import SigningSession
 from soma_protocol import wire
@@ -49,7 +49,6 @@ class KeyEscrow:
         self._pairwise_keys: dict[bytes, FileKey] = {}
         self._cluster_keys: dict[bytes, FileKey] = {}
         self._rosters: list[Roster] = []
-        self._indexed_count = 0
         self._opened_ids: dict[tuple[str, int, int], set[bytes]] = {}
 
     def deposit(self, name: str, signer: Signer) -> None:
@@ -59,13 +58,10 @@ class KeyEscrow:
 
     def list_cluster_keys(self) -> list[FileKey]:
         """Return the keys of all signed rosters, oldest first."""
-        for data in [*self._ledger.signed.values()][self._indexed_count :]:
-            document = parse_document(data)
-            if document is not None and document.type == ROSTER:
-                self._rosters.append(wire.trusted(Roster, document.body))
-                if key := open_current_key(self._rosters[-1], self._steward_keys):
-                    self._cluster_keys[key.id] = key
-        self._indexed_count = len(self._ledger.signed)
+        for document in self._ledger.list_signed(ROSTER)[len(self._rosters) :]:
+            self._rosters.append(wire.trusted(Roster, document.body))
+            if key := open_current_key(self._rosters[-1], self._steward_keys):
+                self._cluster_keys[key.id] = key
         return list(self._cluster_keys.values())
 
     def list_owners(self, key_id: bytes) -> list[tuple[str, str]]:

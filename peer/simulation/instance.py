@@ -63,7 +63,6 @@ class Backup:
 
     image: bytes
     processed: Counter[str]
-    round: int
 
 
 @dataclass(slots=True, eq=False)
@@ -75,8 +74,6 @@ class Instance:
         every_ms: The tick interval.
         is_daemon: Whether one process is reused across ticks.
         has_custom_handlers: Whether its agent has installed handlers that reply to everything.
-        in_large_network: Whether per-neighbour data is released after each operation to save
-            memory.
         honest: Whether the peer only does what the real software does.
         reuses_name: Whether the name previously belonged to another peer.
         is_member: Whether the peer has joined and not left.
@@ -115,7 +112,6 @@ class Instance:
     settings: Settings
     is_daemon: bool = False
     has_custom_handlers: bool = False
-    in_large_network: bool = False
     honest: bool = True
     reuses_name: bool = False
     powered_on: bool = True
@@ -156,7 +152,6 @@ class Instance:
             kind: self._wrap_handler(HANDLERS.get(kind)) for kind in list_item_kinds()
         }
         self.view.step = self.pass_step
-        self.view.skip = self.try_skip_steps
         self.attach_home(self.home)
 
     def __getitem__(self, state_type: type[T]) -> T:
@@ -175,13 +170,10 @@ class Instance:
     @property
     def neighbours(self) -> dict[str, NeighbourRow]:
         """The last heartbeat that this peer accepted from each other peer, cached, by name."""
-        if not self.in_large_network and not self.has_changed("neighbours", "neighbour"):
-            return self._neighbours
-        rows = self.home.db.read("SELECT name, epoch, seq, state FROM neighbour")
-        neighbours: dict[str, NeighbourRow] = {row[0]: row for row in rows}
-        if not self.in_large_network:
-            self._neighbours = neighbours
-        return neighbours
+        if self.has_changed("neighbours", "neighbour"):
+            rows = self.home.db.read("SELECT name, epoch, seq, state FROM neighbour")
+            self._neighbours = {row[0]: row for row in rows}
+        return self._neighbours
 
     def has_changed(self, observer: str, *tables: str) -> bool:
         """Return whether any of these home tables changed since `observer` last asked."""
@@ -207,14 +199,9 @@ class Instance:
         self.genuine_heartbeats = log.filter_genuine(self.visible_heartbeats)
 
     def release_snapshot(self) -> None:
-        """Free memory after an operation: the recorded heartbeats and, in large runs, caches."""
+        """Forget the recorded heartbeats after an operation."""
         self.visible_heartbeats = {}
         self.genuine_heartbeats = {}
-        # With 1,000 peers that each cache all others, there would be a million rows in memory.
-        if self.in_large_network and not self.running_processes:
-            self.home.unload()
-            if self.report is not None:
-                self.report.health = list
 
     def attach_home(self, home: Home) -> None:
         """Switch the peer to another home, ending all its processes and agents."""
@@ -273,7 +260,7 @@ class Instance:
             self.steps = 0
             self.view.interceptors.hidden_paths.clear()
             if self.power_cut_armed and not self.power_cut_scheduled:
-                self.durable_state = self.create_backup(0)
+                self.durable_state = self.create_backup()
 
     def end_operation(self) -> None:
         """Mark the end of a tick or send, and drop the scheduled faults that it did not reach."""
@@ -321,13 +308,6 @@ class Instance:
             _, action = self.armed.pop(0)
             action(phase, op, path, data)
 
-    def try_skip_steps(self, count: int) -> bool:
-        """Count several drive calls at once; return False if a fault is scheduled for one."""
-        if self.armed and self.steps + count >= self.armed[0][0]:
-            return False
-        self.steps += count
-        return True
-
     def kill_processes(self) -> None:
         """End all simulated processes and agents of the peer, discarding uncommitted work."""
         self._process = None
@@ -347,9 +327,9 @@ class Instance:
         row = self.home.db.read_one("SELECT data FROM item WHERE id = ?", item_id)
         return {} if row is None else dict(orjson.loads(row[0]))
 
-    def create_backup(self, round_number: int) -> Backup:
-        """Take a snapshot of the peer's home, labelled with the given round."""
-        return Backup(self.database.serialize_image(), self.processed.copy(), round_number)
+    def create_backup(self) -> Backup:
+        """Take a snapshot of the peer's home."""
+        return Backup(self.database.serialize_image(), self.processed.copy())
 
     def restore_backup(self, backup: Backup) -> None:
         """Replace the peer's home with an earlier snapshot."""
@@ -396,4 +376,4 @@ class Instance:
         if durable and (
             self.power_cut_scheduled or (self.power_cut_armed and self.running_processes)
         ):
-            self.durable_state = self.create_backup(0)
+            self.durable_state = self.create_backup()

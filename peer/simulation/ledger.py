@@ -1,4 +1,4 @@
-"""An independent record of sent and processed messages, kept outside the code under test.
+"""An independent record of sent messages, kept outside the code under test.
 
 Delivery of a message is *promised* once it is stored in its author's home. The promise is *waived*
 if delivery can no longer be required, for example because that home was restored from an older
@@ -7,11 +7,12 @@ backup. Processing is counted per home, because effects are stored there.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
 from peer.simulation.instance import Instance
+from peer.simulation.parsing import SignedPayload, parse_document
 
 ALL = "all"
 PRIVATE_TEXT = "not for the host"  # It is part of each attachment and of the steward's reasons.
@@ -26,7 +27,6 @@ class Message:
         to: The recipient's short name, or "all".
         auto: Whether the item was generated automatically.
         round: The round in which it was written.
-        recipients: The recipients at the time of writing.
         guaranteed: Whether delivery is still required.
     """
 
@@ -36,40 +36,33 @@ class Message:
     kind: str
     auto: bool
     round: int
-    recipients: tuple[str, ...]
     guaranteed: bool = True
 
 
 @dataclass(slots=True)
 class Ledger:
-    """The simulator's record of sent messages, their processing and signed steward documents.
+    """The simulator's record of sent messages and signed steward documents.
 
     Attributes:
         messages: All messages by item id.
-        processed: The round in which each (recipient, item id) was first processed.
         signed: All documents that the steward signed, by digest.
         admissions: The fields of all admissions that members signed.
-        waiting: The (recipient, item id) deliveries that are still outstanding.
-        promised: The number of deliveries promised so far.
-        waived: The number of those that are no longer required.
     """
 
     messages: dict[str, Message] = field(default_factory=dict)
-    processed: dict[tuple[str, str], int] = field(default_factory=dict)
     signed: dict[str, bytes] = field(default_factory=dict)
     admissions: list[dict[str, Any]] = field(default_factory=list)
-    waiting: set[tuple[str, str]] = field(default_factory=set)
-    promised: int = 0
-    waived: int = 0
 
-    def collect_new_items(
-        self, instance: Instance, active: Callable[[], list[Instance]], round_number: int
-    ) -> list[tuple[str, str]]:
+    def list_signed(self, document_type: str) -> list[SignedPayload]:
+        """Return the steward's documents of one type, oldest first."""
+        documents = map(parse_document, self.signed.values())
+        return [document for document in documents if document and document.type == document_type]
+
+    def collect_new_items(self, instance: Instance, round_number: int) -> list[tuple[str, str]]:
         """Record a home's new outgoing messages and return its newly received items.
 
         Args:
             instance: The peer whose home is read.
-            active: Returns the current members, who are the recipients of a broadcast.
             round_number: The current round.
 
         Returns:
@@ -91,14 +84,8 @@ class Ledger:
                 # mail to itself.
                 continue
             to = ALL if audience == ALL else audience.partition("@")[0]
-            recipients = (
-                tuple(member.name for member in active() if member.name != instance.name)
-                if to == ALL
-                else (to,)
-            )
-            self.record_sent(
-                Message(item_id, instance.name, to, kind, bool(auto), round_number, recipients)
-            )
+            message = Message(item_id, instance.name, to, kind, bool(auto), round_number)
+            self.messages.setdefault(item_id, message)
         # An answer that a home finds for its own question arrives in no page: it is not received.
         rows = instance.home.db.read(
             "SELECT row_id, id, author FROM item WHERE is_local = 0 AND row_id > ?"
@@ -111,70 +98,29 @@ class Ledger:
             instance.last_received_row_id = rows[-1][0]
         return [(row[1], row[2]) for row in rows if not instance.is_remote_address(row[2])]
 
-    def record_sent(self, message: Message) -> None:
-        """Record a new message and mark its delivery to each recipient as outstanding."""
-        if message.id not in self.messages:
-            self.messages[message.id] = message
-            self.promised += len(message.recipients)
-            pairs = {(recipient, message.id) for recipient in message.recipients}
-            self.waiting |= pairs - self.processed.keys()
-
-    def record_processed(self, recipient: str, item_id: str, round_number: int) -> None:
-        """Record the first time that a recipient processed a message, completing its delivery.
-
-        Args:
-            recipient: The recipient's short name.
-            item_id: The id of the message.
-            round_number: The current round.
-        """
-        if (recipient, item_id) in self.processed:
-            return
-        self.processed[recipient, item_id] = round_number
-        self.waiting.discard((recipient, item_id))
-
     def waive_lost_messages(
         self, author: str, stored_ids: Iterable[str], *, automatic: bool = False
-    ) -> int:
+    ) -> None:
         """Stop requiring delivery of an author's messages that are no longer in its home.
 
         Args:
             author: The author's short name.
             stored_ids: The ids that the home still has.
             automatic: Whether to waive only automatic replies, which the home will generate again.
-
-        Returns:
-            The number of waived messages.
         """
         stored = set(stored_ids)
-        lost = [
-            message
-            for message in self.messages.values()
-            if message.author == author
-            and message.id not in stored
-            and (message.auto or not automatic)
-        ]
-        for message in lost:
-            self._waive(message)
-        return len(lost)
+        for message in self.messages.values():
+            is_lost = message.author == author and message.id not in stored
+            if is_lost and (message.auto or not automatic):
+                message.guaranteed = False
 
     def waive_messages_to(self, recipient: str) -> None:
         """Stop requiring delivery of existing messages to a hostile or replaced recipient."""
         for message in self.messages.values():
             if message.to == recipient:
-                self._waive(message)
-        self._stop_waiting({pair for pair in self.waiting if pair[0] == recipient})
+                message.guaranteed = False
 
     def waive_message(self, item_id: str) -> None:
         """Stop requiring delivery of a message whose approval was denied or has lapsed."""
         if (message := self.messages.get(item_id)) is not None:
-            self._waive(message)
-
-    def _waive(self, message: Message) -> None:
-        message.guaranteed = False
-        self._stop_waiting(
-            {(recipient, message.id) for recipient in message.recipients} & self.waiting
-        )
-
-    def _stop_waiting(self, pairs: set[tuple[str, str]]) -> None:
-        self.waived += len(pairs)
-        self.waiting -= pairs
+            message.guaranteed = False

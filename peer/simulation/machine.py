@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 from peer.kernel.storage import Home
-from peer.kernel.storage.database import MAX_CACHED_STATEMENTS, Database
+from peer.kernel.storage.database import Database
 from peer.simulation.drive import StepHook
 
 START_MS = 1_790_000_000_000
@@ -67,8 +67,8 @@ class ObservedDatabase(Database):
     get_savepoint_mark: Callable[[], int] | None = None
     on_savepoint_rollback: Callable[[int], None] | None = None
 
-    def __init__(self, max_statements: int = MAX_CACHED_STATEMENTS) -> None:
-        super().__init__(":memory:", create=True, max_statements=max_statements)
+    def __init__(self) -> None:
+        super().__init__(":memory:", create=True)
 
     @contextmanager
     def transaction(self, *, durable: bool = True) -> Iterator[None]:

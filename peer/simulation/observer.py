@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from peer.kernel.mail.send import Sent
 from peer.simulation.instance import Instance
+from peer.simulation.parsing import SignedPayload
 from soma_protocol.messages import Item
 
 
@@ -37,8 +38,8 @@ class Observer:
     def on_sent(self, instance: Instance, sent: Sent) -> None:
         """Observe the result that a send reports to its caller."""
 
-    def on_signed(self, instance: Instance, message: bytes) -> None:
-        """Observe that a peer signs a document; `message` is the exact bytes being signed."""
+    def on_signed(self, instance: Instance, payload: SignedPayload) -> None:
+        """Observe that a peer signs a document."""
 
     def before_item(self, instance: Instance, item: Item) -> None:
         """Observe a peer, inside its transaction, just before it processes a received item."""

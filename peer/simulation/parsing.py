@@ -205,10 +205,7 @@ class HeartbeatLog:
         """Return records for the visible heartbeats that their peers really wrote recently."""
         genuine = {}
         for name, data in visible.items():
-            heartbeat = self._by_name.get(name, _NO_HEARTBEATS).get(data)
+            heartbeat = self._by_name.get(name, {}).get(data)
             if heartbeat is not None:
                 genuine[name] = heartbeat
         return genuine
-
-
-_NO_HEARTBEATS: dict[bytes, HeartbeatRecord] = {}

@@ -1,16 +1,10 @@
-"""The result of a simulation run, as plain values and as JSON.
+"""The result of a simulation run, as plain values.
 
 A result depends only on the plan. It contains no elapsed time or local path, and its collections
 have a stable order. Equal digests mean equal runs.
 """
 
 from __future__ import annotations
-
-from collections import Counter
-from collections.abc import Sequence
-from dataclasses import asdict, replace
-from hashlib import blake2b
-from typing import Any
 
 from soma_protocol.records import record
 
@@ -74,20 +68,17 @@ class RunResult:
 
     Attributes:
         scenario: The name of the scenario.
-        description: Its description.
         names: All peers that took part.
         ticks: The number of rounds with faults.
         quiet: The number of fault-free rounds after them.
         every_ms: The length of a round.
         injected_faults: The injected faults.
-        reactions: For each fault type, how often each peer reaction was observed in the round of an
-            injection and the next.
+        rounds: The storage of the first cluster after each round.
         totals: Event counts over the whole run.
-        digest: A hex BLAKE2b hash of everything that happened.
+        digest: The hex BLAKE2b hashes of everything that happened in each cluster.
     """
 
     scenario: str
-    description: str
     seed: int
     names: tuple[str, ...]
     ticks: int
@@ -95,7 +86,6 @@ class RunResult:
     every_ms: int
     violations: tuple[Violation, ...]
     injected_faults: tuple[InjectedFault, ...]
-    reactions: dict[str, dict[str, int]]
     rounds: tuple[RoundStats, ...]
     totals: dict[str, int]
     digest: str
@@ -104,31 +94,3 @@ class RunResult:
     def ok(self) -> bool:
         """Whether the run ended without an invariant violation."""
         return not self.violations
-
-    def to_json(self) -> dict[str, Any]:
-        """Return all fields and `ok` as a dict for `--json` output."""
-        return {"ok": self.ok, **asdict(self)}
-
-
-def merge_results(results: Sequence[RunResult]) -> RunResult:
-    """Combine the results of linked clusters. `rounds` describes the first cluster."""
-    reactions: dict[str, Counter[str]] = {}
-    for result in results:
-        for fault, counts in result.reactions.items():
-            reactions.setdefault(fault, Counter()).update(counts)
-    digests = "".join(result.digest for result in results)
-    return replace(
-        results[0],
-        names=tuple(name for result in results for name in result.names),
-        injected_faults=tuple(
-            sorted(
-                (fault for result in results for fault in result.injected_faults),
-                key=lambda fault: fault.round,
-            )
-        ),
-        reactions={
-            fault: dict(sorted(counts.items())) for fault, counts in sorted(reactions.items())
-        },
-        totals=dict(sorted(sum((Counter(result.totals) for result in results), Counter()).items())),
-        digest=blake2b(digests.encode(), digest_size=32).hexdigest(),
-    )

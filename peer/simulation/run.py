@@ -28,7 +28,7 @@ from peer.simulation.drive import DRIVE_LAGS, walk_files
 from peer.simulation.hooks import SimulationHooks
 from peer.simulation.instance import Instance
 from peer.simulation.plan import Plan
-from peer.simulation.results import RoundStats, RunResult, merge_results
+from peer.simulation.results import RoundStats, RunResult
 from peer.simulation.world import InvariantViolation, World
 from soma_protocol.cache import enable_cache
 from soma_protocol.governance.documents import (
@@ -66,32 +66,42 @@ def speed_up_peers(peer_count: int) -> Iterator[None]:
 
 def _run_worlds(plan: Plan) -> RunResult:
     worlds = {cluster: World(plan, cluster) for cluster in plan.scenario.clusters}
-    history: dict[str, list[RoundStats]] = {cluster: [] for cluster in worlds}
+    rounds = []
     violations = []
     ticks, quiet = plan.count_rounds()
     try:
         _create_networks(worlds)
         rates = plan.get_fault_rates(faults.load_faults())
         for number in range(ticks + quiet):
-            for cluster, world in worlds.items():
+            for world in worlds.values():
                 if number == ticks:
                     world.start_quiet_phase()
                     _apply_drive_lags(world)
                 _run_round(world, number, rates)
-                history[cluster].append(_sample_round(world))
+            rounds.append(_sample_round(worlds[plan.scenario.clusters[0]]))
         for world in worlds.values():
             for checker in world.checkers:
                 checker.on_run_end()
     except InvariantViolation as error:
         violations.append(error.violation)
-        for cluster, world in worlds.items():
-            rounds = history[cluster]
-            if not rounds or rounds[-1].number != world.round:
-                rounds.append(_sample_round(world))
-    results = [
-        _build_result(world, history[cluster], violations) for cluster, world in worlds.items()
-    ]
-    return results[0] if len(results) == 1 else merge_results(results)
+    injected = [fault for world in worlds.values() for fault in world.injected_faults]
+    return RunResult(
+        scenario=plan.scenario.name,
+        seed=plan.seed,
+        names=tuple(
+            world.display_name(name)
+            for world in worlds.values()
+            for name in sorted(world.instances)
+        ),
+        ticks=ticks,
+        quiet=quiet,
+        every_ms=plan.scenario.every_ms,
+        violations=tuple(violations),
+        injected_faults=tuple(sorted(injected, key=lambda fault: fault.round)),
+        rounds=tuple(rounds),
+        totals=sum((world.totals for world in worlds.values()), Counter()),
+        digest="".join(world.digest() for world in worlds.values()),
+    )
 
 
 def _create_networks(worlds: dict[str, World]) -> None:
@@ -254,41 +264,4 @@ def _sample_round(world: World) -> RoundStats:
         files=len(files),
         share_bytes=sum(map(len, files.values())),
         home_bytes=sum(member.database.size_bytes for member in world.instances.values()),
-    )
-
-
-def _build_result(world: World, rounds: list[RoundStats], violations: list[Any]) -> RunResult:
-    plan = world.plan
-    ticks, quiet = plan.count_rounds()
-    names = tuple(map(world.display_name, sorted(world.instances)))
-    affected_rounds: dict[str, set[int]] = {}
-    for injected in world.injected_faults:
-        affected_rounds.setdefault(injected.fault, set()).update(
-            (injected.round, injected.round + 1)
-        )
-    reactions = {
-        fault: sum(
-            (world.reactions.get(number, Counter()) for number in sorted(numbers)), Counter()
-        )
-        for fault, numbers in sorted(affected_rounds.items())
-    }
-    totals = world.totals + Counter(
-        injected_faults=len(world.injected_faults),
-        promised=world.ledger.promised,
-        processed=world.ledger.promised - len(world.ledger.waiting) - world.ledger.waived,
-    )
-    return RunResult(
-        scenario=plan.scenario.name,
-        description=plan.scenario.description,
-        seed=plan.seed,
-        names=names,
-        ticks=ticks,
-        quiet=quiet,
-        every_ms=world.every_ms,
-        violations=tuple(violations),
-        injected_faults=tuple(world.injected_faults),
-        reactions={fault: dict(sorted(counts.items())) for fault, counts in reactions.items()},
-        rounds=tuple(rounds),
-        totals=dict(sorted(totals.items())),
-        digest=world.digest(),
     )

@@ -46,7 +46,7 @@ class _ScenarioFile:
     ticks: int
     quiet: int = 12
     every: str = "6h"
-    drive: Literal["direct", "synced", "cached", "git"] = "direct"
+    drive: Literal["direct", "synced", "git"] = "direct"
     encrypted: bool = True
     names: tuple[str, ...] = ()
     links: tuple[tuple[str, str], ...] = ()

@@ -44,8 +44,6 @@ def plan_messages(world: World, instance: Instance) -> list[TimedAction]:
             offset_ms = rng.randrange(world.every_ms)
             text = f"{kind} {number} of {instance.name} in round {world.round}"
             to = _choose_recipients(world, instance, kind, rng)
-            if not to:
-                continue
             body = _add_subject(world, instance, to, _make_body(kind, text, rng))
             if kind in senders:
                 messages.append((offset_ms, partial(senders[kind].send, world, instance, to, text)))
@@ -148,7 +146,7 @@ def _replace_unusable_key(world: World, instance: Instance) -> None:
     rng = world.make_rng("rotation", instance.name, instance.slot)
     is_noticed = world.quiet or rng.roll_permille(ROTATION_PERMILLE)
     if is_noticed and get_hold_reason(instance.get_local()) in ("removed_holder", "no_box"):
-        world.totals["requested_rotations"] += world.steward.rotate_key()
+        world.steward.rotate_key()
 
 
 def _has_void_admission(world: World, instance: Instance) -> bool:
@@ -177,7 +175,7 @@ def _decide_pending_requests(world: World, instance: Instance) -> None:
         approve = world.make_rng("yes", instance.name, item_id).roll_permille(APPROVAL_PERMILLE)
         if world.steward.decide(digest, address, approve=approve) and not approve:
             world.ledger.waive_message(item_id)
-            world.record_reaction("denied")
+            world.totals["denied"] += 1
 
 
 def _repair_instance(world: World, instance: Instance) -> None:

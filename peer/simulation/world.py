@@ -8,9 +8,9 @@ from the plan; the host's clock, randomness and hash order have no influence.
 from __future__ import annotations
 
 import heapq
+import traceback
 from collections import Counter
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
 from functools import partial
 from hashlib import blake2b
 from typing import Any, TypeVar
@@ -19,10 +19,9 @@ import orjson
 
 from peer.kernel.base.config.settings import Settings
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.tick_report import TickReport
 from peer.kernel.delivery.local_epochs import load_epoch_history, start_new_epoch
 from peer.kernel.mail.attachments import AttachmentSource
-from peer.kernel.mail.send import Sent, send_items
+from peer.kernel.mail.send import send_items
 from peer.kernel.storage import Home
 from peer.kernel.storage.paths import Identity
 from peer.kernel.tick.phases import run_tick
@@ -42,8 +41,9 @@ from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError
 from soma_protocol.messages import Body, Item
 
 SEED_RANGE = 2**53
+ATTACHMENT_PERMILLE = 60
+MAX_ATTACHMENT_BYTES = 600
 T = TypeVar("T")
-LARGE_NETWORK_PEERS = 200  # Above this, homes cache few SQL statements, which take 7 KB each.
 
 
 class InvariantViolation(BaseException):
@@ -67,7 +67,6 @@ class World:
         clones: The running second copies of peers, by short name.
         joiners: The signed request of each invited peer that is not in `instances`.
         totals: Event counts for the whole run.
-        reactions: Counts of the peers' reactions to faults, by round.
         settings: The settings of every peer.
         user_name: The peer on which a simulated user depends, if any. Faults never replace it.
         after_restore: Called once a peer's home has been restored from a backup.
@@ -99,8 +98,6 @@ class World:
         self.checkers: Sequence[Observer] = ()
         self.injected_faults: list[InjectedFault] = []
         self.totals: Counter[str] = Counter()
-        self.reactions: dict[int, Counter[str]] = {}
-        self.reaction_trackers: dict[Instance, ReactionTracker] = {}
         self.heartbeat_log = HeartbeatLog()
         self.settings = Settings()
         self.user_name = ""
@@ -203,11 +200,7 @@ class World:
             key=signer.key,
         )
         entropy = rng.fork("entropy")
-        is_large = (
-            max(len(self.instances), self.plan.peers or self.plan.scenario.peers[0])
-            > LARGE_NETWORK_PEERS
-        )
-        home = Home(ObservedDatabase(12) if is_large else ObservedDatabase())
+        home = Home(ObservedDatabase())
         with home.transaction():
             home.state.begin_epoch(entropy.random_bytes)
         instance = Instance(
@@ -221,7 +214,6 @@ class World:
             every_ms=self.every_ms,
             settings=self.settings,
             is_daemon=rng.roll_permille(500),
-            in_large_network=is_large,
         )
         self._attach_observers(instance)
         return instance
@@ -231,7 +223,6 @@ class World:
         instance.on_processed = self._on_item_processed
         instance.view.on_write = lambda path, data: self._on_file_written(instance, path, data)
         instance.signer.on_sign = lambda message: self._on_signed(instance, message)
-        self.reaction_trackers[instance] = ReactionTracker()
 
     def join_network(self, instance: Instance) -> bool:
         """Write a peer's request to join and its folders to the drive; return False on failure."""
@@ -302,6 +293,10 @@ class World:
         """Return all current members, including hostile ones, sorted by name."""
         return [member for _, member in sorted(self.instances.items()) if member.is_member]
 
+    def list_live_members(self) -> list[Instance]:
+        """Return the honest members whose machines are on, sorted by name."""
+        return [member for member in self.list_honest_members() if member.powered_on]
+
     def list_honest_members(self) -> list[Instance]:
         """Return the current members that are not hostile, sorted by name."""
         return [member for member in self.list_members() if member.honest]
@@ -309,7 +304,7 @@ class World:
     # ---------------------------------------------------------------------------- operations
 
     def tick(self, instance: Instance, *, is_alone: bool = False) -> None:
-        """Run one tick of a peer while the checkers watch, and add its I/O to the totals.
+        """Run one tick of a peer while the checkers watch.
 
         A bridge's other identities tick with it, unless `is_alone` is set.
         """
@@ -328,6 +323,7 @@ class World:
         def run() -> None:
             local = instance.get_local()
             instance.report = run_tick(local, tick_linked=None if is_alone else tick_linked)
+            self.totals["paused"] += instance.report.state == "paused"
 
         instance.snapshot_heartbeats(self.heartbeat_log)
         for checker in self.checkers:
@@ -336,10 +332,6 @@ class World:
         instance.failure = None
         self.run_operation(instance, "tick", run)
         instance.pause_cause = instance.find_pause_cause()
-        self.totals["ticks"] += 1
-        self.totals.update(summarize_report(instance.report))
-        for reaction in self.reaction_trackers[instance].collect_new(instance):
-            self.record_reaction(reaction)
         for checker in self.checkers:
             checker.after_operation(instance, "tick", instance.view.calls - calls)
         instance.release_snapshot()
@@ -353,14 +345,17 @@ class World:
             body: The content of the message.
         """
         rng = self.make_rng("parcel", instance.name, self.now_ms)
+        files = []
+        if rng.roll_permille(ATTACHMENT_PERMILLE):
+            data = PRIVATE_TEXT.encode() + rng.random_bytes(1 + rng.randrange(MAX_ATTACHMENT_BYTES))
+            files.append(AttachmentSource("notes.txt", lambda: [data]))
 
         def send() -> None:
-            sent = send_with_random_options(instance.get_local(), to, body, rng)
+            sent = send_items(instance.get_local(), to, [body], files=files)
             for checker in self.checkers:
                 checker.on_sent(instance, sent)
 
         self.run_observed(instance, "send", send)
-        self.totals["sends"] += 1
 
     def run_observed(
         self, instance: Instance, operation: str, action: Callable[[], object]
@@ -394,22 +389,21 @@ class World:
         except Killed:
             instance.kill_processes()
             instance.failure = "killed"
-            self.totals["killed"] += 1
         except ShareError as error:
             instance.failure = type(error).__name__
         except Exception as error:
             if operation == "tick" or not isinstance(error, HumanNeededError | NotFoundError):
                 # Neither hostile input nor a drive fault may cause an unhandled exception.
-                violation = self.make_violation(
-                    "crash", instance.name, describe_exception(error, operation)
-                )
+                frame = traceback.extract_tb(error.__traceback__)[-1]
+                text = f"{operation} raised {error!r} in {frame.name}, line {frame.lineno}"
+                violation = self.make_violation("crash", instance.name, text)
                 raise InvariantViolation(violation) from error
             instance.failure = type(error).__name__
         finally:
             instance.end_operation()
         report = instance.report
-        if instance.failure not in (None, "killed"):
-            self.record_reaction(f"ended with {instance.failure}")
+        if instance.failure is not None:
+            self.totals[instance.failure] += 1
         self.add_to_digest(
             orjson.dumps(
                 (operation, instance.name, instance.failure, report and report.to_stored_json())
@@ -433,8 +427,6 @@ class World:
         instance.kill_processes()
         instance.paused_slots = 0
         instance.repairs += self.quiet
-        self.totals["repairs"] += 1
-        self.record_reaction("repaired")
 
     def restore_backup(self, instance: Instance, backup: Backup) -> None:
         """Restore a peer's home from a backup; messages that it loses need not be delivered."""
@@ -477,10 +469,6 @@ class World:
             checker, self.now_ms, self.round, peer_name and self.display_name(peer_name), text
         )
 
-    def record_reaction(self, reaction: str) -> None:
-        """Count a reaction to a fault, such as "paused" or "repaired", in the current round."""
-        self.reactions.setdefault(self.round, Counter())[reaction] += 1
-
     def record_fault(self, key: str, fault: str, peer_name: str, text: str) -> None:
         """Record an injected fault in the results and the run digest.
 
@@ -522,17 +510,18 @@ class World:
             checker.on_file_written(instance, path, content)
 
     def _on_signed(self, instance: Instance, message: bytes) -> None:
-        if ADMISSION.encode() in message[:40] and (admission := parse_signed_message(message)):
-            self.ledger.admissions.append(admission.body)
+        if (payload := parse_signed_message(message)) is None:
+            return
+        if payload.type == ADMISSION:
+            self.ledger.admissions.append(payload.body)
         for checker in self.checkers:
-            checker.on_signed(instance, message)
+            checker.on_signed(instance, payload)
 
     def _on_item_handling(self, instance: Instance, item: Item) -> None:
         for checker in self.checkers:
             checker.before_item(instance, item)
 
     def _on_item_processed(self, instance: Instance, item_id: str) -> None:
-        self.ledger.record_processed(instance.name, item_id, self.round)
         for checker in self.checkers:
             checker.on_item_processed(instance, item_id)
         if self.after_item is not None:
@@ -542,7 +531,7 @@ class World:
         """Add a home's new messages to the ledger and show its received items to the checkers."""
         if self.linked:
             self._collect_relays(instance)
-        items = self.ledger.collect_new_items(instance, self.list_members, self.round)
+        items = self.ledger.collect_new_items(instance, self.round)
         for checker in self.checkers if items else ():
             checker.on_items_received(instance, items)
 
@@ -554,78 +543,3 @@ class World:
         for item_id in sorted({row[0] for row in rows} - instance.processed.keys()):
             instance.processed[item_id] += 1
             self._on_item_processed(instance, item_id)
-
-
-def summarize_report(report: TickReport | None) -> Counter[str]:
-    """Count the problems, quarantined files and pauses in a tick report; None is a failure."""
-    if report is None:
-        return Counter(failed=1)
-    return Counter(
-        problems=len(report.problems),
-        quarantined=report.quarantined,
-        paused=int(report.state == "paused"),
-    )
-
-
-@dataclass(slots=True)
-class ReactionTracker:
-    """Tracks how one peer reacts to faults, so that each reaction is counted only once."""
-
-    last_quarantine_row_id: int = 0
-    problems: set[str] = field(default_factory=set)
-
-    def collect_new(self, instance: Instance) -> list[str]:
-        """Return a label for each pause, rejected file and user warning since the last call."""
-        report = instance.report
-        if report is None:
-            return []
-        reactions = ["paused"] if report.state == "paused" else []
-        if report.quarantined:
-            rows = instance.home.db.read(
-                "SELECT row_id, rule FROM quarantine WHERE row_id > ? ORDER BY row_id",
-                self.last_quarantine_row_id,
-            )
-            reactions += [f"quarantined {rule}" for _, rule in rows]
-            self.last_quarantine_row_id = max(
-                [self.last_quarantine_row_id, *(row_id for row_id, _ in rows)]
-            )
-        if not instance.has_changed("reactions", "problem"):
-            return reactions
-        kinds = {problem.key: problem.kind for problem in instance.home.problems.list_open()}
-        opened = [kinds[key] for key in sorted(kinds.keys() - self.problems)]
-        self.problems = set(kinds)
-        # An agent's alert also opens a problem, but that is not a reaction to a fault.
-        return reactions + [f"problem {kind}" for kind in opened if kind != "message"]
-
-
-def describe_exception(error: Exception, operation: str) -> str:
-    """Describe an unexpected exception in one line, with the function and line that raised it."""
-    trace = error.__traceback__
-    location = ""
-    while trace is not None:
-        code = trace.tb_frame.f_code
-        location = f"{code.co_name} line {trace.tb_lineno}"
-        trace = trace.tb_next
-    return f"{operation} raised {type(error).__name__}: {error} (in {location})"
-
-
-ATTACHMENT_PERMILLE = 60
-_MAX_ATTACHMENT_BYTES = 600
-
-
-def send_with_random_options(
-    peer: LocalPeer, to: Sequence[str], body: Body, rng: SeededRng
-) -> Sent:
-    """Send a message, occasionally adding a random attachment.
-
-    Args:
-        peer: The sender.
-        to: The recipients' names or addresses, or "all".
-        body: The content of the message.
-        rng: The source of random choices.
-    """
-    files = []
-    if rng.roll_permille(ATTACHMENT_PERMILLE):
-        data = PRIVATE_TEXT.encode() + rng.random_bytes(1 + rng.randrange(_MAX_ATTACHMENT_BYTES))
-        files.append(AttachmentSource("notes.txt", lambda: [data]))
-    return send_items(peer, to, [body], files=files)

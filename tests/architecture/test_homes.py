@@ -15,7 +15,6 @@ from peer.kernel.storage import Home
 TESTS = Path(__file__).resolve().parents[1]
 STORES = {"db", *(name for name in vars(Home) if name[0] != "_")} - {
     "transaction",
-    "unload",
     "close",
 }
 STORE_USE = re.compile(rf"home(?:\[|\.(?:{'|'.join(STORES)})\b(?!\"))")

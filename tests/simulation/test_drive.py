@@ -177,18 +177,3 @@ def test_simulated_drive_records_file_as_hidden_after_failed_listing_not_failed_
         core.list_names("bad", 9)
     assert core.interceptors.was_hidden("bad/a")
     assert not core.interceptors.was_hidden("good/a")
-
-
-def test_simulated_drive_records_files_that_appear_during_a_slow_call_as_hidden(
-    drive: Drive, time: FakeTime
-) -> None:
-    core = mount_view(drive, "core")
-    scout = mount_view(drive, "scout", make_lag(new=True, in_reads=True))
-    core.write("a", NEW)
-    core.write("b", NEW)
-    scout.interceptors["slow"] = lambda op, path: time.advance(60_000)
-    assert scout.read("a", 9) == NEW
-    assert scout.interceptors.hidden_paths == {"a", "b"}
-    scout.interceptors.hidden_paths.clear()
-    assert scout.read("b", 9) == NEW
-    assert not scout.interceptors.hidden_paths

@@ -20,7 +20,7 @@ def test_interrupted_rotations_and_racing_joins_leak_and_lose_nothing(drive: str
     """CRYPT-4, KEY-5, KEY-6, TICKET-5."""
     result = run.run_simulation(Plan(replace(load_scenario("key-rotation"), drive=drive), 0))
     assert not result.violations
-    assert {"revoke", "rotate"} <= result.reactions.keys()
+    assert {"revoke", "rotate"} <= {fault.fault for fault in result.injected_faults}
     assert result.totals["invited_members"]
 
 
@@ -29,7 +29,7 @@ def test_interrupted_rotations_and_racing_joins_leak_and_lose_nothing(drive: str
 def test_unencrypted_network_withstands_the_same_faults(name: str) -> None:
     result = run.run_simulation(Plan(replace(load_scenario(name), encrypted=False), 1, ticks=16))
     assert not result.violations
-    assert "rotate" not in result.reactions
+    assert "rotate" not in {fault.fault for fault in result.injected_faults}
 
 
 @pytest.mark.slow

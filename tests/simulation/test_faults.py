@@ -292,8 +292,8 @@ def test_each_drive_lag_fault_delays_its_own_mix_of_listings_new_files_and_updat
     new = "peers/scout/receipts/new"
     old = "peers/scout/heartbeat.json"
     old_content = store.read(old, 1 << 20)
-    files.write_node(world, store, new, b"new")
-    files.write_node(world, store, old, b"replaced")
+    world.drive.write_node(store, new, b"new")
+    world.drive.write_node(store, old, b"replaced")
     listed = "new" in view.peek_names("peers/scout/receipts")
     seen = (listed, view.peek_file(new) == b"new", view.peek_file(old) == old_content)
     assert (

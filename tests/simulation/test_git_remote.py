@@ -13,6 +13,5 @@ from peer.simulation.scenario import load_scenario
 def test_network_converges_after_dropped_batches_and_lost_replies() -> None:
     result = run_simulation(Plan(load_scenario("git-remote"), 1, ticks=20))
     assert not result.violations
-    assert all(
-        result.reactions[fault]["ended with ShareUnavailableError"] for fault in BATCH_FAULTS
-    )
+    assert {fault.fault for fault in result.injected_faults} >= {*BATCH_FAULTS}
+    assert result.totals["ShareUnavailableError"]

@@ -48,6 +48,7 @@ class FinalRound:
             round=0,
             now_ms=0,
             instances={"core": core},
+            list_live_members=lambda: [core],
             list_honest_members=lambda: [SimpleNamespace(name="core", powered_on=True)],
             drive=SimpleNamespace(list_files=self.list_files),
             escrow=SimpleNamespace(decrypt=lambda path, data: data),

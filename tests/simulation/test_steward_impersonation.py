@@ -15,7 +15,7 @@ pytestmark = pytest.mark.integration
 def test_forged_steward_documents_pause_no_peer_and_approve_nothing(seed: int) -> None:
     """AUTH-7, ROOT-9, ASK-1."""
     plan = Plan(
-        load_scenario("approvals"), seed, ticks=16, quiet=6, faults={"usurp": 300, "asked": 60}
+        load_scenario("five-at-home"), seed, ticks=16, quiet=6, faults={"usurp": 300, "asked": 60}
     )
     result = run_simulation(plan)
     assert result.violations == ()
@@ -26,9 +26,10 @@ def test_forged_steward_documents_pause_no_peer_and_approve_nothing(seed: int) -
 @pytest.mark.slow
 def test_simulation_with_approvals_and_denials_violates_no_invariant() -> None:
     """ASK-2."""
-    result = run_simulation(Plan(load_scenario("approvals"), 5, ticks=20, quiet=8))
+    faults = {"asked": 100, "usurp": 60, "kill": 10}
+    result = run_simulation(
+        Plan(load_scenario("five-at-home"), 5, ticks=20, quiet=8, faults=faults)
+    )
     assert result.violations == ()
     assert {"asked", "usurp"} <= {fault.fault for fault in result.injected_faults}
-    assert "denied" in {
-        reaction for reactions in result.reactions.values() for reaction in reactions
-    }
+    assert result.totals["denied"]

@@ -128,11 +128,6 @@ class Home:
         """Return a context manager for an atomic write; see `Database.transaction`."""
         return self.db.transaction(durable=durable)
 
-    def unload(self) -> None:
-        """Discard all stores and their in-memory caches, as if the process had restarted."""
-        for store in vars(self).keys() - {"db"}:
-            delattr(self, store)
-
     def close(self) -> None:
         """Close the database connection."""
         self.db.close()

@@ -82,20 +82,12 @@ class Database:
             the transaction proceed, and probably fail.
     """
 
-    def __init__(
-        self,
-        path: str,
-        *,
-        create: bool = False,
-        max_statements: int = MAX_CACHED_STATEMENTS,
-    ) -> None:
+    def __init__(self, path: str, *, create: bool = False) -> None:
         """Open the database, and create its tables if it is new.
 
         Args:
             path: The database file, or `:memory:`.
             create: Whether to create the file if it does not exist.
-            max_statements: The size of the prepared statement cache. Each takes about 7 KB, so a
-                process with 1,000 homes should lower it.
 
         Raises:
             DamagedHomeError: The file is missing, empty or corrupt.
@@ -122,7 +114,7 @@ class Database:
                 _MEMORY if self._read_only else path,
                 timeout=BUSY_TIMEOUT_S,
                 isolation_level=None,
-                cached_statements=max_statements,
+                cached_statements=MAX_CACHED_STATEMENTS,
             )
             if self._read_only:
                 _copy_read_only(path, self._connection)

@@ -113,7 +113,6 @@ class SimulatedCluster:
         self._rng = SeededRng(seed, "cluster", cluster.name)
         self.drive = Drive(clock.monotonic_ms, lambda duration_ms: None)
         self.share = self.drive.mount("peers", self._rng)
-        self.share.skip = lambda count: True
         view = self.drive.mount("steward", self._rng)
         steward_seed = self._rng.randrange(2**53)
         self._signing = SimulatedSteward(

@@ -3,7 +3,7 @@
 Each invariant is a subclass of `Checker`, grouped into modules by subject. The first line of its
 docstring is shown by `python -m tests.simulation list`.
 
-A checker inspects the ledger of sent and processed messages, the files on the drive and the home
+A checker inspects the ledger of sent messages, the files on the drive and the home
 databases. It trusts no counter or report of the code under test.
 """
 
@@ -17,7 +17,7 @@ from peer.kernel.extension_points import list_hooks
 from peer.simulation.hooks import SimulationHooks
 from peer.simulation.ledger import Message
 from peer.simulation.observer import Observer
-from peer.simulation.world import LARGE_NETWORK_PEERS, InvariantViolation, World
+from peer.simulation.world import InvariantViolation, World
 from soma_protocol import DAY_MS
 
 CHECKER_MODULES = (
@@ -38,12 +38,9 @@ class Checker(Observer):
 
     Attributes:
         name: The name shown in violations and in `python -m tests.simulation list`.
-        has_quadratic_state: Whether the checker keeps state for every pair of peers. Such checkers
-            are skipped in large networks.
     """
 
     name: str
-    has_quadratic_state = False
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -67,10 +64,5 @@ def load_checkers() -> dict[str, type[Checker]]:
 
 
 def create_checkers(world: World) -> list[Checker]:
-    """Instantiate all checkers, omitting those with quadratic state in a large network."""
-    is_large = len(world.instances) > LARGE_NETWORK_PEERS
-    return [
-        checker(world)
-        for checker in load_checkers().values()
-        if not (is_large and checker.has_quadratic_state)
-    ]
+    """Instantiate all checkers for a world."""
+    return [checker(world) for checker in load_checkers().values()]

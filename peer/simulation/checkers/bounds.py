@@ -107,6 +107,14 @@ EFFECTIVE_DOCUMENTS_SQL = (
     "(SELECT hash FROM document WHERE number = 0"
     " UNION SELECT type || scope FROM document WHERE number > 0)"
 )
+_PENDING_QUERIES = {
+    "pages to": "SELECT audience FROM outgoing_page WHERE acknowledged_at IS NULL"
+    " AND audience <> 'all'",
+    "items to": "SELECT audience FROM item WHERE is_local = 1 AND state = 'waiting'",
+    # A home's answers to its own questions arrive in no stream, and need no processing.
+    "items from": "SELECT author FROM item WHERE is_local = 0 AND state <> 'processed'"
+    " AND NOT (state = 'internal' AND stream_row_id IS NULL)",
+}
 
 
 class QuiescenceChecker(Checker):
@@ -222,7 +230,7 @@ class QuiescenceChecker(Checker):
         """Check that every peer is healthy, has nothing pending and sees the others alive."""
         if not self.world.quiet:  # A minimised run may have no quiet phase.
             return
-        members = [member for member in self.world.list_honest_members() if member.powered_on]
+        members = self.world.list_live_members()
         for member in members:
             self._check_healthy(member)
             self._check_nothing_pending(member, members)
@@ -265,9 +273,7 @@ class QuiescenceChecker(Checker):
             names = [page.author] if page.to == "all" else [page.author, page.to]
         else:
             names = list(parse_receipt_path(path) or [])
-        live_names = {
-            member.name for member in self.world.list_honest_members() if member.powered_on
-        }
+        live_names = {member.name for member in self.world.list_live_members()}
         return all(name in live_names for name in names)
 
     def _count_rows(self, instance: Instance, from_clause: str) -> int:
@@ -286,18 +292,13 @@ class QuiescenceChecker(Checker):
         return len(listed - known)
 
     def _check_healthy(self, instance: Instance) -> None:
-        if instance.failure is not None or instance.report is None:
+        report = instance.report
+        if instance.failure is not None or report is None:
+            self.fail(instance.name, f"its last tick failed without a fault: {instance.failure}")
+        if report.state == "paused" or report.required_action is not None:
             self.fail(
-                instance.name,
-                f"the peer's last tick failed although all faults had ended: {instance.failure}",
+                instance.name, f"is still paused: {report.required_action or report.problems}"
             )
-        if instance.report.state == "paused" or instance.report.required_action is not None:
-            reason = (
-                instance.report.required_action
-                or "; ".join(instance.report.problems)
-                or "no reason given"
-            )
-            self.fail(instance.name, f"failed to recover and is still paused: {reason}")
         hidden = instance.home.db.read("SELECT type, hash FROM withheld_document")
         if hidden:
             self.fail(
@@ -306,41 +307,10 @@ class QuiescenceChecker(Checker):
             )
 
     def _check_nothing_pending(self, instance: Instance, members: list[Instance]) -> None:
-        for other in members:
-            address = other.identity.address
-            row = instance.home.db.read_one(
-                "SELECT count(*), min(seq) FROM outgoing_page WHERE audience = ?"
-                " AND acknowledged_at IS NULL",
-                address,
-            )
-            if row is not None and row[0]:
-                self.fail(
-                    instance.name,
-                    f"delivery never finished: {row[0]} pages to {other.name} are unacknowledged, "
-                    f"starting at page {row[1]}",
-                )
-        row = instance.home.db.read_one(
-            "SELECT count(*), min(audience) FROM item WHERE is_local = 1 AND state = 'waiting'"
-            f" AND audience IN ({', '.join('?' * (len(members) + 1))})",
-            *("all", *(other.identity.address for other in members)),
-        )
-        if row is not None and row[0]:
-            self.fail(
-                instance.name,
-                f"delivery never finished: {row[0]} items are still queued, for example to "
-                f"{row[1]}",
-            )
-        addresses = {other.identity.address for other in members}
-        for state, author, count in instance.home.db.read(
-            "SELECT state, author, count(*) FROM item WHERE is_local = 0 AND state <> 'processed'"
-            " AND NOT (state = 'internal' AND author = ?) GROUP BY state, author",
-            instance.identity.address,  # A home's own answers need no processing.
-        ):
-            if author in addresses:
-                self.fail(
-                    instance.name,
-                    f"processing never finished: {count} items of {author} are still {state}",
-                )
+        addresses = {"all", *(other.identity.address for other in members)}
+        for label, query in _PENDING_QUERIES.items():
+            if names := addresses & {row[0] for row in instance.home.db.read(query)}:
+                self.fail(instance.name, f"never finished its {label} {min(names)}")
 
     def _check_sees_all_alive(self, instance: Instance, members: list[Instance]) -> None:
         states: dict[str, str] = dict(instance.home.db.read("SELECT name, state FROM neighbour"))

@@ -20,7 +20,6 @@ class EffectsChecker(Checker):
     - A question gets at most one answer from a peer, and only if that peer has an insight on its
       subject. If all peers were asked, only the insight's author answers. The author must answer,
       unless the insight was withdrawn or disputed.
-    - An announcement that overlaps a peer's own announced work gets exactly one reply.
 
     After 20 automatic messages to one recipient, or 20 questions from one author, a missing reply
     is tolerated because the hourly rate limit may apply. Replies from peers with custom handlers

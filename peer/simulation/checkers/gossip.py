@@ -60,11 +60,7 @@ class GossipChecker(Checker):
 
     def on_run_end(self) -> None:
         """Check that insights reached the linked clusters."""
-        members = [
-            member
-            for member in self.world.list_honest_members()
-            if member.powered_on and self.world.linked
-        ]
+        members = self.world.list_live_members()
         if not self.world.quiet:
             return
         for bridge in members:
@@ -129,15 +125,16 @@ class QuestionRouteChecker(Checker):
 
 
 class CrossClusterMailChecker(Checker):
-    """Check that each cross-cluster message is processed exactly once, even if bridges fail.
+    """Check that each cross-cluster message is processed, even if bridges fail.
 
     This covers the messages that an honest author still resends or considers received.
+    `ExactlyOnceChecker` catches duplicates.
     """
 
     name = "cross-cluster-mail"
 
     def on_run_end(self) -> None:
-        """Check that each message to another cluster was processed there exactly once."""
+        """Check that each message to another cluster was processed there."""
         if not (self.world.linked and self.world.quiet):
             return
         for author in self.world.list_honest_members():
@@ -148,21 +145,9 @@ class CrossClusterMailChecker(Checker):
             for item_id, audience in rows:
                 name, _, cluster = audience.partition("@")
                 remote_world = self.world.linked.get(cluster)
-                recipient = remote_world.instances.get(name) if remote_world else None
-                if (
-                    recipient is None
-                    or not recipient.honest
-                    or not recipient.powered_on
-                    or not recipient.is_member
-                ):
-                    continue
-                if recipient.processed[item_id] != 1:
-                    times = recipient.processed[item_id]
-                    self.fail(
-                        author.name,
-                        f"message {item_id[:8]} was processed {times} times by {audience} instead "
-                        "of exactly once",
-                    )
+                for recipient in remote_world.list_live_members() if remote_world else ():
+                    if recipient.name == name and not recipient.processed[item_id]:
+                        self.fail(author.name, f"{audience} never processed {item_id[:8]}")
 
 
 def _is_working_bridge(instance: Instance, remote_world: World) -> bool:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
-from dataclasses import dataclass, field, replace
+from collections.abc import Collection
+from dataclasses import dataclass, field
 from typing import Any
 
 from peer.kernel.extension_points import list_hooks
@@ -16,58 +16,26 @@ from peer.simulation.parsing import (
     DECISION,
     ORDER,
     PAGE,
+    SignedPayload,
     compute_request_hash,
     list_page_item_ids,
     parse_document,
     parse_page_path,
-    parse_signed_message,
 )
 from peer.simulation.world import World
 from soma_protocol.records import record
 
 
-@record
-class SignedOrder:
-    """A halt or resume order that the steward signed, with its path in the shared folder."""
-
-    path: str
-    data: bytes
-    body: dict[str, Any]
-
-
-class OrderIndex:
-    """An incrementally updated index of all halt and resume orders that the steward signed."""
-
-    def __init__(self, world: World) -> None:
-        self._signed = world.ledger.signed
-        self._indexed_count = 0
-        self._orders: dict[str, SignedOrder] = {}
-
-    def by_digest(self) -> dict[str, SignedOrder]:
-        """Return all halt and resume orders signed so far, keyed by their hash."""
-        if len(self._signed) == self._indexed_count:
-            return self._orders
-        for data in [*self._signed.values()][self._indexed_count :]:
-            document = parse_document(data)
-            if document is not None and document.type == ORDER:
-                self._orders[document.hash] = SignedOrder(
-                    f"orders/{document.hash[:16]}.json", data, document.body
-                )
-        self._indexed_count = len(self._signed)
-        return self._orders
-
-    def find_effective_halts(self, address: str, known: Collection[str]) -> set[str]:
-        """Return the hashes of the halts in `known` that apply to a peer and are not lifted."""
-        known_orders = {
-            digest: order.body for digest, order in self.by_digest().items() if digest in known
-        }
-        return {
-            digest
-            for digest, body in known_orders.items()
-            if body["order"] == "halt"
-            and scope_covers(body["scope"], address)
-            and not any(_resume_lifts_halt(other, digest, body) for other in known_orders.values())
-        }
+def _find_effective_halts(world: World, instance: Instance, known: Collection[str]) -> set[str]:
+    """Return the hashes of the halts in `known` that apply to a peer and are not lifted."""
+    orders = [order for order in world.ledger.list_signed(ORDER) if order.hash in known]
+    return {
+        digest
+        for _, digest, body in orders
+        if body["order"] == "halt"
+        and scope_covers(body["scope"], instance.identity.address)
+        and not any(_resume_lifts_halt(other.body, digest, body) for other in orders)
+    }
 
 
 def _resume_lifts_halt(resume: dict[str, Any], digest: str, halt: dict[str, Any]) -> bool:
@@ -135,30 +103,27 @@ class HaltChecker(Checker):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._orders = OrderIndex(world)
         self._stacks: dict[Instance, list[_Restrictions]] = {}
         self._ended_ms: dict[Instance, int] = {}
-        self._ever_stored: dict[Instance, tuple[Home, set[str]]] = {}
+        self._ever_stored: dict[Home, set[str]] = {}
 
     def before_operation(self, instance: Instance, operation: str) -> None:
         """Record which halts and missing orders forbid the peer to act in this operation."""
         stack = self._stacks.setdefault(instance, [])
         restrictions = _Restrictions(instance.home, -1)
         stack.append(restrictions)
-        orders = self._orders.by_digest()
+        orders = {order.hash for order in self.world.ledger.list_signed(ORDER)}
         if not orders or not instance.honest:
             return
         restrictions.newest_row_id = instance.newest_row_id(1)
         stored = self._list_stored_orders(instance)
-        restrictions.stored = self._orders.find_effective_halts(instance.identity.address, stored)
+        restrictions.stored = _find_effective_halts(self.world, instance, stored)
         restrictions.hidden = self._list_hidden_orders(instance)
         if self._can_read_orders(instance):
             seen = stored | {digest for digest in orders if self._can_see_order(instance, digest)}
-            restrictions.visible = (
-                self._orders.find_effective_halts(instance.identity.address, seen) - stored
-            )
+            restrictions.visible = _find_effective_halts(self.world, instance, seen) - stored
             if operation == "tick":
-                restrictions.announced = self._find_announced_orders(instance, orders.keys() - seen)
+                restrictions.announced = self._find_announced_orders(instance, orders - seen)
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         """Fail if the peer created a message while it was halted or paused."""
@@ -187,13 +152,10 @@ class HaltChecker(Checker):
         """Fail if the peer processed the item while it was halted or paused."""
         self._require_permitted(instance, f"processed item {item_id[:8]}")
 
-    def on_signed(self, instance: Instance, message: bytes) -> None:
+    def on_signed(self, instance: Instance, payload: SignedPayload) -> None:
         """Fail if the peer signed a page while it was halted or paused."""
-        if b" soma/page/1 " in message[:40] and self._is_restricted(instance):
-            page = parse_signed_message(message)
-            if page is not None and page.type == PAGE:
-                action = f"built page {page.body['seq']} to {page.body['audience']}"
-                self._require_permitted(instance, action)
+        if payload.type == PAGE:
+            self._require_permitted(instance, f"built a page to {payload.body['audience']}")
 
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
         """Fail if a halted peer wrote a page, or a paused peer wrote any file of its own."""
@@ -221,14 +183,9 @@ class HaltChecker(Checker):
             known = stored | {
                 digest for digest in restrictions.visible if self._can_see_order(instance, digest)
             }
-            effective = self._orders.find_effective_halts(instance.identity.address, known)
+            effective = _find_effective_halts(self.world, instance, known)
             for digest in sorted(effective & (restrictions.stored | restrictions.visible)):
-                scope = self._orders.by_digest()[digest].body["scope"]
-                source = "stored" if digest in restrictions.stored else "visible"
-                self.fail(
-                    instance.name,
-                    f"ignored a halt: {action} under halt {digest[:8]} of {scope} ({source})",
-                )
+                self.fail(instance.name, f"wrongly {action} under halt {digest[:8]}")
         was_hidden = instance.view.interceptors.was_hidden
         announced = {
             digest
@@ -236,29 +193,16 @@ class HaltChecker(Checker):
             if not all(map(was_hidden, heartbeat_paths))
         }
         for digest in self._filter_still_hidden(instance, restrictions.hidden | announced):
-            source = "stored" if digest in restrictions.hidden else "announced by a neighbour"
-            self.fail(
-                instance.name,
-                f"wrongly {action} while the halt or resume order {digest[:8]} is missing "
-                f"({source})",
-            )
+            self.fail(instance.name, f"wrongly {action} while order {digest[:8]} is missing")
 
-    def _filter_still_hidden(self, instance: Instance, digests: Iterable[str]) -> list[str]:
-        digests = sorted(digests)
-        return (
-            [digest for digest in digests if digest not in self._list_stored_orders(instance)]
-            if digests
-            else []
-        )
+    def _filter_still_hidden(self, instance: Instance, digests: set[str]) -> list[str]:
+        return sorted(digests - self._list_stored_orders(instance)) if digests else []
 
     def _list_stored_orders(self, instance: Instance) -> set[str]:
         """Return every order that this home has ever stored; a verified order stays effective."""
         rows = instance.home.db.read("SELECT hash FROM document WHERE type = ?", ORDER)
-        home, stored = self._ever_stored.get(instance, (instance.home, set()))
-        if home is not instance.home:
-            stored = set()
+        stored = self._ever_stored.setdefault(instance.home, set())
         stored.update(row[0] for row in rows)
-        self._ever_stored[instance] = (instance.home, stored)
         return stored
 
     def _list_hidden_orders(self, instance: Instance) -> set[str]:
@@ -275,14 +219,14 @@ class HaltChecker(Checker):
         return cache_expired and is_mounted
 
     def _can_see_order(self, instance: Instance, digest: str) -> bool:
-        order = self._orders.by_digest()[digest]
+        path = f"orders/{digest[:16]}.json"
         view = instance.view
         # Without the marker or the charter listing, a peer never gets as far as reading orders.
-        if any(map(view.interceptors.was_hidden, ("NETWORK.json", "charter", order.path))):
+        if any(map(view.interceptors.was_hidden, ("NETWORK.json", "charter", path))):
             return False
-        if view.peek_file(order.path) != order.data:
+        if view.peek_file(path) != self.world.ledger.signed[digest]:
             return False
-        return order.path.partition("/")[2] in view.peek_names("orders")
+        return path.partition("/")[2] in view.peek_names("orders")
 
     def _find_announced_orders(
         self, instance: Instance, unseen: Collection[str]
@@ -317,10 +261,10 @@ class _PagedItem:
     """An item, with the policies and denials that its home knew when it was put in a page."""
 
     id: str
-    hash: str
     audience: str
     policies: list[list[dict[str, Any]]]
     denied: bool
+    approved: bool
 
 
 class ApprovalChecker(Checker):
@@ -338,21 +282,18 @@ class ApprovalChecker(Checker):
         super().__init__(world)
         self._paged_before: set[tuple[str, str]] = set()
         self._unchecked: dict[Instance, list[_PagedItem]] = {}
-        self._indexed_count = 0
-        self._approvals: set[tuple[str, str]] = set()  # (request hash, requester)
-        self._denials: dict[tuple[str, str], list[str]] = {}  # Digests of the denials.
 
-    def on_signed(self, instance: Instance, message: bytes) -> None:
+    def on_signed(self, instance: Instance, payload: SignedPayload) -> None:
         """Remember the items that a page sends for the first time, to check their approval."""
-        page = parse_signed_message(message) if b" soma/page/1 " in message[:40] else None
-        if page is None or page.type != PAGE:
+        if payload.type != PAGE:
             return
-        for item_id, digest in zip(list_page_item_ids(page.body), page.body["items"], strict=True):
+        page = payload.body
+        for item_id, digest in zip(list_page_item_ids(page), page["items"], strict=True):
             if (instance.name, item_id) in self._paged_before:
                 continue
             self._paged_before.add((instance.name, item_id))
             if instance.honest and self.world.steward.has_required_approval:
-                item = self._snapshot_item(instance, item_id, digest, page.body["audience"])
+                item = self._snapshot_item(instance, item_id, digest, page["audience"])
                 self._unchecked.setdefault(instance, []).append(item)
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
@@ -365,9 +306,7 @@ class ApprovalChecker(Checker):
                 self.fail(
                     instance.name, f"wrongly sent item {item.id[:8]} although a steward denied it"
                 )
-            elif self._decision_key(instance, item) not in self._approvals and self._needs_approval(
-                instance, item
-            ):
+            elif not item.approved and self._needs_approval(instance, item):
                 self.fail(
                     instance.name, f"wrongly sent item {item.id[:8]} without a steward's approval"
                 )
@@ -375,18 +314,17 @@ class ApprovalChecker(Checker):
     def _snapshot_item(
         self, instance: Instance, item_id: str, digest: str, audience: str
     ) -> _PagedItem:
-        item = _PagedItem(item_id, digest, audience, self._read_policies(instance), denied=False)
-        self._index_decisions()
-        denials = self._denials.get(self._decision_key(instance, item), ())
-        return replace(
-            item, denied=any(self._has_document(instance, decision) for decision in denials)
-        )
-
-    def _decision_key(self, instance: Instance, item: _PagedItem) -> tuple[str, str]:
-        """Return the (request hash, requester) pair that a decision on this item must name."""
         address = instance.identity.address
-        network = self.world.steward.network
-        return compute_request_hash(network, address, item.audience, item.hash), address
+        request = compute_request_hash(self.world.steward.network, address, audience, digest)
+        decisions = {
+            decision.hash: decision.body["decision"]
+            for decision in self.world.ledger.list_signed(DECISION)
+            if (decision.body["subject"], decision.body["scope"]) == (request, address)
+        }
+        stored = instance.home.db.read("SELECT hash FROM document WHERE type = ?", DECISION)
+        denied = any(decisions.get(row[0]) == "deny" for row in stored)
+        approved = "approve" in decisions.values()
+        return _PagedItem(item_id, audience, self._read_policies(instance), denied, approved)
 
     def _needs_approval(self, instance: Instance, item: _PagedItem) -> bool:
         # A withdrawn request leaves the decision to the current charters.
@@ -409,24 +347,6 @@ class ApprovalChecker(Checker):
         charters = [parse_document(row[0]) for row in rows]
         return [charter.body.get("policy", []) for charter in charters if charter is not None]
 
-    def _has_document(self, instance: Instance, digest: str) -> bool:
-        row = instance.home.db.read_one("SELECT 1 FROM document WHERE hash = ?", digest)
-        return row is not None
-
-    def _index_decisions(self) -> None:
-        signed = self.world.ledger.signed
-        if len(signed) == self._indexed_count:
-            return
-        for data in [*signed.values()][self._indexed_count :]:
-            document = parse_document(data)
-            if document is not None and document.type == DECISION:
-                key = (document.body["subject"], document.body["scope"])
-                if document.body["decision"] == "approve":
-                    self._approvals.add(key)
-                else:
-                    self._denials.setdefault(key, []).append(document.hash)
-        self._indexed_count = len(signed)
-
 
 def _evaluate_policy(policy: list[dict[str, Any]], effect: str, kind: str) -> str:
     """Return the verdict of the first matching rule, or "allowed" if none matches."""
@@ -447,7 +367,7 @@ class AuthorizationChecker(Checker):
     Every steward document that a home stores or treats as hidden must have been signed by the
     steward. Every automatic item must be one of these:
 
-    - A reply to a question or announcement that this home processed at a depth below four. It goes
+    - A reply to a question that this home processed at a depth below four. It goes
       to that item's author and is one level deeper. An automatic item gets a reply only if it is a
       direct question. Peers with custom handlers may also ask questions, which `TerminationChecker`
       bounds.
@@ -460,8 +380,7 @@ class AuthorizationChecker(Checker):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._seen: dict[Instance, tuple[Home, int]] = {}
-        self._verified: set[bytes] = set()
+        self._seen: dict[Home, int] = {}
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         """Check that stored steward documents are genuine and automatic items have a cause."""
@@ -469,32 +388,26 @@ class AuthorizationChecker(Checker):
             return
         if instance.has_changed(self.name, "document", "withheld_document"):
             self._check_documents(instance)
-        home, newest = self._seen.get(instance, (instance.home, 0))
-        newest = newest if home is instance.home else 0
         if not instance.has_changed(f"{self.name} items", "item"):
             return
         rows = instance.home.db.read(
             "SELECT row_id, id, audience FROM item WHERE is_local = 1 AND auto = 1 AND row_id > ?"
             " ORDER BY row_id",
-            newest,
+            self._seen.get(instance.home, 0),
         )
         for row_id, item_id, audience in rows:
-            newest = row_id
+            self._seen[instance.home] = row_id
             self._check_automatic_item(instance, item_id, audience)
-        self._seen[instance] = (instance.home, newest)
 
     def _check_documents(self, instance: Instance) -> None:
         signed = self.world.ledger.signed
         for digest, data in instance.home.db.read("SELECT hash, data FROM document"):
-            if data in self._verified:
-                continue
             document = parse_document(data)
             if document is None or document.hash != digest or digest not in signed:
                 label = "a malformed document" if document is None else f"a {document.type}"
                 self.fail(
                     instance.name, f"wrongly accepted {label} ({digest[:8]}) that no steward signed"
                 )
-            self._verified.add(data)
         for (digest,) in instance.home.db.read("SELECT hash FROM withheld_document"):
             if digest not in signed:
                 self.fail(
@@ -512,44 +425,31 @@ class AuthorizationChecker(Checker):
             return
         if self.world.linked and audience != "all" and item["kind"] == "relay":
             return  # CrossClusterMailChecker covers these.
-        action = f"automatically sent {item['kind']} {item_id[:8]}"
         if self._is_self_check_alert(instance, item, audience):
             return
+        if defect := self._find_reply_defect(instance, item, audience):
+            self.fail(instance.name, f"wrongly sent {item['kind']} {item_id[:8]}, which {defect}")
+
+    def _find_reply_defect(self, instance: Instance, item: dict[str, Any], audience: str) -> str:
         row = instance.home.db.read_one(
             "SELECT kind, auto, state, author, depth, audience FROM item WHERE id = ?"
             " AND is_local = 0",
             item.get("re") or "",
         )
         if row is None:
-            self.fail(
-                instance.name, f"violation: {action}, which does not reply to any received item"
-            )
+            return "does not reply to any received item"
         kind, auto, state, author, depth, to = row
         answerable_kinds = ("question", "answer") if instance.has_custom_handlers else ("question",)
         # An answer to another cluster is broadcast, because nothing else can reach the asker.
         if auto and (kind not in answerable_kinds or (to == "all" and kind != "answer")):
-            self.fail(
-                instance.name,
-                f"risked a reply loop: {action} in reply to an automatic item from {author}",
-            )
+            return "risks a loop by replying to an automatic item"
         if instance.has_custom_handlers:
-            return
-        if kind not in ("question", "announcement") or state != "processed":
-            self.fail(
-                instance.name,
-                f"violation: {action} in reply to a {kind} in state {state}, which allows no "
-                "automatic reply",
-            )
+            return ""
+        if (kind, state) != ("question", "processed"):
+            return f"replies to a {kind} in state {state}"
         if not item.get("auto") or item.get("depth") != depth + 1 or depth >= MAX_DEPTH:
-            self.fail(
-                instance.name,
-                f"broke the reply depth rule: {action} at depth {item.get('depth')} in reply to "
-                f"an item at depth {depth}",
-            )
-        if audience != author:
-            self.fail(
-                instance.name, f"misaddressed a reply: {action} to {audience} instead of {author}"
-            )
+            return f"has depth {item.get('depth')} after depth {depth}"
+        return "" if audience == author else f"goes to {audience} instead of {author}"
 
     def _is_self_check_alert(self, instance: Instance, item: dict[str, Any], audience: str) -> bool:
         if (item["kind"], audience, item.get("depth", 0)) != ("alert", "all", 0):

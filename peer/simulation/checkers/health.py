@@ -19,6 +19,13 @@ GRACE_TICKS = 3
 UNRESPONSIVE_STATES = ("suspect", "dead")
 
 
+def _is_in_roster(observer: Instance, other: Instance) -> bool:
+    roster = observer.home.db.read_one(
+        "SELECT data FROM document WHERE type = 'soma/roster/1' ORDER BY number DESC LIMIT 1"
+    )
+    return roster is not None and other.signer.key.encode() in roster[0]
+
+
 class _Observer:
     """The liveness states in one home and the heartbeats that its peer could see.
 
@@ -57,7 +64,6 @@ class FalseDeathChecker(Checker):
     """
 
     name = "false-death"
-    has_quadratic_state = True
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -84,7 +90,6 @@ class FalseDeathChecker(Checker):
         """Record new heartbeats and, after a scan, count the ticks without one for each peer."""
         visible = observer.visible
         newest = observer.newest
-        has_hidden_paths = bool(instance.view.interceptors.hidden_paths)
         for name in self.world.instances:
             if name == instance.name:
                 continue
@@ -97,7 +102,7 @@ class FalseDeathChecker(Checker):
                     newest[name] = heartbeat
             if not scanned:
                 continue
-            if is_new and not (has_hidden_paths and self._was_heartbeat_hidden(instance, name)):
+            if is_new and not (self._was_heartbeat_hidden(instance, name)):
                 observer.unseen_ticks[name] = 0
             else:  # A missing or replayed heartbeat is not new.
                 observer.unseen_ticks[name] = observer.unseen_ticks.get(name, 0) + 1
@@ -156,10 +161,7 @@ class FalseDeathChecker(Checker):
             return
         if other.signer.key.encode() not in heartbeat.data:
             return
-        roster = instance.home.db.read_one(
-            "SELECT data FROM document WHERE type = 'soma/roster/1' ORDER BY number DESC LIMIT 1"
-        )
-        if roster is None or other.signer.key.encode() not in roster[0]:
+        if not _is_in_roster(instance, other):
             return  # The observer's roster still lists the previous holder of the name.
         age_ms = self.world.now_ms - heartbeat.at_ms
         if age_ms <= LIVE_INTERVALS * heartbeat.next_ms:
@@ -235,7 +237,6 @@ class FailureDetectionChecker(Checker):
     """
 
     name = "failure-detection"
-    has_quadratic_state = True
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -305,12 +306,7 @@ class FailureDetectionChecker(Checker):
         other = self.world.instances[name]
         db = instance.home.db
         row = db.read_one("SELECT state, lifecycle, agent FROM neighbour WHERE name = ?", name)
-        roster = db.read_one(
-            "SELECT data FROM document WHERE type = 'soma/roster/1' ORDER BY number DESC LIMIT 1"
-        )
-        if row is None or row[1] == "left" or not other.honest:
-            return
-        if roster is None or other.signer.key.encode() not in roster[0]:
+        if row is None or row[1] == "left" or not (other.honest and _is_in_roster(instance, other)):
             return
         if row[0] == "revoked" and not other.is_member:
             return
@@ -340,13 +336,8 @@ class RecoveryChecker(Checker):
 
     def on_run_end(self) -> None:
         """Check that each health issue caused few alerts and is resolved on every peer."""
-        members = [
-            member
-            for member in self.world.list_honest_members()
-            if member.powered_on and member.checks
-        ]
-        for member in members:
-            if not member.cloned_epochs:
+        for member in self.world.list_live_members():
+            if member.checks and not member.cloned_epochs:
                 self._check_own_alerts(member)
                 self._check_remote_problems(member)
 

@@ -14,16 +14,13 @@ from peer.simulation.instance import Instance
 from peer.simulation.ledger import ALL, Message
 from peer.simulation.parsing import (
     PAGE,
+    SignedPayload,
     list_page_item_ids,
     parse_document,
-    parse_page_path,
     parse_receipt_path,
-    parse_signed_message,
     strip_cluster,
 )
 from peer.simulation.world import World
-
-MAX_REPORTED_MESSAGES = 5
 
 
 class DeliveryChecker(Checker):
@@ -66,146 +63,25 @@ class DeliveryChecker(Checker):
 
     def on_run_end(self) -> None:
         """Check that every guaranteed message was processed and its author still has it."""
-        if self.world.quiet:  # A minimised run may have no quiet phase.
-            self._check_all_processed()
-        for author in self.world.list_honest_members():
-            stored_ids = set(self.world.list_own_item_ids(author))
-            for message in self.world.ledger.messages.values():
-                if (
-                    message.author == author.name
-                    and message.guaranteed
-                    and message.id not in stored_ids
-                ):
-                    if self.is_past_retention(message):
-                        continue
-                    label = (
-                        f"{message.kind} {message.id[:8]} to {message.to} (round {message.round})"
-                    )
-                    self.fail(
-                        author.name,
-                        f"data loss: the sent {label} is missing from its author's home",
-                    )
+        for message in self.world.ledger.messages.values():
+            author = self.world.instances[message.author]
+            is_required = message.guaranteed and not self.is_past_retention(message)
+            if is_required and author.honest and author.is_member:
+                self._check_message(author, message)
 
-    def _check_all_processed(self) -> None:
-        recipients = [member for member in self.world.list_honest_members() if member.powered_on]
-        authors = {member.name: member for member in recipients}
-        missing = [
-            (message, recipient)
-            for message in self.world.ledger.messages.values()
-            if message.guaranteed and message.author in authors
-            for recipient in recipients
-            if recipient.name != message.author
-            and message.to in (ALL, recipient.name)
-            and not recipient.processed[message.id]
-            and not self._is_expired(message, authors[message.author])
-        ]
-        if not missing:
+    def _check_message(self, author: Instance, message: Message) -> None:
+        label = f"{message.kind} {message.id[:8]} of {author.name} (round {message.round})"
+        row = author.home.db.read_one(
+            "SELECT state FROM item WHERE id = ? AND is_local = 1", message.id
+        )
+        if row is None:
+            self.fail(author.name, f"data loss: {label} is missing from its author's home")
+        if not (self.world.quiet and author.powered_on) or row[0] == "expired":
             return
-        lines = [
-            (
-                f"message lost: {message.kind} {message.id[:8]} of {message.author} (round "
-                f"{message.round}) to {message.to} never processed by {recipient.name}: "
-                f"{self._describe_progress(message, authors[message.author], recipient)}"
-            )
-            for message, recipient in missing[:MAX_REPORTED_MESSAGES]
-        ]
-        suffix = (
-            f"; and {len(missing) - MAX_REPORTED_MESSAGES} more"
-            if len(missing) > MAX_REPORTED_MESSAGES
-            else ""
-        )
-        self.fail(missing[0][1].name, "; ".join(lines) + suffix)
-
-    def _is_expired(self, message: Message, author: Instance) -> bool:
-        row = author.home.db.read_one("SELECT state FROM item WHERE id = ?", message.id)
-        return self.is_past_retention(message) or (row is not None and row[0] == "expired")
-
-    def _describe_progress(self, message: Message, author: Instance, recipient: Instance) -> str:
-        """Describe how far a message got: author's home, page, shared folder, recipient's home."""
-        row = author.home.db.read_one(
-            "SELECT state, epoch, seq, audience FROM item WHERE id = ? AND is_local = 1", message.id
-        )
-        if row is None:
-            return "the message is missing from its author's home"
-        state, epoch, seq, audience = row
-        if epoch is None:
-            return f"{state} in its author's home{self._describe_stopped_stream(author, audience)}"
-        page = self._describe_page(author, epoch, seq, audience)
-        copies = self._describe_shared_copies(author, recipient, message, epoch[:8], seq)
-        stored = self._describe_recipient_state(author, recipient, message, epoch, seq, audience)
-        return (
-            f"page {seq} of epoch {epoch[:8]} ({page}), in the shared folder: {copies},"
-            f" at the recipient: {stored}"
-        )
-
-    def _describe_stopped_stream(self, author: Instance, audience: str) -> str:
-        row = author.home.db.read_one(
-            "SELECT stop_reason FROM outgoing_stream WHERE audience = ?"
-            " AND stop_reason IS NOT NULL",
-            audience,
-        )
-        return "" if row is None else f", stream stopped: {row[0]}"
-
-    def _describe_page(self, author: Instance, epoch: str, seq: int, audience: str) -> str:
-        row = author.home.db.read_one(
-            "SELECT delivered_at, acknowledged_at, refused FROM outgoing_page"
-            " WHERE epoch = ? AND audience = ? AND seq = ?",
-            *(epoch, audience, seq),
-        )
-        if row is None:
-            return "the page is missing from its author's home"
-        states = [
-            "written" if row[0] else "not written",
-            "acknowledged" if row[1] else "unacknowledged",
-        ]
-        return " ".join([*states, f"refused by {row[2]}"] if row[2] else states)
-
-    def _describe_shared_copies(
-        self, author: Instance, recipient: Instance, message: Message, epoch8: str, seq: int
-    ) -> str:
-        to = message.to
-        locations = [
-            page.location
-            for path in self.world.drive.list_files(f"peers/{recipient.name}/inbox")
-            | self.world.drive.list_files(f"peers/{author.name}/outbox")
-            if (page := parse_page_path(path)) is not None
-            and (page.author, page.to, page.epoch8, page.seq) == (author.name, to, epoch8, seq)
-        ]
-        return " and ".join(locations) or "nowhere"
-
-    def _describe_recipient_state(
-        self,
-        author: Instance,
-        recipient: Instance,
-        message: Message,
-        epoch: str,
-        seq: int,
-        audience: str,
-    ) -> str:
-        db = recipient.home.db
-        facts = []
-        item = db.read_one(
-            "SELECT state, seq, failed_attempts FROM item WHERE id = ? AND is_local = 0", message.id
-        )
-        facts.append("no item" if item is None else f"item {item[0]} at page {item[1]}")
-        stream = db.read_one(
-            "SELECT row_id, received, floor, frozen, ended_day, announced_seq FROM incoming_stream"
-            " WHERE author = ? AND epoch = ? AND audience = ?",
-            *(author.identity.address, epoch, audience),
-        )
-        if stream is None:
-            return f"{facts[0]}, no stream"
-        page = db.read_one(
-            "SELECT refused FROM incoming_page WHERE stream_row_id = ? AND seq = ?", stream[0], seq
-        )
-        facts.append(
-            "no page" if page is None else f"page stored{f' {page[0]}' if page[0] else ''}"
-        )
-        facts.append(f"received up to page {stream[1]}")
-        facts += [f"frozen {stream[3]}"] if stream[3] else []
-        facts += ["stream ended"] if stream[4] else []
-        facts += [f"announced up to page {stream[5]}"] if audience == ALL else []
-        return ", ".join(facts)
+        for recipient in self.world.list_live_members():
+            is_addressed = recipient is not author and message.to in (ALL, recipient.name)
+            if is_addressed and not recipient.processed[message.id]:
+                self.fail(recipient.name, f"message lost: never processed the {row[0]} {label}")
 
 
 class ExactlyOnceChecker(Checker):
@@ -247,23 +123,11 @@ class ExactlyOnceChecker(Checker):
         }
         committed = {item_id for item_id, times in instance.processed.items() if times}
         for item_id in sorted(marked - committed):
-            self.fail(
-                instance.name,
-                f"item {item_id[:8]} is wrongly marked as processed, but its effects were never "
-                "committed",
-            )
-        messages = self.world.ledger.messages
-        expired = {
-            item_id
-            for item_id in committed
-            if item_id in messages and self.is_past_retention(messages[item_id])
-        }
-        for item_id in sorted(committed - marked - expired):
-            self.fail(
-                instance.name,
-                f"the effects of item {item_id[:8]} were committed, but the item was wrongly not "
-                "marked as processed",
-            )
+            self.fail(instance.name, f"wrongly marked {item_id[:8]} as processed without effects")
+        for item_id in sorted(committed - marked):
+            message = self.world.ledger.messages.get(item_id)
+            if message is None or not self.is_past_retention(message):
+                self.fail(instance.name, f"failed to mark {item_id[:8]} as processed")
 
     def _check_single_answers(self, instance: Instance) -> None:
         rows = instance.home.db.read(
@@ -320,14 +184,11 @@ class ReceiptChecker(Checker):
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._pages: dict[_PagePosition, dict[str, tuple[str, ...]]] = {}
-        self._checked: dict[Instance, tuple[Home, set[_PagePosition]]] = {}
+        self._checked: dict[Home, set[_PagePosition]] = {}
 
-    def on_signed(self, instance: Instance, message: bytes) -> None:
+    def on_signed(self, instance: Instance, payload: SignedPayload) -> None:
         """Record the items of each signed page, to compare later receipts with them."""
-        if b" soma/page/1 " not in message[:40]:
-            return
-        payload = parse_signed_message(message)
-        if payload is not None and payload.type == PAGE:
+        if payload.type == PAGE:
             body = payload.body
             position = (body["author"], body["epoch"], body["audience"], body["seq"])
             self._pages.setdefault(position, {})[payload.hash] = list_page_item_ids(body)
@@ -345,10 +206,7 @@ class ReceiptChecker(Checker):
                 self._check_stream_receipt(instance, author, entry)
 
     def _check_stream_receipt(self, instance: Instance, author: str, entry: dict[str, Any]) -> None:
-        home, checked = self._checked.get(instance, (None, set()))
-        if home is not instance.home:
-            checked = set()
-            self._checked[instance] = (instance.home, checked)
+        checked = self._checked.setdefault(instance.home, set())
         label = f"its receipt for {strip_cluster(author)} (epoch {entry['epoch'][:8]})"
         stream = instance.home.db.read_one(
             "SELECT row_id, max(floor, first_kept_seq) FROM incoming_stream"

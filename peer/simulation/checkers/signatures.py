@@ -12,6 +12,7 @@ from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
 from peer.kernel.storage import Home
+from peer.kernel.storage.state_keys import HEARTBEAT_SEQ
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import ALL
@@ -26,7 +27,6 @@ from peer.simulation.parsing import (
     parse_document,
     parse_page_path,
     parse_receipt_path,
-    parse_signed_message,
     strip_cluster,
 )
 from peer.simulation.world import World
@@ -37,7 +37,7 @@ class ForgeryChecker(Checker):
 
     Every stored item of an honest author must be in the ledger (the simulator's record of all sent
     messages) with that author and recipient. Its bytes must hash to its id, and a steward must have
-    admitted the signing key for the author. Only received items may be processed. Every accepted
+    admitted the signing key for the author. Every accepted
     receipt and heartbeat of an honest peer must have been signed with that peer's key.
     """
 
@@ -45,16 +45,13 @@ class ForgeryChecker(Checker):
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._admitted: set[tuple[str, str]] = set()
-        self._indexed_count = 0
         self._signed: set[tuple[str, str, int, str]] = set()
 
-    def on_signed(self, instance: Instance, message: bytes) -> None:
+    def on_signed(self, instance: Instance, payload: SignedPayload) -> None:
         """Record each genuine heartbeat and receipt, so that forged ones can be recognised."""
-        payload = parse_signed_message(message) if b" soma/page/1 " not in message[:40] else None
-        if payload is not None and payload.type == HEARTBEAT:
+        if payload.type == HEARTBEAT:
             self._signed.add((instance.name, payload.body["epoch"], payload.body["seq"], ""))
-        elif payload is not None and payload.type == RECEIPT:
+        elif payload.type == RECEIPT:
             body = payload.body
             self._signed.add((instance.name, body["reader_epoch"], body["seq"], body["author"]))
 
@@ -93,104 +90,41 @@ class ForgeryChecker(Checker):
 
     def on_items_received(self, instance: Instance, items: list[tuple[str, str]]) -> None:
         """Fail if a stored item is forged, meant for another peer or has an unadmitted key."""
-        placeholders = ", ".join("?" * len(items))
-        rows = instance.home.db.read(
-            "SELECT item.id, item.author, item.audience, item.data, incoming_stream.author,"
-            " incoming_stream.key, incoming_stream.audience FROM item LEFT JOIN incoming_stream"
-            " ON item.stream_row_id = incoming_stream.row_id WHERE item.is_local = 0"
-            f" AND item.id IN ({placeholders})",
-            *(item_id for item_id, _ in items),
+        for item_id, author in items:
+            if defect := self._find_defect(instance, item_id, author):
+                self.fail(instance.name, f"wrongly accepted {item_id[:8]} of {author}: {defect}")
+
+    def _find_defect(self, instance: Instance, item_id: str, author: str) -> str:
+        [(audience, data, key, *stream)] = instance.home.db.read(
+            "SELECT item.audience, item.data, stream.key, stream.author, stream.audience FROM item"
+            " LEFT JOIN incoming_stream AS stream ON item.stream_row_id = stream.row_id"
+            " WHERE item.is_local = 0 AND item.id = ?",
+            item_id,
         )
-        for item_id, author, audience, data, writer, key, stream_audience in rows:
-            self._check_item_genuine(instance, item_id, author, data)
-            if (author, audience) != (writer, stream_audience):
-                self.fail(
-                    instance.name,
-                    f"wrongly accepted item {item_id[:8]} of {author} from a page of {writer} "
-                    "with a different author or recipient",
-                )
-            if audience not in (ALL, instance.identity.address):
-                self.fail(
-                    instance.name,
-                    f"wrongly accepted item {item_id[:8]} of {author}, which is addressed to "
-                    f"{audience}",
-                )
-            if not self._was_admitted(strip_cluster(author), key):
-                self.fail(
-                    instance.name,
-                    f"wrongly accepted item {item_id[:8]} under a key that was never admitted for "
-                    f"{author}",
-                )
-
-    def on_item_processed(self, instance: Instance, item_id: str) -> None:
-        """Fail if the peer processed an item that it did not receive from another peer."""
-        row = instance.home.db.read_one("SELECT is_local, state FROM item WHERE id = ?", item_id)
-        if row is None or row[0]:
-            label = "its own item" if row else "an item that is not in its home"
-            self.fail(instance.name, f"wrongly processed {label}, {item_id[:8]}")
-
-    def _check_item_genuine(
-        self, instance: Instance, item_id: str, author: str, data: bytes
-    ) -> None:
-        if compute_item_id(data) != item_id or orjson.loads(data)["author"] != author:
-            self.fail(
-                instance.name,
-                f"accepted a forgery: the content of item {item_id[:8]} does not match its id or "
-                f"author {author}",
-            )
         name = strip_cluster(author)
-        message = self.world.ledger.messages.get(item_id)
-        if message is not None:
-            if message.author != name:
-                self.fail(
-                    instance.name,
-                    f"item {item_id[:8]} is wrongly attributed to {name} but was written by "
-                    f"{message.author}",
-                )
-            if message.to not in (ALL, instance.name):
-                self.fail(
-                    instance.name,
-                    f"wrongly accepted item {item_id[:8]} of {name}, which is addressed to "
-                    f"{message.to}",
-                )
-            return
-        writer = self.world.instances.get(name)
-        if writer is None:
-            self.fail(
-                instance.name,
-                f"accepted a forgery: item {item_id[:8]} has an unknown author, {author}",
-            )
-        if writer.honest and not self._has_written(name, item_id):
-            self.fail(
-                instance.name,
-                f"accepted a forgery: item {item_id[:8]} was never written by {author}",
-            )
+        if compute_item_id(data) != item_id or orjson.loads(data)["author"] != author:
+            return "its content does not match its id or author"
+        if [author, audience] != stream or audience not in (ALL, instance.identity.address):
+            return "its page has another author or recipient"
+        if not self._was_admitted(name, key):
+            return "its key was never admitted"
+        return "" if self._was_sent(name, item_id, instance) else "it was never sent to this peer"
 
-    def _has_written(self, name: str, item_id: str) -> bool:
-        """Return whether the author's home has the item, which the ledger may not list yet."""
-        copies = [self.world.instances[name], self.world.clones.get(name)]
-        return any(
-            member.home.db.read_one("SELECT 1 FROM item WHERE id = ? AND is_local = 1", item_id)
-            is not None
-            for member in copies
-            if member is not None
-        )
+    def _was_sent(self, name: str, item_id: str, recipient: Instance) -> bool:
+        """Ask the ledger, or else the author's homes, whose newest items it may not list yet."""
+        world = self.world
+        if message := world.ledger.messages.get(item_id):
+            return message.author == name and message.to in (ALL, recipient.name)
+        copies = filter(None, (world.instances.get(name), world.clones.get(name)))
+        return any(not copy.honest or item_id in world.list_own_item_ids(copy) for copy in copies)
 
     def _was_admitted(self, name: str, key: str) -> bool:
-        signed = self.world.ledger.signed
-        if len(signed) != self._indexed_count:
-            self._indexed_count = len(signed)
-            for data in signed.values():
-                roster = parse_document(data)
-                if roster is not None and roster.type == ROSTER:
-                    self._admitted |= {
-                        (member["name"], entry["key"])
-                        for member in roster.body["members"]
-                        for entry in member["keys"]
-                    }
         requests = (admission["request"]["signed"] for admission in self.world.ledger.admissions)
-        return (name, key) in self._admitted or any(
-            (request["name"], request["key"]) == (name, key) for request in requests
+        return any((request["name"], request["key"]) == (name, key) for request in requests) or any(
+            (member["name"], entry["key"]) == (name, key)
+            for roster in self.world.ledger.list_signed(ROSTER)
+            for member in roster.body["members"]
+            for entry in member["keys"]
         )
 
 
@@ -240,16 +174,6 @@ def _get_sequence_key(document_type: str, body: dict[str, Any]) -> tuple[Any, ..
     return None
 
 
-class _AcceptedNumbers:
-    """The newest heartbeat and receipt numbers that one home has accepted."""
-
-    def __init__(self, home: Home) -> None:
-        self.home = home
-        self.heartbeats: dict[str, tuple[str, int]] = {}
-        self.ended_epochs: set[tuple[str, str]] = set()
-        self.receipts: dict[tuple[str, str], int] = {}
-
-
 class ReplayChecker(Checker):
     """Check that no peer accepts an older heartbeat or receipt after a newer one.
 
@@ -259,50 +183,32 @@ class ReplayChecker(Checker):
     """
 
     name = "replay"
-    has_quadratic_state = True
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
-        self._accepted: dict[Instance, _AcceptedNumbers] = {}
+        self._numbers: dict[tuple[Home, str, str, str], int] = {}  # By kind, sender and epoch.
+        self._epochs: dict[tuple[Home, str], str] = {}  # The latest one of each neighbour.
 
     def after_operation(self, instance: Instance, operation: str, calls: int) -> None:
         """Fail if the peer replaced an accepted heartbeat or receipt with an older one."""
         if not instance.honest:
             return
-        accepted = self._accepted.get(instance)
-        if accepted is None or accepted.home is not instance.home:
-            accepted = self._accepted[instance] = _AcceptedNumbers(instance.home)
+        home = instance.home
         for name, epoch, seq, _ in instance.neighbours.values():
-            last = accepted.heartbeats.get(name)
-            if last is not None and last[0] == epoch:
-                if seq < last[1]:
-                    self.fail(
-                        instance.name,
-                        f"wrongly accepted the outdated heartbeat {seq} from {name} after the "
-                        f"newer heartbeat {last[1]}",
-                    )
-            elif last is not None:
-                accepted.ended_epochs.add((name, last[0]))
-            if accepted.ended_epochs and (name, epoch) in accepted.ended_epochs:
-                self.fail(
-                    instance.name,
-                    f"wrongly accepted an outdated heartbeat of {name}, from an epoch that has "
-                    "ended",
-                )
-            accepted.heartbeats[name] = (epoch, seq)
-        if not instance.has_changed(self.name, "incoming_receipt"):
-            return
-        for recipient, epoch, number in instance.home.db.read(
-            "SELECT reader, epoch, seq FROM incoming_receipt"
-        ):
-            newest = accepted.receipts.get((recipient, epoch), 0)
-            if number < newest:
-                self.fail(
-                    instance.name,
-                    f"wrongly accepted the outdated receipt {number} from {recipient} after the "
-                    f"newer receipt {newest}",
-                )
-            accepted.receipts[recipient, epoch] = number
+            is_known = (home, "heartbeat", name, epoch) in self._numbers
+            if is_known and self._epochs[home, name] != epoch:
+                self.fail(instance.name, f"wrongly accepted an ended epoch of {name}")
+            self._epochs[home, name] = epoch
+            self._check_number(instance, "heartbeat", name, epoch, seq)
+        if instance.has_changed(self.name, "incoming_receipt"):
+            for row in home.db.read("SELECT reader, epoch, seq FROM incoming_receipt"):
+                self._check_number(instance, "receipt", *row)
+
+    def _check_number(self, instance: Instance, kind: str, name: str, epoch: str, seq: int) -> None:
+        key = instance.home, kind, name, epoch
+        if seq < (newest := self._numbers.get(key, 0)):
+            self.fail(instance.name, f"wrongly accepted {kind} {seq} of {name} after {newest}")
+        self._numbers[key] = seq
 
 
 _STORED_FEED_PAGE_SQL = (
@@ -549,76 +455,29 @@ class WriteAheadChecker(Checker):
 
     def on_file_written(self, instance: Instance, path: str, data: bytes) -> None:
         """Fail if the peer wrote the file before committing its content to the database."""
-        if not instance.honest:
-            return
-        if instance.database.has_open_transaction:
-            self.fail(
-                instance.name, f"wrongly wrote {path} before committing its database transaction"
-            )
-        if parse_page_path(path) is not None:
-            self._check_page(instance, path, data)
-        elif is_heartbeat_path(path):
-            self._check_heartbeat(instance, path, data)
-        elif parse_receipt_path(path) is not None:
-            self._check_receipt(instance, path, data)
-        elif path.startswith("charter/admission."):
-            if not instance.home.db.read_one("SELECT 1 FROM admission WHERE data = ?", data):
-                self.fail(instance.name, f"wrongly wrote {path} before storing it in its home")
-        elif path.startswith(("charter/", "orders/")) and data != self.world.joiners.get(instance):
-            self._check_document(instance, path, data)
-
-    def _check_page(self, instance: Instance, path: str, data: bytes) -> None:
-        page = parse_document(data)
-        row = page and instance.home.db.read_one(
-            "SELECT data FROM outgoing_page JOIN outgoing_page_data USING (row_id)"
-            " WHERE epoch = ? AND audience = ? AND seq = ?",
-            *(page.body["epoch"], page.body["audience"], page.body["seq"]),
-        )
-        if not row or bytes(row[0]) != data:
-            self.fail(instance.name, f"wrongly wrote page {path} before storing it in its home")
-
-    def _check_heartbeat(self, instance: Instance, path: str, data: bytes) -> None:
-        heartbeat = parse_document(data)
-        counters = self._read_counters(instance)
-        epoch = counters.get("epoch")
-        seq = counters.get("heartbeat_seq")
-        if (
-            heartbeat is None
-            or heartbeat.body["epoch"] != epoch
-            or heartbeat.body["seq"] > (seq or 0)
+        if instance.honest and (
+            instance.database.has_open_transaction or not self._is_stored(instance, path, data)
         ):
-            label = None if heartbeat is None else f"heartbeat {heartbeat.body['seq']}"
-            self.fail(
-                instance.name,
-                f"wrongly wrote {label} before storing it in its home, where the counter is {seq}",
-            )
+            self.fail(instance.name, f"wrongly wrote {path} before committing it to its home")
 
-    def _check_receipt(self, instance: Instance, path: str, data: bytes) -> None:
-        receipt = parse_document(data)
-        row = receipt and instance.home.db.read_one(
-            "SELECT seq FROM outgoing_receipt WHERE author = ?", receipt.body["author"]
-        )
-        count = row[0] if row else 0
-        if receipt is None or receipt.body["seq"] > count:
-            self.fail(
-                instance.name,
-                f"wrongly wrote receipt {path} before storing its number; the stored counter is "
-                f"{count}",
-            )
-        if receipt.body["reader_epoch"] != self._read_counters(instance).get("epoch"):
-            self.fail(
-                instance.name,
-                f"wrote receipt {path} with the wrong epoch, not the one stored in its home",
-            )
-
-    def _check_document(self, instance: Instance, path: str, data: bytes) -> None:
+    def _is_stored(self, instance: Instance, path: str, data: bytes) -> bool:
+        db = instance.home.db
+        state = instance.home.state
         document = parse_document(data)
-        row = document and instance.home.db.read_one(
-            "SELECT data FROM document WHERE hash = ?", document.hash
-        )
-        if not row or bytes(row[0]) != data:
-            self.fail(instance.name, f"wrongly wrote document {path} before storing it in its home")
-
-    def _read_counters(self, instance: Instance) -> dict[str, Any]:
-        query = "SELECT name, value FROM key_value WHERE name = ?"
-        return dict(instance.home.db.read(f"{query} UNION ALL {query}", "epoch", "heartbeat_seq"))
+        body = {} if document is None else document.body
+        if parse_page_path(path) is not None:
+            return (data,) == db.read_one(
+                "SELECT data FROM outgoing_page JOIN outgoing_page_data USING (row_id)"
+                " WHERE epoch = ? AND audience = ? AND seq = ?",
+                *map(body.get, ("epoch", "audience", "seq")),
+            )
+        if is_heartbeat_path(path):
+            return body.get("epoch") == state.epoch and body["seq"] <= state.get(HEARTBEAT_SEQ)
+        if parse_receipt_path(path) is not None:
+            query = "SELECT 1 FROM outgoing_receipt WHERE author = ? AND seq >= ?"
+            is_current = body.get("reader_epoch") == state.epoch
+            return is_current and bool(db.read_one(query, body["author"], body["seq"]))
+        if path.startswith(("charter/", "orders/")) and data != self.world.joiners.get(instance):
+            table = "admission" if path.startswith("charter/admission.") else "document"
+            return bool(db.read_one(f"SELECT 1 FROM {table} WHERE data = ?", data))
+        return True

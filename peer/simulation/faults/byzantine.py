@@ -14,7 +14,7 @@ from peer.kernel.delivery.write_receipts import build_receipt
 from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.storage import state_keys
 from peer.simulation.faults import MIN_HONEST_PEERS, register_fault
-from peer.simulation.faults.files import get_visible_store, write_as_insider, write_node
+from peer.simulation.faults.files import get_visible_store, write_as_insider
 from peer.simulation.faults.forgeries import forge_item, forge_page
 from peer.simulation.faults.membership import is_admitted
 from peer.simulation.instance import Instance
@@ -96,8 +96,8 @@ def write_false_heartbeat(
         data = peer_documents.sign_peer_document(heartbeat, Signer(attacker.signer.seed))
         if record_locally:
             state.put_all({state_keys.HEARTBEAT_SEQ: seq, state_keys.HEARTBEAT: data})
-    write_node(
-        world, get_visible_store(world, attacker), layout.heartbeat_path(attacker.name), data
+    world.drive.write_node(
+        get_visible_store(world, attacker), layout.heartbeat_path(attacker.name), data
     )
 
 

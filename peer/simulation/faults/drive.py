@@ -11,8 +11,6 @@ from peer.simulation.faults.files import (
     choose_affected_views,
     choose_file,
     draw_duration_ms,
-    remove_node,
-    write_node,
 )
 from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
@@ -329,9 +327,9 @@ def inject_lost_write(world: World, instance: Instance, rng: SeededRng) -> str |
         elif op == "place" and path in before:
             node = before.pop(path)
             if node is None:
-                remove_node(world, store, path)
+                world.drive.remove_node(store, path)
             else:
-                write_node(world, store, path, node)
+                world.drive.write_node(store, path, node)
             remaining -= 1
         if remaining:
             instance.arm_action(instance.steps + 1, undo_write)

@@ -5,15 +5,16 @@ While the drive is partitioned, a fault acts on the side that its machine sees.
 
 from __future__ import annotations
 
-from peer.simulation.drive import ensure_folder, peek_node, walk_files
+from peer.simulation.drive import peek_node, walk_files
 from peer.simulation.faults import register_fault
+from peer.simulation.faults.forgeries import get_document_path
 from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
 from peer.simulation.steward import STEWARD_NAME
 from peer.simulation.world import World
 from peer.trust.stewards import create_network
 from soma_protocol import canonical
-from soma_protocol.errors import RuleError, ShareError
+from soma_protocol.errors import RuleError
 from soma_protocol.governance import verify
 from soma_protocol.signing import Signer
 from soma_registry import layout
@@ -89,76 +90,25 @@ def choose_plaintext(
 
 def write_as_insider(world: World, instance: Instance, path: str, content: bytes) -> bool:
     """Encrypt a file for its readers, and write it where a peer sees it; see `write_node`."""
-    return write_node(world, get_visible_store(world, instance), path, world.encrypt(path, content))
-
-
-def write_node(world: World, store: MemoryShare, path: str, node: Node) -> bool:
-    """Put a file, folder or special file at a path as an external actor (not a peer).
-
-    Args:
-        world: The simulated network.
-        store: The partition of the drive to change.
-        path: The path in the shared folder.
-        node: Bytes for a file, a dict for a folder, or None for a special file.
-
-    Returns:
-        False if a parent of the path is not a folder.
-    """
-    folder, _, name = path.rpartition("/")
-    try:
-        nodes = ensure_folder(store, folder)
-    except ShareError:
-        return False
-    before = nodes.get(name)
-    nodes[name] = node
-    world.drive.record_change(None, store, path, before)
-    return True
-
-
-def remove_node(world: World, store: MemoryShare, path: str) -> bool:
-    """Remove a path and everything under it as an external actor (not a peer).
-
-    Args:
-        world: The simulated network.
-        store: The partition of the drive to change.
-        path: The path in the shared folder.
-
-    Returns:
-        False if the path did not exist.
-    """
-    folder, _, name = path.rpartition("/")
-    try:
-        nodes = store.get_folder_nodes(folder)
-    except ShareError:
-        return False
-    if name not in nodes:
-        return False
-    removed_files = dict(walk_files(store, path)) if isinstance(nodes[name], dict) else {}
-    before = nodes.pop(name)
-    world.drive.record_change(None, store, path, before)
-    for file_path, data in removed_files.items():
-        world.drive.record_change(None, store, file_path, data)
-    return True
+    return world.drive.write_node(
+        get_visible_store(world, instance), path, world.encrypt(path, content)
+    )
 
 
 def restore_steward_documents(world: World) -> None:
     """Restore the top-level folders, NETWORK.json and all signed documents, as a steward would."""
-    expected = {_get_document_path(data): data for data in world.steward.archive.read_all()}
+    expected = {
+        get_document_path(canonical.decode(data)): data for data in world.steward.archive.read_all()
+    }
     if world.steward.marker is not None:
         expected[layout.MARKER] = world.steward.marker
     for store in (world.drive.store, *world.drive.partitions):
         for folder in TOP_FOLDERS:
             if not isinstance(peek_node(store, folder), dict):
-                write_node(world, store, folder, {})
+                world.drive.write_node(store, folder, {})
         for path, data in expected.items():
             if peek_node(store, path) != data:
-                write_node(world, store, path, data)
-
-
-def _get_document_path(data: bytes) -> str:
-    value = canonical.decode(data)
-    digest = value["head"]["signed"]["hash"]
-    return layout.document_path(value["signed"]["type"], value["signed"].get("version", 0), digest)
+                world.drive.write_node(store, path, data)
 
 
 def draw_duration_ms(world: World, rng: SeededRng, max_rounds: int = 6) -> int:
@@ -206,7 +156,11 @@ def restore_old_content(
         False if the path already has that content or cannot be written as a file.
     """
     current = peek_node(store, path)
-    if current == data or isinstance(current, dict) or not write_node(world, store, path, data):
+    if (
+        current == data
+        or isinstance(current, dict)
+        or not world.drive.write_node(store, path, data)
+    ):
         return False
     schedule_steward_repair(world, rng, path)
     return True
@@ -250,7 +204,7 @@ def inject_bit_flips(world: World, instance: Instance, rng: SeededRng) -> str | 
         changed[rng.randrange(len(data))] ^= 1 << rng.randrange(8)
     if bytes(changed) == data:
         return None
-    write_node(world, get_visible_store(world, instance), path, bytes(changed))
+    world.drive.write_node(get_visible_store(world, instance), path, bytes(changed))
     schedule_steward_repair(world, rng, path)
     return f"{path}: {bits} bits of {len(data)} bytes flipped"
 
@@ -274,7 +228,7 @@ def inject_torn_file(world: World, instance: Instance, rng: SeededRng) -> str | 
     kept_bytes = 0 if rng.roll_permille(300) else rng.randrange(len(data))
     zeros = rng.roll_permille(150)
     torn = data[:kept_bytes] + bytes(len(data) - kept_bytes) if zeros else data[:kept_bytes]
-    write_node(world, get_visible_store(world, instance), path, torn)
+    world.drive.write_node(get_visible_store(world, instance), path, torn)
     schedule_steward_repair(world, rng, path)
     return f"{path}: {kept_bytes} of {len(data)} bytes are left{', then zeros' if zeros else ''}"
 
@@ -329,7 +283,7 @@ def inject_deletion(world: World, instance: Instance, rng: SeededRng) -> str | N
     store = get_visible_store(world, instance)
     variant = rng.randrange(10)
     if variant < 6:
-        remove_node(world, store, path)
+        world.drive.remove_node(store, path)
         schedule_steward_repair(world, rng, path)
         return path
     folder = path.rpartition("/")[0]
@@ -341,13 +295,13 @@ def inject_deletion(world: World, instance: Instance, rng: SeededRng) -> str | N
             if other.rpartition("/")[0] == folder
         ]
         for other in folder_files:
-            remove_node(world, store, other)
+            world.drive.remove_node(store, other)
         schedule_steward_repair(world, rng, path)
         return f"all {len(folder_files)} files in {folder}"
     if variant == 9:
         parts = path.split("/")
         folder = "/".join(parts[:2]) if parts[0] == layout.PEERS else parts[0]
-    remove_node(world, store, folder)
+    world.drive.remove_node(store, folder)
     schedule_steward_repair(world, rng, path)
     return f"the folder {folder}"
 
@@ -403,8 +357,8 @@ def inject_swapped_files(world: World, instance: Instance, rng: SeededRng) -> st
     if data == other_data:
         return None
     store = get_visible_store(world, instance)
-    write_node(world, store, path, other_data)
-    write_node(world, store, other_path, data)
+    world.drive.write_node(store, path, other_data)
+    world.drive.write_node(store, other_path, data)
     schedule_steward_repair(world, rng, path)
     return f"{path} and {other_path}"
 
@@ -429,7 +383,9 @@ def inject_misplaced_copy(world: World, instance: Instance, rng: SeededRng) -> s
         return None
     path, data = file
     target = choose_copy_target(world, path, rng)
-    if target == path or not write_node(world, get_visible_store(world, instance), target, data):
+    if target == path or not world.drive.write_node(
+        get_visible_store(world, instance), target, data
+    ):
         return None
     return f"{path} copied to {target}"
 
@@ -488,7 +444,7 @@ def inject_junk(world: World, instance: Instance, rng: SeededRng) -> str | None:
     name = rng.choice(ODD_NAMES)
     path = f"{file[0].rpartition('/')[0]}/{name}"
     nodes: tuple[Node, ...] = (b"", b"junk", file[1], {}, None)
-    write_node(world, get_visible_store(world, instance), path, rng.choice(nodes))
+    world.drive.write_node(get_visible_store(world, instance), path, rng.choice(nodes))
     return f"{path!a} appears"
 
 
@@ -516,7 +472,7 @@ def _replace_file_with_junk(world: World, instance: Instance, rng: SeededRng) ->
         ("a device", None),
     )
     label, node = rng.choice(nodes)
-    if not write_node(world, get_visible_store(world, instance), path, node):
+    if not world.drive.write_node(get_visible_store(world, instance), path, node):
         return None
     schedule_steward_repair(world, rng, path)
     return f"{label} at {path}"
@@ -539,7 +495,7 @@ def _replace_folder_with_junk(world: World, instance: Instance, rng: SeededRng) 
         )
     )
     node: Node = b"no folder" if rng.roll_permille(700) else None
-    if not write_node(world, get_visible_store(world, instance), path, node):
+    if not world.drive.write_node(get_visible_store(world, instance), path, node):
         return None
     schedule_steward_repair(world, rng, path)
     return f"{'a file' if node else 'a device'} in place of the folder {path}"
@@ -565,7 +521,7 @@ def inject_broken_marker(world: World, instance: Instance, rng: SeededRng) -> st
         return None
     variant = rng.choice(("missing", "damaged", "torn", "empty", "a folder", "another network's"))
     if variant == "missing":
-        if not remove_node(world, store, layout.MARKER):
+        if not world.drive.remove_node(store, layout.MARKER):
             return None
     else:
         offset = rng.randrange(len(marker))
@@ -576,7 +532,7 @@ def inject_broken_marker(world: World, instance: Instance, rng: SeededRng) -> st
             "a folder": {},
             "another network's": _make_foreign_marker(world, rng),
         }
-        write_node(world, store, layout.MARKER, nodes[variant])
+        world.drive.write_node(store, layout.MARKER, nodes[variant])
     schedule_steward_repair(world, rng, layout.MARKER)
     return f"{layout.MARKER} is {variant}"
 

@@ -194,7 +194,7 @@ def forge_roster(world: World, signer: Signer, version: int) -> tuple[str, bytes
 
 def _sign_as_steward(world: World, body: StewardBody, signer: Signer) -> tuple[str, bytes]:
     data = verify.sign_document(body, world.steward.network, signer)
-    return _get_document_path(canonical.decode(data)), data
+    return get_document_path(canonical.decode(data)), data
 
 
 ForgedFile = tuple[str, bytes, str]
@@ -232,10 +232,10 @@ def forge_steward_document(
         value = _attach_stolen_signatures(world, value, keep=signature == "both")
     labels = {"own": "a non-steward's key", "stolen": "a copied signature", "both": "both keys"}
     description = f"a {body.type.split('/')[1]} signed with {labels[signature]}"
-    return _get_document_path(value), canonical.encode(value), description
+    return get_document_path(value), canonical.encode(value), description
 
 
-def tamper_with_steward_document(world: World, rng: SeededRng, signer: Signer) -> ForgedFile | None:
+def tamper_with_steward_document(world: World, rng: SeededRng, signer: Signer) -> ForgedFile:
     """Modify a genuine steward document, replace its signature, or do both.
 
     Args:
@@ -260,13 +260,13 @@ def tamper_with_steward_document(world: World, rng: SeededRng, signer: Signer) -
         _sign_envelope(value["head"], signer)
     change = "with a replaced signature" if not variant else f"with a different {field}"
     return (
-        _get_document_path(value),
+        get_document_path(value),
         canonical.encode(value),
         f"a tampered steward document, {change}",
     )
 
 
-def misplace_steward_document(world: World, rng: SeededRng) -> ForgedFile | None:
+def misplace_steward_document(world: World, rng: SeededRng) -> ForgedFile:
     """Pair a genuine steward document with the path of another document.
 
     Returns:
@@ -275,7 +275,7 @@ def misplace_steward_document(world: World, rng: SeededRng) -> ForgedFile | None
     signed = sorted(world.ledger.signed.values())
     data = rng.choice(signed)
     other = canonical.decode(rng.choice(signed))
-    path = _get_document_path(other)
+    path = get_document_path(other)
     if rng.roll_permille(400) and "version" in other["signed"]:
         number = other["signed"]["version"] + 1 + rng.randrange(3)
         path = layout.document_path(
@@ -386,7 +386,8 @@ def _mutate_steward_field(value: Any, signer: Signer, cluster: str) -> Any:
     return signer.key if len(value) == len(signer.key) else value[1:] + value[0]
 
 
-def _get_document_path(value: dict[str, Any]) -> str:
+def get_document_path(value: dict[str, Any]) -> str:
+    """Return the path at which a decoded steward document belongs."""
     signed = value["signed"]
     return layout.document_path(signed["type"], signed.get("version", 0), _compute_digest(signed))
 

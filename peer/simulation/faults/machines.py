@@ -138,7 +138,7 @@ def _schedule_power_cut(world: World, instance: Instance, rng: SeededRng) -> str
     may not. Only SQLite's guarantees are assumed.
     """
     instance.power_cut_scheduled = True
-    instance.durable_state = instance.create_backup(world.round)
+    instance.durable_state = instance.create_backup()
     delay_ms = 1 + rng.randrange(rng.choice((2, 2, 6)) * world.every_ms)
     step = 1 + rng.randrange(instance.expected_steps)
     pending_steps = [step] if rng.roll_permille(400) else []
@@ -238,7 +238,7 @@ def inject_lost_home(world: World, instance: Instance, rng: SeededRng) -> str | 
     home = Home(database)
     with home.transaction():
         home.state.begin_epoch(rng.random_bytes)
-    world.restore_backup(instance, Backup(database.serialize_image(), Counter(), world.round))
+    world.restore_backup(instance, Backup(database.serialize_image(), Counter()))
     world.repair(instance)
     return "the database is lost"
 
@@ -255,10 +255,7 @@ def inject_lost_machine(world: World, instance: Instance, rng: SeededRng) -> str
     Returns:
         A description of the fault, or None if it could not be injected.
     """
-    if (
-        instance.name in world.clones
-        or sum(member.powered_on for member in world.list_honest_members()) <= MIN_HONEST_PEERS
-    ):
+    if instance.name in world.clones or len(world.list_live_members()) <= MIN_HONEST_PEERS:
         return None
     for member in (instance, *instance.remote_identities.values()):
         member.kill_processes()
@@ -393,7 +390,7 @@ def inject_backup_restore(world: World, instance: Instance, rng: SeededRng) -> s
     """
     if instance.name in world.clones or not instance.honest:
         return None
-    backup = instance.create_backup(world.round)
+    backup = instance.create_backup()
     slots = 1 + rng.randrange(3) // 2 * rng.randrange(24) + rng.randrange(4)
 
     def restore() -> None:

@@ -40,7 +40,7 @@ def can_leave(world: World, instance: Instance) -> bool:
         or instance.name in world.clones
     ):
         return False
-    return sum(member.powered_on for member in world.list_honest_members()) > MIN_HONEST_PEERS
+    return len(world.list_live_members()) > MIN_HONEST_PEERS
 
 
 def leave_network(world: World, instance: Instance) -> bool:
@@ -377,7 +377,7 @@ def inject_interleaving(world: World, instance: Instance, rng: SeededRng) -> str
     return ", ".join(descriptions)
 
 
-def _defer_until_idle(instance: Instance, action: Callable[[], None]) -> StepAction:
+def _defer_until_idle(instance: Instance, action: Callable[[], object]) -> StepAction:
     """Wrap an action so that it waits for a step outside transactions and nested processes."""
 
     def run_when_idle(phase: str, op: str, path: str, data: bytes) -> None:
@@ -391,7 +391,7 @@ def _defer_until_idle(instance: Instance, action: Callable[[], None]) -> StepAct
 
 def _choose_concurrent_action(
     world: World, instance: Instance, rng: SeededRng
-) -> tuple[str, Callable[[], None]]:
+) -> tuple[str, Callable[[], object]]:
     """Return a description and a callable for a random concurrent tick, send or steward action."""
     others = [
         member for member in world.list_members() if member is not instance and member.powered_on
@@ -413,7 +413,7 @@ def _choose_concurrent_action(
 
 def _choose_steward_action(
     world: World, instance: Instance, rng: SeededRng
-) -> tuple[str, Callable[[], None]]:
+) -> tuple[str, Callable[[], object]]:
     waiting = [member for member in world.list_members() if not is_admitted(member)]
     if waiting and rng.roll_permille(600):
         member = instance if instance in waiting else rng.choice(waiting)
@@ -421,7 +421,7 @@ def _choose_steward_action(
     scope = rng.choice((f"{instance.name}@{world.cluster}", "*"))
     if rng.roll_permille(500) and world.steward.halt(scope):
         world.schedule_recovery(2 * world.every_ms, lambda: lift_halts(world, scope))
-        return f"the steward lifts the halt of {scope}", lambda: _resume_scope(world, scope)
+        return f"the steward lifts the halt of {scope}", lambda: world.steward.resume(scope)
     return f"the steward halts {scope}", lambda: _halt_temporarily(world, scope)
 
 
@@ -455,10 +455,6 @@ def _send_concurrently(world: World, instance: Instance, to: list[str], rng: See
 def _admit_if_present(world: World, instance: Instance) -> None:
     if world.instances.get(instance.name) is instance and instance.is_member:
         world.steward.admit(instance.name, instance.signer, reuse=instance.reuses_name)
-
-
-def _resume_scope(world: World, scope: str) -> None:
-    world.steward.resume(scope)
 
 
 def _halt_temporarily(world: World, scope: str) -> None:

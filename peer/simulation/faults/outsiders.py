@@ -13,15 +13,12 @@ from peer.simulation.faults.files import (
     draw_duration_ms,
     get_visible_store,
     group_files_by_kind,
-    remove_node,
     restore_old_content,
     restore_steward_documents,
     schedule_steward_repair,
     write_as_insider,
-    write_node,
 )
 from peer.simulation.faults.forgeries import (
-    ForgedFile,
     advance_number,
     forge_item,
     forge_order,
@@ -67,7 +64,7 @@ def inject_forgery(world: World, instance: Instance, rng: SeededRng) -> str | No
     else:
         path, data = forge_roster(world, signer, 2 + rng.randrange(40))
     store = get_visible_store(world, instance)
-    if not write_node(world, store, path, data):
+    if not world.drive.write_node(store, path, data):
         return None
     # The forgery stays until an operator removes it.
     world.schedule_recovery(
@@ -142,7 +139,7 @@ def _forge_new_page(world: World, instance: Instance, rng: SeededRng, signer: Si
 def _remove_forgery(world: World, path: str, data: bytes) -> None:
     for store in (world.drive.store, *world.drive.partitions):
         if peek_node(store, path) == data:
-            remove_node(world, store, path)
+            world.drive.remove_node(store, path)
 
 
 @register_fault("usurp")
@@ -162,7 +159,6 @@ def inject_steward_impersonation(world: World, instance: Instance, rng: SeededRn
     # A member's own key has no more steward authority than a stranger's.
     signer = Signer(instance.signer.seed if rng.roll_permille(600) else rng.random_bytes(32))
     variant = rng.randrange(10)
-    forgery: ForgedFile | None
     if variant < 6:
         forgery = forge_steward_document(world, instance, rng, signer)
     elif variant < 8:
@@ -170,10 +166,10 @@ def inject_steward_impersonation(world: World, instance: Instance, rng: SeededRn
     else:
         forgery = misplace_steward_document(world, rng)
     store = get_visible_store(world, instance)
-    if forgery is None or peek_node(store, forgery[0]) == forgery[1]:
+    if peek_node(store, forgery[0]) == forgery[1]:
         return None
     path, data, description = forgery
-    if not write_node(world, store, path, data):
+    if not world.drive.write_node(store, path, data):
         return None
     # The forgery stays until an operator removes it and restores any overwritten document.
     world.schedule_recovery(
@@ -250,9 +246,9 @@ def inject_hidden_orders(world: World, instance: Instance, rng: SeededRng) -> st
             return
         for name in names:
             if not overwrite:
-                remove_node(world, store, f"{layout.ORDERS}/{name}")
+                world.drive.remove_node(store, f"{layout.ORDERS}/{name}")
             elif store.get_folder_nodes(layout.ORDERS)[name] != b"{}":
-                write_node(world, store, f"{layout.ORDERS}/{name}", b"{}")
+                world.drive.write_node(store, f"{layout.ORDERS}/{name}", b"{}")
 
     hide("names", layout.ORDERS)
     views = [world.drive.views[name] for name in sorted(world.drive.views)]
@@ -290,14 +286,14 @@ def inject_deleted_receipts(world: World, instance: Instance, rng: SeededRng) ->
         if path.startswith(below)
     ]
     for path in paths:
-        remove_node(world, store, path)
+        world.drive.remove_node(store, path)
     affected = "all peers" if below == layout.PEERS else instance.name
     if rng.roll_permille(500):
         return f"{len(paths)} receipts of {affected}" if paths else None
 
     def delete(op: str, path: str) -> None:
         if op == "read" and "/receipts/" in path and path.startswith(f"{below}/"):
-            remove_node(world, store, path)
+            world.drive.remove_node(store, path)
 
     install_interceptor(world, sorted(world.drive.views), draw_duration_ms(world, rng, 4), delete)
     return f"all receipts of {affected} are deleted for a while"

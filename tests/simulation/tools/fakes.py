@@ -47,7 +47,6 @@ def make_result(
     )
     return RunResult(
         scenario=plan.scenario.name,
-        description="made up",
         seed=plan.seed,
         names=names,
         ticks=ticks,
@@ -55,9 +54,8 @@ def make_result(
         every_ms=EVERY_MS,
         violations=tuple(violations),
         injected_faults=faults,
-        reactions={},
         rounds=rounds,
-        totals={"promised": 3, "processed": 3},
+        totals={},
         digest=f"{plan.seed:064}",
     )
 

@@ -11,8 +11,6 @@ from peer.simulation import checkers, faults, scenario
 from peer.simulation.results import RunResult, Violation
 from soma_protocol import DAY_MS, HOUR_MS
 
-MAX_SYMPTOMS = 3
-
 
 def describe(definition: object) -> str:
     """Return the first line of the docstring of a fault or a checker."""
@@ -68,34 +66,18 @@ def format_violation(violation: Violation) -> str:
 
 
 def _format_faults(outcome: RunResult) -> list[str]:
-    """Format a table of the injected faults and the symptoms that peers reported."""
+    """Format a table of the injected faults."""
     counts = Counter(injection.fault for injection in outcome.injected_faults)
-    rows = []
-    for fault, times in sorted(counts.items(), key=lambda row: (-row[1], row[0])):
-        symptoms = Counter(outcome.reactions.get(fault, {})).most_common()
-        texts = [f"{symptom} {count}" for symptom, count in symptoms[:MAX_SYMPTOMS]]
-        rows.append((fault, str(times), ", ".join(texts + ["…"] * (len(symptoms) > MAX_SYMPTOMS))))
-    return output.format_table(("FAULT", "INJECTED", "SYMPTOMS IN THAT ROUND AND THE NEXT"), rows)
+    rows = [(fault, str(times)) for fault, times in counts.most_common()]
+    return output.format_table(("FAULT", "INJECTED"), rows)
 
 
 def _format_statistics(outcome: RunResult) -> Iterator[tuple[str, str]]:
-    """Yield labelled statistics on messages, latency, tasks, I/O and storage."""
+    """Yield labelled statistics on events and storage."""
     if not outcome.rounds:
         return
     last = outcome.rounds[-1]
-    yield (
-        "messages",
-        f"{outcome.totals.get('promised', 0)} sent, {outcome.totals.get('processed', 0)} processed",
-    )
-    if (count := Counter(outcome.totals))["tasks"]:
-        wasted = f"{count['agents_rounds_double']} of the {count['agents_rounds']} agent rounds"
-        yield (
-            "tasks",
-            f"{count['tasks']}; {count['tasks_double']} ran twice at once, wasting {wasted}",
-        )
-    if count["merged_commits"]:
-        returned = count["conflicts"] + count["failed_checks"]
-        yield "merges", f"{count['merged_commits']} commits merged, {returned} results sent back"
+    yield "events", ", ".join(f"{name} {count}" for name, count in sorted(outcome.totals.items()))
     files = f"{format_count(last.files, 'file')}, {_format_size(last.share_bytes)}"
     yield "drive", f"{files} at the end; {_format_size(last.home_bytes)} in homes"
     yield "digest", outcome.digest[:16]

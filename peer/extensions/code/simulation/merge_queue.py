@@ -22,7 +22,6 @@ from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.transfer import publish
 from peer.extensions.tasks.wire.task_messages import CheckSummary
 from peer.kernel.base.local_peer import LocalPeer
 from peer.simulation.instance import Instance
@@ -100,9 +99,6 @@ def unpack_results(instance: Instance) -> None:
 def run_merge_queues(world: World, instance: Instance, peer: LocalPeer) -> None:
     """Run the steps of a peer's merge queues until none is ready or one takes longer."""
     unpack_results(instance)
-    user_address = world.instances[world.user_name].identity.address
-    if peer.home.sent.count_open_pages(user_address) >= publish.THROTTLE_PAGES:
-        world.totals["throttled_polls"] += 1
     while True:
         if (verdict := instance[WorkerProcess].merge_step) is not None:
             instance[WorkerProcess].merge_step = None

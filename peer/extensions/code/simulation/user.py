@@ -130,7 +130,6 @@ def _submit_plan(world: World, peer: LocalPeer, rng: SeededRng) -> None:
         ids[task.text] = task.id
         names = requests[task.text].after
         world[TaskLedger].predecessors[task.id] = tuple(ids.get(name, name) for name in names)
-        world.totals["tasks"] += 1
 
     prepared = PreparedTasks(requests, "internal")
     if world[TaskLedger].plan_budget:

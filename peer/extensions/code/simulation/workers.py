@@ -80,7 +80,6 @@ def _submit_task(world: World, peer: LocalPeer, text: str, options: TaskOptions)
     # An agent task outside the squad would need approval, which simulated stewards deny.
     shared_squads = permissions.list_shared_squads(peer, peer.full_address(options.on or peer.name))
     submit.add_task(peer, text, method=AGENT if shared_squads else "noop", options=options)
-    world.totals["tasks"] += 1
 
 
 def poll_worker(world: World, instance: Instance, number: int, crash_permille: int) -> None:

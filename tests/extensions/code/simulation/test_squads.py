@@ -13,18 +13,11 @@ from dataclasses import replace
 import pytest
 
 from peer.simulation.plan import Plan
-from peer.simulation.results import RunResult
 from peer.simulation.run import run_simulation
 from peer.simulation.scenario import load_scenario
-from tests.simulation.tools.output import format_outcome
 
 SCENARIO = "squad"
 BATCH = 10
-
-
-def _find_tasks_line(result: RunResult) -> str:
-    (line,) = (line for line in format_outcome(result, "") if "tasks  " in line)
-    return line
 
 
 def test_squad_finishes_each_task_once_despite_faults() -> None:
@@ -33,7 +26,6 @@ def test_squad_finishes_each_task_once_despite_faults() -> None:
     assert not result.violations
     assert result.injected_faults
     assert result.totals["agents_rounds"] > 10
-    assert f"{result.totals['agents_rounds']} " in _find_tasks_line(result)
 
 
 @pytest.mark.slow

@@ -97,7 +97,6 @@ class StatusChecker(Checker):
         for row in read_task_rows(user).values():
             if row.state not in _ACTIVE_STATES or not (obstacle := self._find_obstacle(row)):
                 continue
-            self.world.totals["stalls_checked"] += 1
             peer = user.get_local()
             with user.suspend_armed_actions():
                 progress = assess_progress(peer, peer.home[TaskStore].get(row.id))

@@ -48,12 +48,10 @@ class TaskChecker(Checker):
     """
 
     name = "tasks"
-    has_quadratic_state = True
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
         self._snapshots: dict[Instance, tuple[Home, dict[str, TaskRow]]] = {}
-        self._duplicated_tasks: set[str] = set()
         self._last_heartbeat_ms: dict[Instance, int] = {}
         self._agents: dict[str, set[ScriptedAgent]] = {}  # Every agent that ever ran each task.
 
@@ -205,11 +203,8 @@ class TaskChecker(Checker):
             for agent in instance[WorkerProcess].agents
         )
         if agent_counts:
-            duplicated = {task for task, count in agent_counts.items() if count > 1}
-            self._duplicated_tasks |= duplicated
             self.world.totals["agents_rounds"] += agent_counts.total()
             self.world.totals["agents_rounds_double"] += agent_counts.total() - len(agent_counts)
-            self.world.totals["tasks_double"] = len(self._duplicated_tasks)
 
     def _list_forgotten_tasks(self) -> set[str]:
         """Return the tasks that a restored user has lost, whose questions stay unanswered."""
@@ -223,9 +218,7 @@ class TaskChecker(Checker):
         """Check that all tasks between live peers have finished and their agents have ended."""
         if not self.world.quiet:  # A minimised run may have no quiet phase.
             return
-        live_names = {
-            member.name for member in self.world.list_honest_members() if member.powered_on
-        }
+        live_names = {member.name for member in self.world.list_live_members()}
         for name in sorted(live_names):
             member = self.world.instances[name]
             rows = member.home.db.read(
