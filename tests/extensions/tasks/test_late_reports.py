@@ -11,7 +11,6 @@ from peer.extensions.tasks.progress.machines import find_absence
 from peer.extensions.tasks.replication import takeover
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.storage.transfers import TransferError, TransferStore
 from peer.extensions.tasks.submission import commands, submit
 from peer.extensions.tasks.transfer.records import build_record
 from peer.extensions.tasks.wire.task_messages import Assigner, TaskEvent
@@ -297,7 +296,6 @@ def test_record_omits_a_result_whose_commits_were_refused() -> None:
     scout = scene.peers["scout"]
     task = homes.update_task(scout, scene.get("scout"), state="merging", result="painted")
     assert build_record(scout, task).result == "painted"
-    with scout.home.transaction():
-        scout.home[TransferStore].set_error(task.id, TransferError(task.attempt, "damaged"))
+    homes.fail_transfer(scout, task, "damaged")
     record = build_record(scout, task)
     assert (takeover.derive_resume_state(record), record.result) == ("waiting", None)

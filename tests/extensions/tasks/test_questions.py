@@ -124,7 +124,7 @@ def test_unlisted_engine_is_suggested_if_no_other_is_installed(tmp_path: Path) -
     add_script_engine(kay, "painter", ASKING_AGENT)
     kay("config", "set", "work.normal", "absent")
     remedy = "peer config set work.normal painter"
-    assert remedy in kay("do", "Paint it.", code=HumanNeededError.exit_code).stderr
+    assert "peer agent engines" in kay("do", "Paint it.", code=HumanNeededError.exit_code).stderr
     assert remedy in kay("agent", "engines").stdout
 
 

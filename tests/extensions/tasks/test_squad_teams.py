@@ -162,7 +162,7 @@ def test_approved_skill_runs_as_a_method_and_a_later_edit_does_not(kay: PeerCli)
     [
         ("department:sales", "department:finance"),
         ("pillar:memory department:sales", "pillar:memory department:finance"),
-        ("department:Sales", ""),
+        ("department:Sales", "department:finance"),
     ],
 )
 def test_labels_route_a_task_and_keep_heartbeats_valid_for_old_peers(

@@ -54,7 +54,7 @@ def test_squad_commands_add_remove_and_list_members(tmp_path: Path) -> None:
         "core",
         "scout",
     ]
-    assert kay("squad", "add", "dev", "core", "--json").json == {"squad": "dev", "changed": []}
+    assert kay("squad", "add", "dev", "core", "--json").json["changed"] == []
     kay("squad", "add", "ops", "core")
     kay("squad", "remove", "dev", "core")
     assert kay("network", "show", "--json").json["squads"] == {

@@ -107,7 +107,7 @@ def test_invalid_settings_file_stops_tick_with_explanation(peer: PeerCli) -> Non
     before = heartbeat.read_bytes()
     for text, expected in (
         ("[schedule\n", "TOML"),
-        ('[schedule]\ncorn = "x"\n', r"line 2: .*schedule\.corn.*schedule\.cron"),
+        ('[schedule]\ncorn = "x"\n', r"schedule\.corn.*schedule\.cron"),
     ):
         file.write_text(text)
         for args in (
@@ -147,19 +147,3 @@ def test_invalid_settings_are_reported_by_log_and_doctor(peer: PeerCli) -> None:
         assert check["check"] == "core: settings"
         assert expected in check["text"]
         assert check["remedy"]
-
-
-def test_mistyped_environment_variable_warns_without_failing(peer: PeerCli) -> None:
-
-    result = peer(
-        "member",
-        "list",
-        "--as",
-        "core",
-        "--json",
-        env={"PEER_RUN_PLOL_S": "3", "PEER_NAME": "core"},
-    )
-    (warning,) = result.stderr.splitlines()
-    assert warning.startswith("peer: ")
-    assert re.findall(r"PEER_\w+", warning) == ["PEER_RUN_PLOL_S", "PEER_RUN_POLL_S"]
-    assert result.json

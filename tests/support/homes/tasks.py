@@ -26,6 +26,7 @@ from peer.extensions.tasks.storage.rows import (
 from peer.extensions.tasks.storage.session_tasks import SessionTaskStore
 from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.extensions.tasks.storage.transfers import TransferError, TransferStore
 from peer.extensions.tasks.wire.tasks import Event, Outcome, State
 from soma_protocol.records import replace
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_rows
@@ -328,3 +329,9 @@ def mark_finished_tasks_seen(owner: HomeOwner) -> int:
         finished = home[SessionTaskStore].list_finished_tasks()
         home[SessionTaskStore].mark_tasks_seen(finished)
     return len(finished)
+
+
+def fail_transfer(owner: HomeOwner, task: Task, reason: str) -> None:
+    """Record that the files of a task's latest attempt were refused."""
+    with _get_home(owner).db.atomic():
+        _get_home(owner)[TransferStore].set_error(task.id, TransferError(task.attempt, reason))

@@ -11,12 +11,13 @@ import pytest
 from peer.simulation.drive import Killed
 from peer.trust.stewards.move_network import move_network
 from soma_registry.folder import FolderShare
-from tests.support.daemon_process import DaemonProcess, read_processed_texts
+from tests.support.daemon_process import DaemonProcess, read_processed_texts, start_daemon
 from tests.support.network import FolderNetwork
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
 
 Run = Callable[..., DaemonProcess]
+__all__ = ["start_daemon"]
 
 
 @pytest.fixture

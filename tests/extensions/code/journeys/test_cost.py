@@ -37,4 +37,4 @@ def test_trivial_task_starts_git_fewer_than_120_times_until_it_is_merged(
 
     commands = [line.split()[0] for line in log.read_text().splitlines()]
     assert {"snapshot", "merge"} <= set(commands)
-    assert len(commands) <= MAX_GIT_STARTS, commands
+    assert len(commands) <= MAX_GIT_STARTS, log.read_text()

@@ -179,7 +179,7 @@ def write_every_field(peer: LocalPeer, canaries: Canaries) -> None:
         name: canaries.fill(schema["$defs"]["Signed"], schema["$defs"], name)
         for name, schema in schemas.items()
     }
-    page = canonical.encode_unchecked([documents.pop("page"), documents.pop("ballot"), *items])
+    page = canonical.encode_unchecked([documents.pop("page"), *items])
     page_name = layout.PageName(peer.name, "a" * 8, 1)
     inbox.deliver_page(peer.share, "scout", page_name, page)
     outbox.publish_page(peer.share, "scout", page_name, page)
