@@ -119,6 +119,8 @@ class DaemonLoop:
 
     def _run_ticks(self) -> bool:
         reason: str | None = "start"
+        if self._peer.home.problems.get_outage():  # A previous process has recorded it.
+            self._outage_backoff_ms = MIN_OUTAGE_BACKOFF_MS
         while not self._should_stop():
             if self._peer.is_outdated():
                 return True
