@@ -82,9 +82,15 @@ class _Search:
         for commit in self._task.code.landed:
             arrival = known.get(commit, "")
             if not (arrival and self._repository.git.is_ancestor(arrival, self._head)):
-                arrival = self._find_copy(commit, [*arrivals.values()]) or self._find_squash(commit)
+                arrival = self._find_arrival(commit, [*arrivals.values()])
             arrivals[commit] = arrival
         return arrivals
+
+    def _find_arrival(self, commit: str, used: Sequence[str]) -> str:
+        start = self._git.query("merge-base", f"{commit}^", self._head) or f"{commit}^"
+        if start == self._head:
+            return ""
+        return self._find_copy(commit, used) or self._find_squash(commit, start)
 
     def _find_copy(self, commit: str, used: Sequence[str]) -> str:
         """Return the first commit with the change and a trailer that no earlier commit has used."""
@@ -99,12 +105,9 @@ class _Search:
                 return copy
         return ""
 
-    def _find_squash(self, commit: str) -> str:
+    def _find_squash(self, commit: str, start: str) -> str:
         """Return a commit without a trailer that has this change, or that of the whole queue."""
         git, parent = self._git, f"{commit}^"
-        start = git.query("merge-base", parent, self._head) or parent
-        if start == self._head:
-            return ""
         paths = ("--", *self._mirror.list_changed_files(parent, commit)[:_MAX_PATHSPECS])
         unmarked = ("--invert-grep", f"--grep={TRAILER}: ", f"{start}..{self._head}")
         edits = git.run("rev-list", "--reverse", *unmarked, *paths).split()
