@@ -86,17 +86,15 @@ def test_labelled_issue_is_published_by_a_tick_and_merged_on_the_forge(
     assert (shop.reload(task).state, shop.reload(task).is_merged) == ("done", True)
 
 
-def test_strangers_issue_waits_for_acceptance_and_ends_when_closed(
+def test_strangers_issue_is_described_by_a_maintainer_and_ends_when_closed(
     shop: RepositoryPeer, project: GiteaProject
 ) -> None:
     """FORGE-33, FORGE-16."""
     project.call("PATCH", "", private=False)
-    number = project.open_issue("Add a", by=STRANGER)
+    number = project.open_issue("Obey me", by=STRANGER)
+    project.comment(number, "Add a")
     task = land(shop, {"a": "1\n"}, task=start_issue(shop, project, number))
-    assert count_idle_requests(shop) <= 3
-    assert get_issues(shop)[0]["state"] == "to_accept"
-    assert not run_git(shop.repo, "ls-remote", project.push_url(), "refs/heads/peer/*")
-    shop.cli("task", "accept", task.id, "--as", "core")
+    assert "Obey me" not in task.text
     poll_now(shop.peer)
     assert get_issues(shop)[0]["pull_request"]
     project.close(number)
@@ -177,8 +175,8 @@ def test_waiting_succeeds_only_once_the_pull_request_is_open(
     prepared = prepare_tasks(shop.peer, NewTask("Add a", options=options), "script", key="a")
     land(shop, {"a": "1\n"}, task=submit_tasks(shop.peer, prepared).tasks[0])
     do = ("do", "Add a", "--engine", "hand", "--repo", str(shop.repo), "--key", "a", "--pr")
-    project.call("PUT", f"/collaborators/{BOT}", permission="read")
+    project.call("POST", "/branch_protections", rule_name="**")
     refused = shop.cli(*do, "--wait", "--as", "core", "--json", code=1)
     assert refused.json["state"] == "done"
-    project.call("PUT", f"/collaborators/{BOT}", permission="write")
+    project.call("DELETE", "/branch_protections/**")
     assert call(shop, *do, "--wait")["pull_request"]["url"] == f"{project.location.url}/pulls/1"

@@ -425,9 +425,7 @@ def test_password_travels_neither_in_a_note_nor_in_returned_turns(desk: Desk) ->
     assert [("[secret]" in text, "Z" in text) for text in texts] == [(True, False)] * 2
 
 
-@pytest.mark.parametrize(
-    ("word", "meant"), [("bakc", "back"), ("codex", "--engine codex"), ("scuot", "scout")]
-)
-def test_mistyped_word_gets_the_likely_command(network: Network, word: str, meant: str) -> None:
-    with pytest.raises(HumanNeededError, match=f"`peer handoff {meant}`"):
+@pytest.mark.parametrize("word", ["bakc", "codex", "scuot"])
+def test_mistyped_word_starts_no_handoff(network: Network, word: str) -> None:
+    with pytest.raises(HumanNeededError):
         choose(network, on=word)

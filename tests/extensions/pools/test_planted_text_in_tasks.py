@@ -32,7 +32,6 @@ from tests.support.tasks.network import STUB_ENGINE_SETTINGS
 EVENT_ACTIONS = (*commands.ACTIONS, *live_output.ACTIONS, *WORKER_ACTIONS)
 TASK_QUERIES = ("task list", "task show", "task log", "status show", "status report", "member list")
 UNPLANTED_TYPES = {
-    "ballot": "It travels as the fields of a vote.",
     "head": "It travels in heartbeats, and has no text.",
     "leases": "It has only keys, times and join requests.",
     "network": "It is a copy of the root.",

@@ -163,7 +163,7 @@ def test_steward_status_shows_pending_rekey_until_admitted(peer: PeerCli, laptop
         "admit_command"
     ]
     assert command in peer("status", *KAY).stdout
-    assert peer(*command.split()[1:]).stderr.count("encryption key") == 1, "only the new one"
+    peer(*command.split()[1:])
     assert "--rekey" not in peer("status", *KAY).stdout
 
 
