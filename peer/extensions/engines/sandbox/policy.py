@@ -309,9 +309,10 @@ def _select_readable_paths(
             readable.append(path)
             visible.append(path)
     # A link on the way to a path is hidden unless the sandbox is given that spelling too.
-    readable += [
-        path for path in paths if find_innermost(path, [*readable, *hidden]) not in readable
-    ]
+    # Parents come first again, because bubblewrap cannot mount onto a link that is already visible.
+    for path in sorted(paths):
+        if find_innermost(path, [*readable, *hidden]) not in readable:
+            readable.append(path)
     return readable, hidden
 
 

@@ -47,6 +47,9 @@ def test_installed_programs_run_while_logins_and_projects_stay_hidden(
         "apps/tool-1/lib/name": "linked\n",
         "apps/current": "-> tool-1",
         ".local/bin/linked": "-> ../../apps/current/bin/tool",
+        "apps/tool-1/node_modules/tool/run": "#!/bin/sh\necho chained",
+        "apps/tool-1/node_modules/.bin/tool": "-> ../tool/run",
+        ".local/bin/chained": "-> ../../apps/current/node_modules/.bin/tool",
         ".tool/bin/tool": _PRINT_LIBRARY,
         ".tool/lib/name": "wrapped\n",
         ".local/bin/wrapped": '#!/bin/sh\nexec "$HOME/.tool/bin/tool"',
@@ -71,7 +74,16 @@ def test_installed_programs_run_while_logins_and_projects_stay_hidden(
     write_files(home, installed | dict.fromkeys((*private, "listed/bin/file"), "exposed\n"))
     for directory in (".manager/shims", ".sdk/current/bin", "listed/bin"):
         monkeypatch.setenv("PATH", str(home / directory), prepend=os.pathsep)
-    programs = ["isolated", "user-site", "linked", "wrapped", "shimmed", "selected", "own-script"]
+    programs = [
+        "isolated",
+        "user-site",
+        "linked",
+        "wrapped",
+        "shimmed",
+        "selected",
+        "own-script",
+        "chained",
+    ]
     search = f"cd {home} && ! grep -s exposed {' '.join(private)}"
     project.submit(check="; ".join([*programs, search]))
     assert project.check().output.splitlines() == programs
