@@ -62,9 +62,24 @@ def test_request_passes_through_a_function_and_a_command_and_is_printed(laptop: 
     add_agent(laptop, "writing", "--python", "agent.py:turn", agent_py=WRITER)
     result = laptop("send", "writing", "Draft a line.", "--wait", "answer", "--json").json
     assert [answer["text"] for answer in result["answers"]] == ["Draft: 14 euros"]
+    assert read_inbox(laptop) == []
     [turn] = read_log(laptop, "research")
     assert (turn["outcome"], turn["summary"], turn["cost"]) == ("done", "14 euros", 0)
     assert "goes to the log" in laptop("agent", "log", "writing", "1", "--json").json["log"]
+
+
+def test_owner_clears_an_agents_alert_with_the_suggested_command(laptop: Account) -> None:
+    add_agent(laptop, "research", "--run", "true")
+    laptop("message", "alert", "Birch is cheaper.", "--as", "research")
+
+    def list_remedies() -> list[str]:
+        laptop("tick")
+        items = laptop("status", "attention", "--json").json
+        return [item["remedy"] for item in items if "Birch" in item["text"]]
+
+    [remedy] = list_remedies()
+    laptop(*remedy.split("`")[-2].split()[1:])
+    assert list_remedies() == []
 
 
 def test_command_gets_its_data_and_acts_with_an_agents_rights(laptop: Account) -> None:

@@ -74,7 +74,8 @@ def _print_answers(
             if may_read(peer.local, stored, item_id)
         ]
         lines = (line for reply in replies for line in format_message(reply))
-        output.print_committed(invocation, document | {"answers": replies}, lambda: lines)
+        if output.print_committed(invocation, document | {"answers": replies}, lambda: lines):
+            peer.mark_read(replies)
     answered = {reply.sender for reply in replies if not (reply.auto and reply.kind == "note")}
     for name in {reply.sender for reply in replies} - answered:
         is_agent = any(agent.name == name for agent in list_agents(peer.local))

@@ -97,8 +97,8 @@ def print_result(
 
 def print_committed(
     options: OutputOptions, value: Any, format_lines: Callable[[], Iterable[str]]
-) -> None:
-    """Print the result of a change that has already been saved.
+) -> bool:
+    """Print the result of a change that has already been saved, and return whether stdout took it.
 
     If stdout cannot be written, the result goes to stderr and the command still succeeds, so that
     the caller does not repeat the change.
@@ -117,6 +117,7 @@ def print_committed(
                 f"its output was: {lost_text}"
             )
         stdout.clear_error()
+    return stdout is None
 
 
 def print_json(value: Any) -> None:

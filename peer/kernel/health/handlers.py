@@ -5,6 +5,7 @@ from __future__ import annotations
 from soma_protocol.effect import Effect, Escalate, ResolveAlert
 from soma_protocol.handler import HandlerView, Received
 from soma_protocol.messages import Alert
+from soma_protocol.page import ALL
 
 
 def handle_alert(received: Received, view: HandlerView) -> list[Effect]:
@@ -17,7 +18,11 @@ def handle_alert(received: Received, view: HandlerView) -> list[Effect]:
     if item.body.severity == "info" and item.head.re is not None:
         return [ResolveAlert(target=item.head.re)]
     line = " ".join(item.body.text.split())[:300]
-    remedy = f"contact {item.head.author} with `peer message reply {item.id[:8]} TEXT`"
+    remedy = f"answer with `peer message reply {item.id[:8]} TEXT`"
+    if received.audience == ALL:
+        name = item.head.author.partition("@")[0]
+        command = f"peer message alert --resolve {item.id[:8]} --as {name}"
+        remedy += f", or clear it on its author's machine with `{command}`"
     return [
         Escalate(
             text=f"{item.head.author}: {line}",

@@ -178,8 +178,8 @@ def test_send_wait_answer_returns_when_answer_arrives(peer: PeerCli) -> None:
         _, stderr = waiting.communicate(timeout=60)
     assert waiting.returncode == 0, stderr
     assert re.search(r"answered.*librarian", stderr)
-    (answer,) = peer("inbox", "--as", "core", "--json").json
-    assert (answer["re"], answer["auto"]) == (item, True)
+    (answer,) = peer("inbox", "--all", "--as", "core", "--json").json
+    assert (answer["re"], answer["auto"], answer["read"]) == (item, True, True)
 
 
 def test_inbox_command_fetches_new_messages_and_leaves_processing_to_the_next_tick(
