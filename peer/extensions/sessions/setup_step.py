@@ -23,10 +23,11 @@ from peer.kernel.base.local_peer import open_peer
 from peer.service.installation.setup_steps import SetupResult, SetupStep
 from soma_protocol.errors import SomaError
 
-_LEARNING_CHANGE = "save agents' lessons for your machines (unless --no-learning)"
+_LEARNING_CHANGE = "save sessions' lessons for your machines (unless --no-learning)"
 _LEARNING_EXPLANATION = (
-    "Your agents can teach each other. This saves short lessons, without your",
-    "review, with the error line that they explain. Only your machines get them.",
+    "Your coding sessions and tasks can teach each other. This saves short lessons,",
+    "without your review, with the error line that they explain. Only your machines",
+    "get them. Agents from `peer agent add` share with the whole team either way.",
 )
 
 
@@ -65,7 +66,7 @@ class SessionSetup(SetupStep):
         if self._is_undecided:
             for line in _LEARNING_EXPLANATION:
                 output.print_note(line)
-            self._learns = click.confirm("Save what your agents learn?", default=True, err=True)
+            self._learns = click.confirm("Save what your sessions learn?", default=True, err=True)
 
     def apply(self, folder: str, result: SetupResult) -> None:
         """Save the decision, and connect the programs."""

@@ -48,13 +48,13 @@ def inbox(
         omitted := reading.count_inbox(peer, unread=not include_read) - limit
     ):
         warnings.append(f"{format_count(omitted, 'older message')} left out; see --limit")
-    lines = _format_inbox(messages, peer.name, include_read, omitted)
+    lines = _format_inbox(messages, peer.name, include_read, omitted, mark_read)
     on_shown = partial(reading.mark_read, peer, messages) if mark_read else None
     return Result(messages, lines, warnings, on_shown=on_shown)
 
 
 def _format_inbox(
-    messages: list[Message], name: str, include_read: bool, omitted: int
+    messages: list[Message], name: str, include_read: bool, omitted: int, mark_read: bool
 ) -> Iterator[str]:
     """Yield a count, a preview of each message, and suggested commands."""
     noun = "message" if include_read else "unread message"
@@ -72,9 +72,7 @@ def _format_inbox(
     yield ""
     if any(message.kind == "request" for message in messages):
         yield output.dim("  peer steward approvals")
-    for suggestion in (
-        f"peer message show {first_id}",
-        f"peer message reply {first_id} -",
-        "peer inbox --mark-read",
-    ):
-        yield output.dim(f"  {suggestion}")
+    yield output.dim(f"  peer message show {first_id}")
+    yield output.dim(f"  peer message reply {first_id} -")
+    if omitted or not mark_read:
+        yield output.dim("  peer inbox --mark-read")

@@ -55,4 +55,5 @@ def _format_agents(agents: Sequence[AgentSummary]) -> Iterator[str]:
         if agent.reason:
             yield f"{agent.name}: {output.sanitize_line(agent.reason)}"
         if count := agent.failed_causes + agent.held_causes:
-            yield f"{agent.name}: {count} set aside until `peer agent resume {agent.name}`"
+            where = "" if agent.is_local else f" on {agent.machine}"
+            yield f"{agent.name}: {count} set aside until `peer agent resume {agent.name}`{where}"

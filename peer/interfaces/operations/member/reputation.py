@@ -63,7 +63,7 @@ def _format_table(reputations: list[ReputationSummary]) -> Iterator[str]:
         for reputation in reputations
     ]
     yield from output.format_table(
-        ("NAME", "REPUTATION", "LOWER BOUND", "POSITIVE", "NEGATIVE", "THIRD-PARTY"), cells
+        ("NAME", "REPUTATION", "AT LEAST", "GOOD", "BAD", "THIRD-PARTY"), cells
     )
 
 
@@ -71,7 +71,7 @@ def _format_name(reputation: ReputationSummary) -> str:
     """Format a peer's name, whether it is discredited, and the clusters that it bridges."""
     remarks = ["discredited"] if reputation.discredited else []
     if reputation.forwards_from:
-        remarks.append(f"forwards from {', '.join(reputation.forwards_from)}")
+        remarks.append(f"link to {', '.join(reputation.forwards_from)}")
     return f"{reputation.name} ({'; '.join(remarks)})" if remarks else reputation.name
 
 
