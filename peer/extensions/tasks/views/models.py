@@ -31,7 +31,7 @@ _PHASES = {
     "running": _Phase("running", "", "log tell cancel"),
     "baseline": _Phase("cannot start", "initial check failed", "rebase start cancel"),
     "needs_input": _Phase("needs_input", "waiting for your answer", "answer cancel"),
-    "merging": _Phase("merging", "being checked", "log cancel"),
+    "merging": _Phase("checking", "being checked", "log cancel"),
     "reviewing": _Phase("reviewing", "with its reviewer", "log accept reject cancel"),
     "review": _Phase("review", "waiting for your review", "accept reject cancel"),
     "unaccepted": _Phase("to accept", "awaiting acceptance", "accept reject"),

@@ -193,7 +193,7 @@ class WorkReport(JsonModel):
             if task["progress"]["state"] in ("stalled", "unknown"):
                 labels.append(task["progress"]["state"])
             elif task["state"] != "done":
-                labels.append(task["state"])
+                labels.append("being checked" if task["state"] == "merging" else task["state"])
             if task["evidence"]:
                 labels.append(describe_evidence(task["evidence"]))
             if task.get("stranded"):
@@ -225,7 +225,8 @@ def _describe_ready_task(task: Row) -> Entry:
         facts.append(f"{format_count(task['files'], 'file')}, +{task['added']} -{task['removed']}")
     facts.append(describe_result(task["evidence"], task["changed_tests"], task["tests_passed"]))
     if task["not_checked"]:
-        facts.append(f"not checked: {format_paths(task['not_checked'])}")
+        count = format_count(len(task["not_checked"]), "item")
+        facts.append(f"the check left out {count} (`peer task diff` lists them)")
     if task["gated_paths"]:
         facts.append(f"accept by name: {format_paths(task['gated_paths'])}")
     if task["held_by"]:
