@@ -69,6 +69,7 @@ class CommandEngine(Engine):
 
     accepts_live_input = False
     has_task_tools = False
+    reports_cost = False
 
     def __init__(self, command: str, built_in: Mapping[str, Engine] | None = None) -> None:
         """Parse the configured command.

@@ -193,6 +193,7 @@ class Engine(ABC):
         accepts_live_input: Whether it reads notes in the middle of a turn.
         has_task_tools: Whether its agent gets the task's MCP tools.
         protects_git_directory: Whether its own sandbox keeps commands from writing in `.git`.
+        reports_cost: False if it never reports a cost, so that no task's budget limits it.
         arguments: The command that the user configured, if any.
         paid_keys: The API key variables that override its login.
     """
@@ -203,6 +204,7 @@ class Engine(ABC):
     accepts_live_input = True
     has_task_tools = True
     protects_git_directory = False
+    reports_cost = True
     arguments: Sequence[str] = ()
     paid_keys: Sequence[str] = ()
 

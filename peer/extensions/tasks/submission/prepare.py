@@ -17,11 +17,11 @@ from typing import get_args
 from peer.extensions.engines.omissions import Omission
 from peer.extensions.engines.selection import billing
 from peer.extensions.engines.selection.engines import get_engine
-from peer.extensions.engines.selection.status import list_installed_engines
+from peer.extensions.engines.selection.status import list_engine_programs, list_installed_engines
 from peer.extensions.engines.wire import Level
 from peer.extensions.tasks.dispatch.assign import select_coordinator
 from peer.extensions.tasks.dispatch.candidates import list_candidates
-from peer.extensions.tasks.dispatch.engine_offers import check_tool_choice
+from peer.extensions.tasks.dispatch.engine_offers import check_tool_choice, list_peer_engines
 from peer.extensions.tasks.dispatch.select_engine import predict_engine
 from peer.extensions.tasks.equipment.selection import (
     list_unsent_personal_files,
@@ -33,6 +33,7 @@ from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
 from peer.extensions.tasks.policy.confinement import describe_missing_confinement
 from peer.extensions.tasks.policy.provenance import get_calling_task, list_readers
+from peer.extensions.tasks.policy.workers import list_possible_workers
 from peer.extensions.tasks.progress.assess import assess_tasks
 from peer.extensions.tasks.repository.repositories import fetch_base
 from peer.extensions.tasks.repository.uncommitted import capture_uncommitted, describe_snapshot
@@ -448,7 +449,7 @@ def _predict_runner(peer: LocalPeer, task: NewTask, prepared: PreparedTasks) -> 
 def _list_warnings(
     peer: LocalPeer, task: NewTask, runner: str | None, prepared: PreparedTasks
 ) -> list[str]:
-    """Return warnings about a task's checkout, a missing sandbox and billing to an API key."""
+    """Return warnings about a task's checkout, a missing sandbox, billing and its budget."""
     options = task.options
     warnings: list[str | None] = []
     if options.pull_request and options.repo not in prepared.base_commits:
@@ -463,7 +464,26 @@ def _list_warnings(
     if runner is not None and not options.is_remote:
         engine = get_engine(peer, runner)
         warnings.append(billing.describe_api_keys(peer, runner, engine))
+    has_budget = options.budget or options.plan_budget
+    if runs_agent and has_budget and not prepared.origin.has_daily_budget:  # That uses estimates.
+        warnings += [
+            f"the budget cannot limit {name}, which reports no cost; "
+            "to enforce it, name an engine that does, such as claude"
+            for name in _list_unmetered_engines(peer, options)
+        ]
     return [warning for warning in warnings if warning]
+
+
+def _list_unmetered_engines(peer: LocalPeer, options: TaskOptions) -> list[str]:
+    """Return a task's possible engines, including fallbacks, that are known to report no cost."""
+    names = [candidate.engine for candidate in list_candidates(peer, options)]
+    if not _runs_elsewhere(peer, options):
+        names = list_installed_engines(peer, names)
+    elif not options.engine:
+        workers = list_possible_workers(peer, options)
+        names = [name for worker in workers for name in list_peer_engines(peer, worker) or ()]
+    known = sorted(list_engine_programs(peer).keys() & names)
+    return [name for name in known if not get_engine(peer, name).reports_cost]
 
 
 def _list_repository_warnings(task: NewTask, prepared: PreparedTasks) -> list[str]:

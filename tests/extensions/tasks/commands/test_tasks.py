@@ -14,6 +14,8 @@ from typing import Any
 import pytest
 
 from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.submission.prepare import prepare_tasks
+from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import add_task
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
@@ -325,3 +327,43 @@ def test_retry_sets_the_budget_of_one_task(tmp_path: Path, is_cancelled: bool) -
         retried = cli("task", "retry", second.id, "--budget", "2.5", "--json").json
         budgets = [homes.get_task(core, task.id).options.budget for task in (first, second)]
     assert (retried["state"], budgets) == ("waiting", [1_000_000, 2_500_000])
+
+
+@pytest.mark.integration
+def test_watch_shows_new_tasks_and_restores_the_screen_after_ctrl_c(peer: PeerCli) -> None:
+    peer("task", "list", "--watch", code=2)
+    leader, follower = os.openpty()
+    process = peer.start("task", "list", "--watch", stdout=follower)
+    os.close(follower)
+    try:
+        with open(leader, "rb") as screen:
+            assert b"\x1b[?1049h" in screen.readline()
+            with open_local_peer(peer, "core") as core:
+                task = add_task(core, "noop", options=TaskOptions(every=make_distant_cron()))
+            assert any(task.id[:8].encode() in line for line in screen)
+            process.send_signal(signal.SIGINT)
+            assert process.wait(TIMEOUT_S) == 0
+            output = b""
+            while not output.endswith(b"\x1b[?1049l"):
+                chunk = screen.read1()
+                assert chunk
+                output += chunk
+    finally:
+        process.kill()
+        process.wait()
+
+
+@pytest.mark.parametrize(("engine", "added_warnings"), [("codex", 1), ("own", 1), ("claude", 0)])
+def test_budget_warns_about_an_engine_that_reports_no_cost(
+    peer: PeerCli, engine: str, added_warnings: int
+) -> None:
+    add_script_engine(peer, "own", "true")
+    on = "" if engine == "own" else "scout"
+    with open_local_peer(peer, "core") as core:
+
+        def count_warnings(**budget: Any) -> int:
+            task = NewTask("work", "", TaskOptions(engine=engine, on=on, **budget))
+            return len(prepare_tasks(core, task, "script").warnings)
+
+        expected = count_warnings() + added_warnings
+        assert count_warnings(budget=1) == count_warnings(plan_budget=1) == expected

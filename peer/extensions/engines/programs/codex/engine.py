@@ -78,6 +78,7 @@ class CodexEngine(Engine):
 
     program = "codex"
     protects_git_directory = True
+    reports_cost = False
     install_hint = "npm install -g @openai/codex"
     login_command = "codex login"
     accepts_live_input = False

@@ -50,6 +50,7 @@ class GeminiEngine(AcpEngine):
     program = "gemini"
     install_hint = "npm install -g @google/gemini-cli"
     login_command = "gemini"
+    reports_cost = False
     paid_keys: Sequence[str] = ()  # A key never overrides the login that the user has selected.
 
     def login_environment(self) -> dict[str, str]:
