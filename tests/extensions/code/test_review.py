@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 from pathlib import Path
 
 import pytest
@@ -60,6 +61,20 @@ def test_review_page_shows_the_change_and_returns_feedback(
     web.post(f"/tasks/{task.id}/reject", 303, form="b", text="Name the currency.")
     [note] = homes.list_task_notes(shop.peer, task)
     assert "Name the currency." in note.text
+
+
+@pytest.mark.skipif(not shutil.which("make"), reason="needs make")
+def test_skipped_ci_steps_are_folded_on_the_page_and_only_counted_in_the_report(
+    shop: RepositoryPeer, web: WebClient
+) -> None:
+    workflow = "{on: push, jobs: {a: {steps: [{run: make test}, {run: make pages <in}]}}}"
+    shop.commit_files(
+        {"Makefile": "test:\n\tgrep . price.txt\n", ".github/workflows/ci.yml": workflow}
+    )
+    shop.add_task()
+    shop.run_until_idle("echo right > price.txt; echo Done.")
+    assert re.search(r"</summary><pre[^>]*>make pages &lt;in", web.get("/merge"))
+    assert "make pages" not in shop.cli("status", "report", "--as", "core").stdout
 
 
 def test_question_can_be_answered(shop: RepositoryPeer, web: WebClient) -> None:

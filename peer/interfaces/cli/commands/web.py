@@ -69,5 +69,7 @@ def command(
             open_browser(credential["link"])
         if server_socket is not None:
             if is_terminal(sys.stdin):
+                minutes = auth.LOGIN_LINK_TTL_MS // 60_000
+                output.print_note(f"the link lasts {minutes} minutes; `peer web` prints a new one")
                 output.print_note("press Ctrl-C to stop the dashboard")
             server.serve_dashboard(server.Dashboard(folder, identity, address), server_socket)
