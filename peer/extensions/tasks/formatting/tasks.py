@@ -365,7 +365,6 @@ def _format_result(task: TaskSummary) -> Iterator[str]:
     yield from _format_result_metadata(details)
     for hint in task.hints:
         yield from wrap_advice(f"  hint       {sanitize_line(hint)}", _COLUMNS)
-        yield "             `peer task rebase` lets the agent resolve them"
     yield from _format_next_actions(task)
 
 
