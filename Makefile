@@ -3,12 +3,14 @@
 PYTHON  ?= python3
 WORKERS ?= 2
 # Integration tests wait for subprocesses or I/O, so they use more processes than there are cores.
-TESTERS ?= 4
+TESTERS ?= 3
 SEEDS   ?= 100
 # The test files or directories to run, for example TESTS=tests/extensions/tasks.
 TESTS   ?= tests
 # The extensions that `make test-without` removes: all, leaves or a name.
 REMOVE  ?= all
+# The tests that it runs. `make check` leaves out the unit tests, which `make test` has run.
+MARKS   ?= not slow
 HOURS   ?= 1
 VENV    := .venv
 BIN     := $(VENV)/bin
@@ -67,7 +69,7 @@ test-extensions: model  ## Run the integration tests that `make test-without` le
 	$(PYTEST) -n $(TESTERS) -m 'integration and extensions and not slow' $(TESTS)
 
 test-without: model  ## Test the bare core; REMOVE=leaves removes each extension that no other needs
-	$(BIN)/python -m tests.support.harness.removal $(REMOVE) --dist worksteal -n $(TESTERS) -m 'not slow' $(TESTS)
+	$(BIN)/python -m tests.support.harness.removal $(REMOVE) --dist worksteal -n $(TESTERS) -m '$(MARKS)' $(TESTS)
 
 test-slow: model networks  ## Run the slow tests, 100 simulations, and property tests with more examples
 	HYPOTHESIS_PROFILE=full $(PYTEST) -n $(TESTERS) -m 'slow or sampled' $(TESTS)
@@ -214,6 +216,7 @@ windows: $(DEV)  ## Test on Windows Python under Wine (needs Debian 12 and micro
 
 static: format-check lint types layers sample-is-current docs  ## Run the checks that are not tests
 
+check: MARKS = integration and not slow
 check: static test test-without test-extensions  ## Run every check that a change must pass
 
 constraints:  ## Pin the newest allowed dependencies in constraints.txt

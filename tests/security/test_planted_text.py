@@ -24,7 +24,12 @@ def world(tmp_path: Path) -> Iterator[World]:
 
 @pytest.mark.parametrize(
     "party",
-    [Party.GUEST, Party.LINKED, Party.NON_MEMBER, Party.UNKNOWN],
+    [
+        Party.GUEST,
+        pytest.param(Party.LINKED, marks=pytest.mark.slow),
+        pytest.param(Party.NON_MEMBER, marks=pytest.mark.slow),
+        pytest.param(Party.UNKNOWN, marks=pytest.mark.slow),
+    ],
     ids=lambda party: party.name,
 )
 def test_text_of_an_untrusted_party_reaches_no_exit(world: World, party: Party) -> None:

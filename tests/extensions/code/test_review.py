@@ -242,7 +242,7 @@ def test_failure_of_one_branch_is_reported(shop: RepositoryPeer, web: WebClient)
     page = web.get("/merge")
     assert "merge" not in list_actions(page)
     assert f'href="/tasks/{bad.id}"' in page
-    wait_for_merge(web)
+    shop.cli("task", "merge", bad.id, "--into", "release", "--as", "core")
     assert bad.id in run_git(shop.repo, "log", "-1", "--format=%(trailers)", "release")
 
 

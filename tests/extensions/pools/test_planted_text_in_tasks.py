@@ -116,7 +116,13 @@ def test_every_wire_type_is_planted_or_has_a_reason() -> None:
 
 
 @pytest.mark.parametrize(
-    "party", [Party.GUEST, Party.LINKED, Party.POOL_WORKER], ids=lambda party: party.name
+    "party",
+    [
+        Party.GUEST,
+        pytest.param(Party.LINKED, marks=pytest.mark.slow),
+        pytest.param(Party.POOL_WORKER, marks=pytest.mark.slow),
+    ],
+    ids=lambda party: party.name,
 )
 def test_text_of_an_untrusted_party_reaches_no_session_or_task(world: World, party: Party) -> None:
     if party is Party.POOL_WORKER:

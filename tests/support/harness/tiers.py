@@ -2,6 +2,7 @@
 
 A test without a marker from `PROCESS_MARKERS` is a unit test. It fails if it starts a process or
 uses the fork server, even if the code under test catches the exception or runs in another thread.
+A unit test marked `costly` runs in the same way, but with the integration tier.
 
 The plugin also spares `make test` the import of modules that belong to another tier as a whole.
 """
@@ -47,12 +48,19 @@ def pytest_configure() -> None:
     import_module("croniter")  # Importing it runs the program `file`.
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if item.get_closest_marker("costly"):
+        item.add_marker("integration")
+
+
 def pytest_collection_finish(session: pytest.Session) -> None:
     if not all(map(_may_start_processes, session.items)):  # The hook slows down every test.
         sys.addaudithook(_refuse_process)
 
 
 def _may_start_processes(item: pytest.Item) -> bool:
+    if item.get_closest_marker("costly"):
+        return False
     return any(map(item.get_closest_marker, PROCESS_MARKERS))
 
 
@@ -63,7 +71,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    if items and config.getoption("markexpr") == FAST_TIER:
+    if items and config.getoption("markexpr"):
         fork_server.import_all()  # A module that is imported during a test would keep its patches.
 
 

@@ -14,7 +14,7 @@ from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.knowledge import IncomingEdge
 from soma_protocol.messages import Item
 from soma_protocol.words import split_query
-from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_records, _read_rows
+from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_records
 
 
 def get_neighbours(owner: HomeOwner) -> dict[str, Neighbour]:
@@ -76,11 +76,6 @@ def age_knowledge(owner: HomeOwner, days: int) -> None:
     """Make all knowledge nodes older by some days."""
     with _get_home(owner).db.atomic():
         _get_home(owner).db.write("UPDATE node SET received_day = received_day - ?", days)
-
-
-def list_ballots(owner: ReadableHome) -> list[tuple[str, str]]:
-    """Return (voter key, signature) for every stored ballot."""
-    return _read_rows(owner, "SELECT voter, sig FROM ballot")
 
 
 def add_knowledge(

@@ -44,7 +44,7 @@ def find_absence(peer: LocalPeer, name: str, submitter: str = "") -> Progress | 
         return Progress("unknown", "other_cluster", name, reason, "see `peer network show`")
     address = peer.full_address(name)
     if get_authorization(peer).get_halts_for(address):
-        remedy = "a steward can run `peer resume`"
+        remedy = "lift the halt with `peer resume`"
         return Progress("stalled", "halted", name, f"{name} is halted", remedy)
     if name == peer.name:
         return _convert_fault(name, faults.get_fault(peer) or leases.get_own_fault(peer))

@@ -227,7 +227,14 @@ def list_readable_fields(directory: Path, host: Any, *options: str) -> tuple[set
     return canaries.search(versions), canaries
 
 
-@pytest.mark.parametrize("host", [host_folder, host_git, host_nats])
+@pytest.mark.parametrize(
+    "host",
+    [
+        host_folder,
+        pytest.param(host_git, marks=pytest.mark.slow),
+        pytest.param(host_nats, marks=pytest.mark.slow),
+    ],
+)
 def test_host_reads_only_the_documented_metadata(tmp_path: Path, host: Any) -> None:
     """CRYPT-4, HB-9, TEXT-1, SEAL-4."""
     readable, canaries = list_readable_fields(tmp_path, host)
