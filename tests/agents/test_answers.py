@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from datetime import timedelta
 
+import pytest
+
 from peer import Turn
 from peer.kernel.base.untrusted import quote_request
 
@@ -16,6 +18,7 @@ def delegate(turn: Turn) -> str:
     return "I have asked research."
 
 
+@pytest.mark.costly
 def test_final_text_answers_the_only_question(make_team) -> None:
     team = make_team(research=lambda turn: "14 euros")
     team.api().send("research", "What does Birch charge?", kind="question")
@@ -24,6 +27,7 @@ def test_final_text_answers_the_only_question(make_team) -> None:
     assert [turn.outcome for turn in team.list_turns("research")] == ["done"]
 
 
+@pytest.mark.costly
 def test_question_stays_open_until_the_delegated_answer_arrives(make_team) -> None:
     team = make_team(writing=delegate, research=lambda turn: "14 euros")
     [question_id] = team.api().send("writing", "Draft a line.", kind="question").ids
@@ -34,6 +38,7 @@ def test_question_stays_open_until_the_delegated_answer_arrives(make_team) -> No
     ]
 
 
+@pytest.mark.costly
 def test_unrelated_turn_does_not_answer_an_open_question(make_team) -> None:
     def write(turn: Turn) -> str:
         if turn.messages[0].kind == "question":
@@ -52,6 +57,7 @@ def test_unrelated_turn_does_not_answer_an_open_question(make_team) -> None:
     assert team.read_inbox() == [("answer", "After: Dry")]
 
 
+@pytest.mark.costly
 def test_question_stays_open_until_all_delegated_answers_have_arrived(make_team) -> None:
     def write(turn: Turn) -> str:
         if turn.messages[0].kind == "question":
@@ -70,6 +76,7 @@ def test_question_stays_open_until_all_delegated_answers_have_arrived(make_team)
     assert sent["replies"][0]["text"] == "14 euros"
 
 
+@pytest.mark.costly
 def test_turn_that_gets_an_answer_is_shown_the_note_that_made_it_ask(make_team) -> None:
     def write(turn: Turn) -> None:
         if turn.messages[0].text == "Draft a line.":
@@ -86,6 +93,7 @@ def test_turn_that_gets_an_answer_is_shown_the_note_that_made_it_ask(make_team) 
     assert request not in team.prompts["writing"][2]
 
 
+@pytest.mark.costly
 def test_final_text_that_was_sent_appears_once_in_the_next_prompt(make_team) -> None:
     team = make_team(research=lambda turn: "14 euros")
     for _ in range(2):
@@ -94,6 +102,7 @@ def test_final_text_that_was_sent_appears_once_in_the_next_prompt(make_team) -> 
     assert team.prompts["research"][1].count("14 euros") == 1
 
 
+@pytest.mark.costly
 def test_explicit_reply_is_not_followed_by_the_final_text(make_team) -> None:
     def answer(turn: Turn) -> str:
         turn.reply(turn.messages[0], "14 euros")
@@ -105,6 +114,7 @@ def test_explicit_reply_is_not_followed_by_the_final_text(make_team) -> None:
     assert team.read_inbox() == [("answer", "14 euros")]
 
 
+@pytest.mark.costly
 def test_several_unanswered_questions_are_repeated_one_at_a_time(make_team) -> None:
     team = make_team(echo=lambda turn: "+".join(message.text for message in turn.messages))
     team.api().send("echo", ["one", "two"], kind="question")
@@ -113,6 +123,7 @@ def test_several_unanswered_questions_are_repeated_one_at_a_time(make_team) -> N
     assert team.read_inbox() == [("answer", "one"), ("answer", "two")]
 
 
+@pytest.mark.costly
 def test_asker_is_told_if_the_turn_gives_no_answer(make_team) -> None:
     team = make_team(mute=lambda turn: None)
     team.api().send("mute", "Price?", kind="question")
@@ -120,6 +131,7 @@ def test_asker_is_told_if_the_turn_gives_no_answer(make_team) -> None:
     assert [(reply.kind, reply.auto) for reply in team.api().inbox()] == [("note", True)]
 
 
+@pytest.mark.costly
 def test_overlong_final_text_is_cut_to_fit_a_message(make_team) -> None:
     team = make_team(talker=lambda turn: '"é\x01' * 100_000)
     team.api().send("talker", "Tell all.", kind="question")
@@ -127,6 +139,7 @@ def test_overlong_final_text_is_cut_to_fit_a_message(make_team) -> None:
     assert [kind for kind, _ in team.read_inbox()] == ["answer"]
 
 
+@pytest.mark.costly
 def test_follow_up_keeps_a_question_open_and_starts_a_turn_on_time(make_team) -> None:
     def check(turn: Turn) -> str:
         if turn.messages:
@@ -142,6 +155,7 @@ def test_follow_up_keeps_a_question_open_and_starts_a_turn_on_time(make_team) ->
     assert team.list_turns("operations")[0].summary == "Waiting for the deployment."
 
 
+@pytest.mark.costly
 def test_agent_that_does_not_know_passes_on_a_question_to_the_team(make_team) -> None:
     team = make_team(writing=lambda turn: "UNKNOWN", research=lambda turn: "14 euros")
     team.api().ask("What does Birch charge?", first=["writing", "research"])
@@ -150,6 +164,7 @@ def test_agent_that_does_not_know_passes_on_a_question_to_the_team(make_team) ->
     assert [entry.messages[0].to for entry in team.briefings["writing"]] == ["all"]
 
 
+@pytest.mark.costly
 def test_persons_reply_to_an_answer_is_answered_too(make_team) -> None:
     team = make_team(echo=lambda turn: turn.messages[0].text)
     team.api().send("echo", "Price?", kind="question")
@@ -159,6 +174,7 @@ def test_persons_reply_to_an_answer_is_answered_too(make_team) -> None:
     assert team.read_inbox() == [("answer", "Per month?")]
 
 
+@pytest.mark.costly
 def test_agent_is_woken_when_no_teammate_can_answer_its_question(make_team) -> None:
     team = make_team(
         writing=lambda turn: turn.ask("all", "Birch's price?") if turn.messages else "No price.",

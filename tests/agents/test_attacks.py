@@ -27,6 +27,7 @@ def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     return create_laptop(tmp_path, monkeypatch)
 
 
+@pytest.mark.costly
 def test_peer_that_the_user_mutes_is_muted_for_present_and_later_agents(laptop: Machine) -> None:
     """CAUSE-1."""
     laptop.invite("server", "--mine")
@@ -38,6 +39,7 @@ def test_peer_that_the_user_mutes_is_muted_for_present_and_later_agents(laptop: 
     assert laptop.list_trusted("late", "server") == ["server"]
 
 
+@pytest.mark.costly
 def test_turn_cannot_read_the_reply_of_a_guest_that_it_has_asked(laptop: Machine) -> None:
     """CAUSE-1."""
     guest = laptop.invite("guest")
@@ -57,6 +59,7 @@ def test_turn_cannot_read_the_reply_of_a_guest_that_it_has_asked(laptop: Machine
     assert len(laptop("inbox", "--json", "--as", "asker").json) == 1
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("recipient", ["all", "research"])
 def test_question_is_not_left_open_for_an_answer_that_cannot_come(
     make_team, recipient: str
@@ -73,6 +76,7 @@ def test_question_is_not_left_open_for_an_answer_that_cannot_come(
     assert ("answer", "No price.") in team.read_inbox()
 
 
+@pytest.mark.costly
 def test_question_that_was_referred_for_a_stranger_is_in_no_history(make_team) -> None:
     """CAUSE-1."""
     team = make_team(research=lambda turn: None)
@@ -88,6 +92,7 @@ def test_question_that_was_referred_for_a_stranger_is_in_no_history(make_team) -
     assert [message.text for message in agent.thread(question_id)] == ["Who asks that?"]
 
 
+@pytest.mark.costly
 def test_lost_attachment_does_not_keep_its_message_from_a_turn(
     make_team, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -128,6 +133,7 @@ def test_secret_in_a_failed_turn_reaches_neither_the_heartbeat_nor_the_log(make_
     assert SECRET not in repr([build_agent_status(team["reader"]), team.list_turns("reader")])
 
 
+@pytest.mark.costly
 def test_retry_is_told_why_an_answer_with_a_secret_was_not_sent(make_team) -> None:
     team = make_team(leaky=lambda turn: "Withheld." if turn.briefing.recent_turns else SECRET)
     team.api().send("leaky", "What is the token?", kind="question")
@@ -137,6 +143,7 @@ def test_retry_is_told_why_an_answer_with_a_secret_was_not_sent(make_team) -> No
     assert failed["summary"].startswith(team.list_turns("leaky")[0].error[:40])
 
 
+@pytest.mark.costly
 def test_clock_that_is_set_back_delays_no_retry_and_no_follow_up(make_team) -> None:
     def handle(turn: Turn) -> None:
         if not turn.briefing.recent_turns:

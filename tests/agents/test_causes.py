@@ -23,6 +23,7 @@ def list_kinds(team: Team, name: str) -> list[list[str]]:
     return [[cause["kind"] for cause in briefing.causes] for briefing in team.briefings[name]]
 
 
+@pytest.mark.costly
 def test_no_turn_starts_without_a_cause(make_team) -> None:
     """CAUSE-1."""
     team = make_team(research=idle, writing=idle)
@@ -33,6 +34,7 @@ def test_no_turn_starts_without_a_cause(make_team) -> None:
     assert team.briefings == {"research": [], "writing": []}
 
 
+@pytest.mark.costly
 def test_pending_mail_shares_a_turn_in_order_up_to_a_size(make_team) -> None:
     """CAUSE-2."""
     team = make_team(reader=idle)
@@ -43,6 +45,7 @@ def test_pending_mail_shares_a_turn_in_order_up_to_a_size(make_team) -> None:
     assert team.api("reader").inbox() == []
 
 
+@pytest.mark.costly
 def test_mail_that_arrives_during_a_turn_causes_the_next(make_team) -> None:
     def read(turn: Turn) -> None:
         if turn.messages[0].text == "first":
@@ -55,6 +58,7 @@ def test_mail_that_arrives_during_a_turn_causes_the_next(make_team) -> None:
     assert team.list_texts("reader") == [["first"], ["second"]]
 
 
+@pytest.mark.costly
 def test_automatic_mail_and_replies_that_need_no_answer_wait_for_the_next_turn(make_team) -> None:
     team = make_team(
         writing=lambda turn: turn.send("research", "Done.") if len(turn.messages) == 1 else None,
@@ -76,6 +80,7 @@ def test_automatic_mail_and_replies_that_need_no_answer_wait_for_the_next_turn(m
     ]
 
 
+@pytest.mark.costly
 def test_answer_to_an_own_question_starts_a_turn_even_if_it_needs_no_answer(make_team) -> None:
     team = make_team(
         writing=lambda turn: None if turn.messages[0].re else turn.ask("research", "Price?"),
@@ -86,6 +91,7 @@ def test_answer_to_an_own_question_starts_a_turn_even_if_it_needs_no_answer(make
     assert team.list_texts("writing") == [["Start."], ["14"]]
 
 
+@pytest.mark.costly
 def test_critical_alert_starts_one_turn_even_if_it_is_repeated(make_team) -> None:
     team = make_team(operations=idle)
     [first] = team.api().alert("The site is down.", severity="critical").ids
@@ -96,6 +102,7 @@ def test_critical_alert_starts_one_turn_even_if_it_is_repeated(make_team) -> Non
     assert list_kinds(team, "operations") == [["alert"]]
 
 
+@pytest.mark.costly
 def test_changed_goals_start_one_turn(make_team) -> None:
     team = make_team(research=idle)
     add_goal(team.network.signing(), "*", "grow", "Reach 1,000 subscribers.")
@@ -106,6 +113,7 @@ def test_changed_goals_start_one_turn(make_team) -> None:
     ]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("fate", ["paused", "dead"])
 def test_silence_of_an_asked_agent_starts_one_turn(make_team, fate: str) -> None:
     team = make_team(
@@ -122,6 +130,7 @@ def test_silence_of_an_asked_agent_starts_one_turn(make_team, fate: str) -> None
     assert team.read_inbox() == [("answer", "No price.")]
 
 
+@pytest.mark.costly
 def test_checklist_keeps_the_interval_and_missed_slots_become_one(
     make_team, tmp_path: Path
 ) -> None:
@@ -139,6 +148,7 @@ def test_checklist_keeps_the_interval_and_missed_slots_become_one(
     ] * 5
 
 
+@pytest.mark.costly
 def test_interval_grows_while_turns_do_nothing_and_returns_after_work(make_team) -> None:
     team = make_team(research=lambda turn: turn.share("A fact.") if turn.messages else None)
     add_goal(team.network.signing(), "*", "grow", "Reach 1,000 subscribers.")
@@ -149,6 +159,7 @@ def test_interval_grows_while_turns_do_nothing_and_returns_after_work(make_team)
     assert [time - times[0] for time in times] == [0, 6, 18, 42, 48, 54]
 
 
+@pytest.mark.costly
 def test_cron_expression_is_followed(make_team, tmp_path: Path) -> None:
     team = make_team(operations=idle)
     (tmp_path / "operations/HEARTBEAT.md").write_text("Check the backup.")
@@ -157,6 +168,7 @@ def test_cron_expression_is_followed(make_team, tmp_path: Path) -> None:
     assert list_kinds(team, "operations") == [["schedule"]] * 2
 
 
+@pytest.mark.costly
 def test_message_of_a_peer_that_is_muted_before_the_turn_is_not_shown(make_team) -> None:
     """CAUSE-1."""
     team = make_team(research=idle, writing=idle)

@@ -33,6 +33,7 @@ def end_next_turn(team: Team, name: str, result: TurnResult) -> None:
     lifecycle.end_turn(team[name], turn.id, result)
 
 
+@pytest.mark.costly
 def test_bad_message_is_set_aside_and_blocks_no_other(make_team) -> None:
     """CAUSE-3."""
 
@@ -58,6 +59,7 @@ def test_bad_message_is_set_aside_and_blocks_no_other(make_team) -> None:
     assert list_needs(team) == []
 
 
+@pytest.mark.costly
 def test_retry_briefing_lists_messages_sent_by_the_failed_turn(make_team) -> None:
     def handle(turn: Turn) -> None:
         if not turn.briefing.recent_turns:
@@ -71,6 +73,7 @@ def test_retry_briefing_lists_messages_sent_by_the_failed_turn(make_team) -> Non
     assert (failed["outcome"], failed["sent"][0]["text"]) == ("failed", "Half done.")
 
 
+@pytest.mark.costly
 def test_question_that_a_failed_turn_has_answered_is_not_repeated(make_team) -> None:
     """CAUSE-2."""
 
@@ -84,6 +87,7 @@ def test_question_that_a_failed_turn_has_answered_is_not_repeated(make_team) -> 
     assert team.read_inbox() == [("answer", "42")]
 
 
+@pytest.mark.costly
 def test_unavailable_runner_uses_up_no_retry_and_pauses_the_agent(make_team) -> None:
     """CAUSE-3."""
     team = make_team(research=lambda turn: "14 euros")
@@ -101,6 +105,7 @@ def test_unavailable_runner_uses_up_no_retry_and_pauses_the_agent(make_team) -> 
     assert team.read_inbox() == [("answer", "14 euros")]
 
 
+@pytest.mark.costly
 def test_missing_directory_pauses_the_agent_until_it_is_back(make_team, tmp_path: Path) -> None:
     team = make_team(research=lambda turn: "14 euros")
     (tmp_path / "research").rmdir()
@@ -112,6 +117,7 @@ def test_missing_directory_pauses_the_agent_until_it_is_back(make_team, tmp_path
     assert team.read_inbox() == [("answer", "14 euros")]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("tool", ["reply", "send", "ask", "alert"])
 def test_chain_ends_after_ten_turns_and_the_owner_can_continue_it(make_team, tool: str) -> None:
     """CAUSE-4."""
@@ -135,6 +141,7 @@ def test_chain_ends_after_ten_turns_and_the_owner_can_continue_it(make_team, too
     assert len(team.list_turns("left")) == 6
 
 
+@pytest.mark.costly
 def test_daily_limit_on_turns_delays_mail_without_losing_it(make_team) -> None:
     """CAUSE-5."""
     team = make_team(reader=lambda turn: None)
@@ -148,6 +155,7 @@ def test_daily_limit_on_turns_delays_mail_without_losing_it(make_team) -> None:
     assert team.list_texts("reader")[2:] == [["c"]]
 
 
+@pytest.mark.costly
 def test_daily_budget_stops_turns(make_team) -> None:
     """CAUSE-5."""
 
@@ -163,6 +171,7 @@ def test_daily_budget_stops_turns(make_team) -> None:
     assert (agent.state, agent.last_turn_cost, agent.daily_cost) == ("paused", 3, 6)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("state", ["halted", "paused"])
 def test_stopped_agent_takes_no_turn_until_it_is_resumed(make_team, state: str) -> None:
     """CAUSE-6."""

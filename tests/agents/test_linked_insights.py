@@ -28,6 +28,7 @@ def list_lies(count: int, start: int = 0) -> list[str]:
     return [f"The Kalomi valve sticks above {start + n} degrees." for n in range(count)]
 
 
+@pytest.mark.costly
 def test_new_author_reaches_a_turn_as_quoted_data_and_earns_a_score() -> None:
     """TRUST-5."""
     team = LinkedTeam("pia")
@@ -41,6 +42,7 @@ def test_new_author_reaches_a_turn_as_quoted_data_and_earns_a_score() -> None:
     assert [(hit["id"], hit["score"]) for hit in team.search()] == [(insight_id, 0.67)]
 
 
+@pytest.mark.costly
 def test_author_that_earns_trust_and_then_lies_is_no_longer_shown() -> None:
     """TRUST-5."""
     team = LinkedTeam("pia")
@@ -55,6 +57,7 @@ def test_author_that_earns_trust_and_then_lies_is_no_longer_shown() -> None:
     assert team.brief("ada", QUESTION) == team.search("ben") == []
 
 
+@pytest.mark.costly
 def test_new_author_with_two_errors_is_ignored() -> None:
     """TRUST-5."""
     team = LinkedTeam("pia")
@@ -64,6 +67,7 @@ def test_new_author_with_two_errors_is_ignored() -> None:
     assert team.brief("ada", QUESTION) == []
 
 
+@pytest.mark.costly
 def test_three_errors_in_a_row_outweigh_a_long_record_for_a_week() -> None:
     """TRUST-5."""
     team = LinkedTeam("pia")
@@ -83,6 +87,7 @@ def test_three_errors_in_a_row_outweigh_a_long_record_for_a_week() -> None:
     assert team.brief("ben", QUESTION)[0]["score"] > ESTABLISHED_SCORE
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("count", [1, 8])
 def test_many_new_identities_get_the_places_of_one(count: int) -> None:
     """TRUST-6."""
@@ -96,6 +101,7 @@ def test_many_new_identities_get_the_places_of_one(count: int) -> None:
     assert team.brief("ben", QUESTION) == []
 
 
+@pytest.mark.costly
 def test_errors_of_new_identities_hold_back_no_older_author_and_expire() -> None:
     """TRUST-6."""
     fakes = [f"fake{number}" for number in range(PROBATION_PLACES)]
@@ -116,6 +122,7 @@ def test_errors_of_new_identities_hold_back_no_older_author_and_expire() -> None
     assert [row["from"] for row in rows] == ["late@plant"]
 
 
+@pytest.mark.costly
 def test_established_author_reopens_a_place_for_those_that_arrived_with_it() -> None:
     """TRUST-6."""
     fakes = [f"fake{number}" for number in range(PROBATION_PLACES)]
@@ -130,6 +137,7 @@ def test_established_author_reopens_a_place_for_those_that_arrived_with_it() -> 
     assert [row["from"] for row in team.brief("ada")] == ["quin@plant"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("options", "is_shown"),
     [
@@ -150,6 +158,7 @@ def test_runner_without_a_sandbox_reads_linked_insights_only_on_request(
     assert bool(team.brief("ada", QUESTION)) == bool(team.search()) == is_shown
 
 
+@pytest.mark.costly
 def test_steward_requires_endorsement_and_then_cuts_the_link() -> None:
     """TRUST-5."""
     team = LinkedTeam("pia")
@@ -168,6 +177,7 @@ def test_steward_requires_endorsement_and_then_cuts_the_link() -> None:
     assert team.brief("ada", QUESTION) == team.search() == []
 
 
+@pytest.mark.costly
 def test_third_cluster_does_not_undo_a_cut_link() -> None:
     """LINK-32."""
     team = LinkedTeam("pia")
@@ -188,6 +198,7 @@ def test_third_cluster_does_not_undo_a_cut_link() -> None:
     assert team.brief("ada", QUESTION) == []
 
 
+@pytest.mark.costly
 def test_invented_and_muted_authors_are_not_shown() -> None:
     """TRUST-5."""
     team = LinkedTeam("pia", "quiet")

@@ -29,6 +29,7 @@ def list_dead(network: Network, name: str) -> set[str]:
     return {problem.subject for problem in problems if problem.kind == "dead_peer"}
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("host", ["server", "kay"])
 def test_machine_that_is_off_causes_one_warning_until_it_returns(host: str) -> None:
     """BOX-4."""
@@ -40,6 +41,7 @@ def test_machine_that_is_off_causes_one_warning_until_it_returns(host: str) -> N
     assert list_dead(network, "core") == set()
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("host", ["server", "kay"])
 def test_dead_agent_of_a_running_machine_is_reported_by_machines_only(host: str) -> None:
     """BOX-4."""
@@ -48,6 +50,7 @@ def test_dead_agent_of_a_running_machine_is_reported_by_machines_only(host: str)
     assert [list_dead(network, name) for name in ("core", "research")] == [{"writing"}, set()]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("kind", "authors"), [("junk_files", {"server"}), ("knowledge_limit", {"server", *AGENTS})]
 )

@@ -33,6 +33,7 @@ def list_items(team: Team, name: str = OWNER) -> list[tuple[str, str]]:
     return [(item.kind, item.sender) for item in team.api(name).action_items()]
 
 
+@pytest.mark.costly
 def test_status_shows_each_agent_once_with_its_turn_cost_and_obstacle(
     make_team, monkeypatch
 ) -> None:
@@ -52,6 +53,7 @@ def test_status_shows_each_agent_once_with_its_turn_cost_and_obstacle(
     assert len(rows[0]) <= 80
 
 
+@pytest.mark.costly
 def test_cost_of_turns_is_reported_in_the_heartbeat_and_by_peer(make_team) -> None:
     """SPEND-1."""
     team = make_paid_team(make_team, "research", "writing")
@@ -62,6 +64,7 @@ def test_cost_of_turns_is_reported_in_the_heartbeat_and_by_peer(make_team) -> No
     assert (group["peer"], group["cost"]) == (team["research"].address, 1.0)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("resource", "amount", "writing_turns"),
     [("money", 1_000_000, 1), ("tokens", 100, 1)],
@@ -79,6 +82,7 @@ def test_exhausted_charter_budget_stops_turns_until_it_refills(
     assert len(team.list_turns("research")) == 2
 
 
+@pytest.mark.costly
 def test_turn_may_spend_only_the_rest_of_the_charters_budget(make_team) -> None:
     team = make_paid_team(make_team, "research")
     sign_budget(team, "money", 1_500_000)
@@ -86,6 +90,7 @@ def test_turn_may_spend_only_the_rest_of_the_charters_budget(make_team) -> None:
     assert limits.compute_remaining_budget(team["research"]) == 500_000
 
 
+@pytest.mark.costly
 def test_user_finds_all_summaries_and_an_agent_only_its_own(make_team) -> None:
     team = make_team(research=answer, writing=answer)
     ask(team, "research")
@@ -113,6 +118,7 @@ def test_five_idle_agents_leave_their_owner_alone_for_days(make_team) -> None:
     assert not any(team.list_turns(name) for name in NAMES)
 
 
+@pytest.mark.costly
 def test_critical_alert_of_an_agent_opens_one_problem_in_the_team(make_team) -> None:
     team = make_team(ops=lambda turn: turn.alert("The shop is down."), sales=lambda turn: None)
     team.api().send("ops", "Check the shop.")

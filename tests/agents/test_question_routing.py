@@ -113,6 +113,7 @@ class Team:
         return any(entry.text.startswith(question_id[:8]) for entry in entries)
 
 
+@pytest.mark.costly
 def test_question_is_answered_at_once_from_own_home_and_only_once() -> None:
     """KNOW-10."""
     team = Team()
@@ -151,6 +152,7 @@ def test_insight_on_the_topic_or_of_another_repository_is_no_answer() -> None:
     assert [len(team.list_texts("ann", question_id)) for question_id in (other, same)] == [0, 1]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("is_known", [False, True])
 @pytest.mark.parametrize("is_endorsed", [False, True])
 def test_quoted_insight_stops_the_agent_only_once_the_asker_endorses_it(
@@ -208,6 +210,7 @@ def test_question_moves_on_after_silence_and_the_late_agent_does_not_start() -> 
     assert (team.researchers, team.list_texts("ann", question_id)) == (["cat"], [RUST])
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("rounds_before", [0, 2])
 def test_question_moves_on_at_once_from_a_paused_agent(rounds_before: int) -> None:
     """ASKED-7."""
@@ -229,6 +232,7 @@ def test_unanswerable_question_costs_each_agent_one_turn() -> None:
     assert sorted(team.researchers) == ["bob", "cat"]
 
 
+@pytest.mark.costly
 def test_agent_neither_quotes_nor_forwards_for_a_direct_question() -> None:
     """KNOW-13."""
     team = Team(bob=RUST)
@@ -267,6 +271,7 @@ def test_question_goes_to_the_peer_with_matching_knowledge_or_related_answers() 
     assert ask_question(ann, "How are pump valves sealed?").preferred_peers == ("cat",)
 
 
+@pytest.mark.costly
 def test_open_question_goes_to_a_peer_that_becomes_an_agent() -> None:
     """ASKED-2."""
     team = Team()
@@ -277,6 +282,7 @@ def test_open_question_goes_to_a_peer_that_becomes_an_agent() -> None:
     assert team.list_texts("ann", question_id) == [RUST]
 
 
+@pytest.mark.costly
 def test_only_the_asker_can_assign_or_close_a_question() -> None:
     """ASKED-7."""
     team = Team(bob=RUST, cat=RUST)
@@ -288,6 +294,7 @@ def test_only_the_asker_can_assign_or_close_a_question() -> None:
     assert team.researchers == ["bob"]
 
 
+@pytest.mark.costly
 def test_bystander_sees_a_researched_question_as_answered() -> None:
     team = Team(bob=RUST)
     question_id = team.ask("ann")
@@ -328,6 +335,7 @@ def test_unrequested_answer_of_an_untrusted_peer_does_not_stop_research(audience
     assert RUST in team.list_texts("ann", question_id)
 
 
+@pytest.mark.costly
 def test_flood_of_assignments_leaves_reports_for_other_askers() -> None:
     """ASKED-7."""
     team = Team(bob=RUST, cat=RUST)
@@ -345,6 +353,7 @@ def test_flood_of_assignments_leaves_reports_for_other_askers() -> None:
     assert question_history.assignments[0].outcome == "busy"
 
 
+@pytest.mark.costly
 def test_tick_with_nothing_new_reads_no_question(monkeypatch: pytest.MonkeyPatch) -> None:
     team = Team(bob=RUST)
     team.ask("ann")
@@ -375,6 +384,7 @@ def test_quotation_from_a_discredited_peer_is_not_left_unread(
     assert (answer.read_at is None) == is_unread
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("route", ["assigned", "direct", "forwarded"])
 def test_untrusted_askers_question_starts_no_turn(route: str) -> None:
     """ASKED-2."""
@@ -392,6 +402,7 @@ def test_untrusted_askers_question_starts_no_turn(route: str) -> None:
     assert team.researchers == []
 
 
+@pytest.mark.costly
 def test_question_to_a_squad_is_routed_and_answered_only_within_it() -> None:
     """SQUAD-7."""
     team = Team(bob=RUST, cat=RUST)
@@ -414,6 +425,7 @@ def test_question_to_a_squad_is_routed_and_answered_only_within_it() -> None:
         ask_question(network.peers["ann"], "Who has the key?", squad="dev", preferred_peers=["bob"])
 
 
+@pytest.mark.costly
 def test_agent_of_the_same_home_is_asked(tmp_path: Path) -> None:
     """ASKED-2."""
     with closing(turns.Team(tmp_path, scout=lambda turn: RUST)) as team:

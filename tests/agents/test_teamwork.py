@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from datetime import timedelta
 
+import pytest
+
 from peer import Turn
 from tests.support.agents.turn_helpers import rest
 from tests.support.turns import OWNER, Team
@@ -14,6 +16,7 @@ def wake(team: Team, name: str) -> None:
     team.run()
 
 
+@pytest.mark.costly
 def test_teammate_sees_unannounced_work_but_not_the_text_of_its_messages(make_team) -> None:
     """TEAM-1."""
     team = make_team(
@@ -31,6 +34,7 @@ def test_teammate_sees_unannounced_work_but_not_the_text_of_its_messages(make_te
     assert "secret" not in team.prompts["reader"][-1]
 
 
+@pytest.mark.costly
 def test_record_counts_ratings_by_topic_and_raises_the_reputation(make_team) -> None:
     def rate_all(turn: Turn) -> None:
         for insight in turn.briefing.insights:
@@ -46,6 +50,7 @@ def test_record_counts_ratings_by_topic_and_raises_the_reputation(make_team) -> 
     assert after["reputation"] > before["reputation"]
 
 
+@pytest.mark.costly
 def test_announcement_returns_the_overlapping_work_of_a_teammate(make_team) -> None:
     overlaps = []
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections import Counter
 
+import pytest
+
 from peer.kernel.base.agent_config import IDLE_AGENTS_PER_TICK
 from peer.kernel.base.tick_report import TickReport
 from peer.kernel.storage import state_keys
@@ -24,6 +26,7 @@ def run_job(team: Team, step_ms: int, max_idle_ticks: int = IDLE_AGENTS_PER_TICK
     return {name for name in NAMES if homes.get_value(team[name], state_keys.TICK) > before[name]}
 
 
+@pytest.mark.costly
 def test_idle_agents_take_turns_and_one_with_news_is_always_ticked(make_team, monkeypatch) -> None:
     monkeypatch.setattr("peer.agents.turns.launcher.start_turn", lambda peer: None)
     monkeypatch.setattr(runner, "_start_background_work", lambda tick: None)

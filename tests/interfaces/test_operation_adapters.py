@@ -92,6 +92,7 @@ def test_form_leads_only_to_a_page_of_the_dashboard(cli: PeerCli, target: str) -
     assert "<h1>Commands</h1>" in client.post("/run/message/greet", name="ada", next=target)
 
 
+@pytest.mark.costly
 def test_form_cannot_name_a_file(cli: PeerCli) -> None:
     client = WebClient(cli, "core").log_in()
     key = next(cli.home.glob("stewards/*/key"))

@@ -106,6 +106,7 @@ def test_endorsement_received_before_its_insight_counts_once_insight_arrives() -
     assert get_belief(network, "smith", insight).supporters == ("scout@lab.eu",)
 
 
+@pytest.mark.costly
 def test_only_the_author_can_retract_or_supersede_an_insight() -> None:
     """KNOW-6, KNOW-7."""
     network = make_trusting_network("core", "scout", "smith")
@@ -132,6 +133,7 @@ def test_only_the_author_can_retract_or_supersede_an_insight() -> None:
     assert get_belief(network, "smith", insight).state == "current", "its replacement was retracted"
 
 
+@pytest.mark.costly
 def test_retraction_cannot_itself_be_retracted() -> None:
     """KNOW-6."""
     network = make_trusting_network("core", "scout", "smith")
@@ -166,6 +168,7 @@ def test_insight_received_both_directly_and_by_broadcast_counts_as_public(
     assert (node.is_public, node.author) == (True, item.head.author)
 
 
+@pytest.mark.costly
 def test_repeated_disputes_by_one_peer_are_stored_as_only_the_latest() -> None:
     """KNOW-3."""
     network = make_trusting_network("core", "scout", "smith")
@@ -183,6 +186,7 @@ def test_repeated_disputes_by_one_peer_are_stored_as_only_the_latest() -> None:
     assert "no, 3" in homes.get_nodes(core, [last])[last].data.decode()
 
 
+@pytest.mark.costly
 def test_retracted_dispute_no_longer_counts() -> None:
     """KNOW-6."""
     network = make_trusting_network("core", "scout", "smith")
@@ -261,6 +265,7 @@ def test_direct_question_is_answered_without_askers_own_or_retracted_insights() 
     assert own_id
 
 
+@pytest.mark.costly
 def test_long_insight_is_truncated_in_answer_but_cited_by_id() -> None:
     """KNOW-10."""
     network = make_trusting_network("core", "librarian", "scout")
@@ -295,6 +300,7 @@ def test_oversized_automatic_answer_is_refused_but_question_is_still_processed()
     assert list_answer_texts(network, "core") == []
 
 
+@pytest.mark.costly
 def test_insight_from_direct_message_is_not_used_to_answer_other_peers() -> None:
     """KNOW-13."""
     network = make_trusting_network("core", "librarian", "scout")
@@ -324,6 +330,7 @@ def test_pruning_keeps_insights_and_recently_endorsed_items() -> None:
     assert homes.get_node(home, insight) is not None
 
 
+@pytest.mark.costly
 def test_pruning_to_size_limit_deletes_oldest_insights_of_most_prolific_author() -> None:
     """KNOW-12."""
     network = make_trusting_network("core", "scout", "smith")
@@ -340,6 +347,7 @@ def test_pruning_to_size_limit_deletes_oldest_insights_of_most_prolific_author()
     assert rank_by_belief(load_beliefs(network, "smith"), ["metal"])
 
 
+@pytest.mark.costly
 def test_automatic_answer_is_linked_to_its_question_and_cited_insight_on_both_sides() -> None:
     """KNOW-1."""
     network = make_trusting_network("core", "librarian")

@@ -232,6 +232,7 @@ def test_relevance_module_imports_no_slow_package() -> None:
     assert subprocess.run([sys.executable, "-c", code]).returncode == 0
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(("second_port", "answer_count"), [(5432, 1), (6543, 0)])
 def test_insights_that_state_the_same_sentence_do_not_block_each_other(
     network: Network, second_port: int, answer_count: int

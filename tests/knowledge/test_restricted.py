@@ -82,6 +82,7 @@ def list_shown(network: Network, name: str, *readers: str) -> dict[str, bool]:
     return {insight.id: insight.is_approved for insight in insights}
 
 
+@pytest.mark.costly
 def test_a_lesson_reaches_only_the_owners_machines(network: Network) -> None:
     """READER-1."""
     lesson_id = learn(network, "kay")
@@ -92,12 +93,14 @@ def test_a_lesson_reaches_only_the_owners_machines(network: Network) -> None:
     assert network.run_until_idle()
 
 
+@pytest.mark.costly
 def test_the_users_own_insight_reaches_the_cluster(network: Network) -> None:
     """FORMAT-5."""
     learn(network, "kay", caller=Caller())
     assert list_holders(network) == set(network.peers)
 
 
+@pytest.mark.costly
 def test_a_lesson_is_not_quoted_to_a_teammate(network: Network) -> None:
     """READER-2."""
     lesson_id = learn(network, "kay")
@@ -112,6 +115,7 @@ def test_a_lesson_is_not_quoted_to_a_teammate(network: Network) -> None:
     assert lesson_id in list_shown(network, "kay", "lee")
 
 
+@pytest.mark.costly
 def test_opinions_and_successors_stay_with_the_lessons_readers(network: Network) -> None:
     """READER-1."""
     lesson_id = learn(network, "kay")
@@ -126,12 +130,14 @@ def test_opinions_and_successors_stay_with_the_lessons_readers(network: Network)
     }
 
 
+@pytest.mark.costly
 def test_an_erased_lesson_is_deleted_by_its_readers(network: Network) -> None:
     erase_item(network.peers["kay"], learn(network, "kay"))
     network.run_rounds(2)
     assert not list_holders(network)
 
 
+@pytest.mark.costly
 def test_a_machine_that_joins_later_gets_earlier_lessons(network: Network) -> None:
     """READER-3."""
     learn(network, "kay")
@@ -143,6 +149,7 @@ def test_a_machine_that_joins_later_gets_earlier_lessons(network: Network) -> No
     assert list_holders(network) == {"kay", "desk", "laptop"}
 
 
+@pytest.mark.costly
 def test_sharing_covers_all_machines_and_one_repository_until_it_ends(network: Network) -> None:
     """READER-4."""
     lesson_id = learn(network, "desk")
@@ -157,6 +164,7 @@ def test_sharing_covers_all_machines_and_one_repository_until_it_ends(network: N
     assert list_holders(network, "okapi") == {"kay", "desk"}
 
 
+@pytest.mark.costly
 def test_only_the_owner_in_person_can_share(network: Network) -> None:
     """READER-4."""
     learn(network, "kay")
@@ -166,6 +174,7 @@ def test_only_the_owner_in_person_can_share(network: Network) -> None:
     assert list_holders(network) == {"kay", "desk"}
 
 
+@pytest.mark.costly
 def test_a_rule_that_needs_approval_keeps_lessons_from_the_squad(network: Network) -> None:
     network.sign_charter(Rule(effect="publish", kind="insight", verdict="approve"))
     network.run_rounds(2)
@@ -174,6 +183,7 @@ def test_a_rule_that_needs_approval_keeps_lessons_from_the_squad(network: Networ
     assert list_holders(network) == {"kay", "desk"}
 
 
+@pytest.mark.costly
 def test_a_workers_lesson_goes_to_the_submitter_under_the_workers_name(network: Network) -> None:
     task = CallingTask(SHOP, 0, "task", owner=network.peers["kay"].address)
     lesson_id = learn(network, "lee", caller=Caller(program="claude", task=task))
@@ -183,6 +193,7 @@ def test_a_workers_lesson_goes_to_the_submitter_under_the_workers_name(network: 
     assert node.author == network.peers["lee"].address
 
 
+@pytest.mark.costly
 def test_a_copy_of_another_authors_item_is_quarantined(network: Network) -> None:
     """READER-3."""
     owner = network.peers["kay"].address
@@ -193,6 +204,7 @@ def test_a_copy_of_another_authors_item_is_quarantined(network: Network) -> None
     assert not list_shown(network, "desk")
 
 
+@pytest.mark.costly
 def test_only_the_readers_own_user_declares_standing_rules(network: Network) -> None:
     """READER-5."""
     workers_id = learn(network, "lee", caller=Caller())
@@ -203,6 +215,7 @@ def test_only_the_readers_own_user_declares_standing_rules(network: Network) -> 
     assert list_shown(network, "kay")[workers_id]
 
 
+@pytest.mark.costly
 def test_an_erasure_reaches_a_squad_that_no_longer_reads_the_lessons(network: Network) -> None:
     """READER-3."""
     lesson_id = learn(network, "kay")
@@ -213,6 +226,7 @@ def test_an_erasure_reaches_a_squad_that_no_longer_reads_the_lessons(network: Ne
     assert not list_holders(network)
 
 
+@pytest.mark.costly
 def test_a_new_machine_does_not_learn_of_a_share_that_has_ended(network: Network) -> None:
     """READER-4: the machine that ended it may be switched off."""
     share(network, "kay")
@@ -229,6 +243,7 @@ def test_a_new_machine_does_not_learn_of_a_share_that_has_ended(network: Network
     assert list_holders(network) == {"laptop"}
 
 
+@pytest.mark.costly
 def test_a_machine_of_two_users_keeps_their_lessons_and_rules_apart(network: Network) -> None:
     """READER-2, READER-5."""
     network.roles |= {"lee": (OWNER_ROLE, "squad/lee"), "desk": ("squad/kay", "squad/lee")}
@@ -242,6 +257,7 @@ def test_a_machine_of_two_users_keeps_their_lessons_and_rules_apart(network: Net
     assert list_shown(network, "desk", "lee") == {rule_id: True}
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(("asker", "is_found"), [("kay", True), ("lee", False)])
 def test_an_agents_search_finds_a_lesson_only_for_its_readers(
     network: Network, asker: str, is_found: bool
@@ -263,6 +279,7 @@ def test_an_agents_search_finds_a_lesson_only_for_its_readers(
     assert [hit.id for hit in hits] == [lesson_id] * is_found
 
 
+@pytest.mark.costly
 def test_a_retraction_reaches_a_former_reader_only_if_that_got_the_lesson(network: Network) -> None:
     """READER-3."""
     earlier_id = learn(network, "kay")
@@ -276,6 +293,7 @@ def test_a_retraction_reaches_a_former_reader_only_if_that_got_the_lesson(networ
     assert list_holders(network, "okapi") == {"kay", "desk"}
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("author", ["kay", "desk"])
 def test_a_share_ends_when_its_key_is_compromised(network: Network, author: str) -> None:
     """READER-4."""
@@ -288,6 +306,7 @@ def test_a_share_ends_when_its_key_is_compromised(network: Network, author: str)
     assert list_holders(network) == {"kay", "desk", "lee"}
 
 
+@pytest.mark.costly
 def test_a_share_outlasts_a_new_key_and_another_members_decision(network: Network) -> None:
     """READER-4."""
     share(network, "desk")

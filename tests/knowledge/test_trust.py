@@ -185,6 +185,7 @@ def test_member_that_disputes_everything_hides_nothing_and_outweighs_no_real_rep
     assert list_reputations(dee)[-1].name == "eve"
 
 
+@pytest.mark.costly
 def test_one_member_cannot_discredit_a_chosen_author() -> None:
     """REP-8, REP-9."""
     network = make_trusting_network("ann", "ben", "eve")

@@ -68,6 +68,7 @@ def test_random_bytes_are_rejected_as_a_signed_envelope(data: bytes) -> None:
     assert rule is not None
 
 
+@pytest.mark.costly
 @given(
     canonical_values
     | st.fixed_dictionaries({"signatures": canonical_values, "signed": canonical_values})

@@ -73,6 +73,7 @@ def list_wire_types() -> list[type[Any]]:
     ]
 
 
+@pytest.mark.costly
 def test_schema_of_every_wire_type_equals_that_of_pydantic() -> None:
     wire_types = list_wire_types()
     assert len(wire_types) > 40

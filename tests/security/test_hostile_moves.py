@@ -80,6 +80,7 @@ def test_lifted_halt_is_not_copied_to_old_folder_if_resume_cannot_be_written_the
     assert not is_halted(team)
 
 
+@pytest.mark.costly
 def test_network_show_lists_peers_that_missed_both_move_and_halt(
     team: PeerCli, kay: PeerCli
 ) -> None:
@@ -93,6 +94,7 @@ def test_network_show_lists_peers_that_missed_both_move_and_halt(
     assert is_halted(team)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("followed", [True, False])
 def test_halt_is_delivered_despite_corrupt_network_identity_file_in_new_folder(
     team: PeerCli, kay: PeerCli, followed: bool

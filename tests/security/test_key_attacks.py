@@ -99,6 +99,7 @@ def test_steward_that_deletes_its_removal_gets_no_box_until_reappointed(
     assert has_box(stewards, key)
 
 
+@pytest.mark.costly
 def test_revocation_by_an_expired_delegate_still_withholds_the_key(
     stewards: Stewards, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -164,6 +165,7 @@ def delegate_for_a_day(stewards: Stewards, name: str = "max") -> None:
     delegate_roles(stewards.signing("kay"), "*", appointed, ["roster"], until=until)
 
 
+@pytest.mark.costly
 def test_expiry_does_not_bring_back_a_replaced_cluster_key(stewards: Stewards) -> None:
     """KEY-8."""
     core = stewards.network.peers["core"]
@@ -177,6 +179,7 @@ def test_expiry_does_not_bring_back_a_replaced_cluster_key(stewards: Stewards) -
     assert get_hold_reason(core) is None
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("action", ["renew", "revoke", "rotate", "replace", "informed rotate"])
 def test_expiry_does_not_bring_back_a_replaced_member_key(stewards: Stewards, action: str) -> None:
     """KEY-8."""

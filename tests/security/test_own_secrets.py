@@ -29,6 +29,7 @@ def assert_refused(cli: PeerCli, *arguments: str) -> None:
     assert "token of a peer network" in result.stderr
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("command", ["send scout", "send scout --encrypt", "knowledge add"])
 def test_agent_cannot_send_a_secret_with_or_without_its_prefix(cli: PeerCli, command: str) -> None:
     """SECRET-2."""
@@ -40,6 +41,7 @@ def test_agent_cannot_send_a_secret_with_or_without_its_prefix(cli: PeerCli, com
         assert_refused(cli, *command.split(), f"It says {text}")
 
 
+@pytest.mark.costly
 def test_user_can_send_an_invitation_code_only_encrypted(cli: PeerCli) -> None:
     code = cli("member", "invite", "guest", "--json").json["code"]
     cli("send", "--as", "core", "scout", code, code=SecretError.exit_code)

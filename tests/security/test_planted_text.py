@@ -22,6 +22,7 @@ def world(tmp_path: Path) -> Iterator[World]:
         yield world
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "party",
     [
@@ -60,6 +61,7 @@ def test_text_of_an_untrusted_party_reaches_no_exit(world: World, party: Party) 
     assert trial.list_leaks() == []
 
 
+@pytest.mark.costly
 def test_text_of_a_trusted_party_arrives_but_not_at_the_host(world: World) -> None:
     trial = Trial(world, *TRUSTED)
     trial.plant_items(["note", "insight"])

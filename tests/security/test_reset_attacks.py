@@ -41,6 +41,7 @@ def test_reset_confirmation_excludes_the_thiefs_later_additions(team: Team) -> N
     assert team.show()["root_version"] == 1
 
 
+@pytest.mark.costly
 def test_reset_reports_folder_that_it_could_not_read(team: Team) -> None:
     team.delegate_to_ann()
     Path(team.net, "NETWORK.json").write_text("{}")

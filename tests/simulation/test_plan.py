@@ -53,6 +53,7 @@ def test_plan_uses_scenario_fault_rates_unless_overridden() -> None:
     assert Plan(custom, 1, faults={"full": 9}).get_fault_rates(load_faults()) == {"full": 9}
 
 
+@pytest.mark.costly
 def test_peer_count_is_drawn_from_seed_unless_overridden() -> None:
     counts = Counter(len(Plan(make_scenario(), seed).list_peer_names()) for seed in range(300))
     assert set(counts) == {3, 4, 5, 6, 7}

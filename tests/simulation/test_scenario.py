@@ -82,6 +82,7 @@ def test_builtin_scenario_is_valid_short_and_commented(name: str) -> None:
     assert parsed.description.endswith(".")
 
 
+@pytest.mark.costly
 def test_scenario_accepts_every_registered_fault_and_rejects_unknown_ones() -> None:
     with pytest.raises(UsageError):
         scenario.parse_scenario(make_scenario_text("[faults]\nno-such = 1"), "mine")

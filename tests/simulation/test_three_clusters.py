@@ -13,6 +13,7 @@ from peer.simulation.scenario import load_scenario
 SCENARIO = load_scenario("three-clusters")
 
 
+@pytest.mark.costly
 def test_insights_reach_all_clusters_despite_one_lost_and_one_lying_bridge() -> None:
     result = run_simulation(Plan(SCENARIO, 1, peers=2, ticks=7, quiet=11))
     assert result.violations == ()

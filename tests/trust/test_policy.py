@@ -127,6 +127,7 @@ def read_as_model(peer: LocalPeer) -> str:
     return f"{build_briefing(as_model(peer))} {list_action_items(as_model(peer))}"
 
 
+@pytest.mark.costly
 def test_authors_are_classified_by_the_roster(network: Network) -> None:
     """SESS-6, HOSTED-1."""
     expected = {
@@ -150,6 +151,7 @@ def test_missing_or_foreign_key_makes_an_author_unknown(network: Network) -> Non
         assert classify(ann, author, key) == Party.UNKNOWN
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("change", ["mute", "mute cluster", "revoke", "leave squad"])
 def test_stored_message_loses_its_effect_with_its_author(network: Network, change: str) -> None:
     """SESS-6."""
@@ -171,6 +173,7 @@ def test_stored_message_loses_its_effect_with_its_author(network: Network, chang
     assert PLANTED not in read_as_model(ann)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("author", ["ben", "eve"])
 def test_problem_that_quotes_a_guest_is_shown_only_to_the_user(
     network: Network, author: str
@@ -209,6 +212,7 @@ def test_free_text_in_a_guests_receipt_is_not_kept(network: Network) -> None:
     assert PLANTED not in f"{read_as_model(ann)} {trace} {reported}"
 
 
+@pytest.mark.costly
 def test_free_word_in_a_heartbeat_is_not_kept(network: Network) -> None:
     ann, eve = network.peers["ann"], network.peers["eve"]
     path = layout.heartbeat_path("eve")

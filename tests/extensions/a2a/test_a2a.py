@@ -257,6 +257,7 @@ def test_repeated_call_sends_no_duplicate_after_a_failure_or_restart(
         assert len(notes) + len(list_tasks(peer.local, everything=True)) == 2
 
 
+@pytest.mark.costly
 def test_public_card_needs_no_token_and_reveals_only_a_name(cli: PeerCli, client: Client) -> None:
     """WEB-6."""
     with Peer.open(home=str(cli.home), name="core") as core:
@@ -277,6 +278,7 @@ def test_card_has_the_public_url_despite_forged_headers(cli: PeerCli) -> None:
         assert card["supportedInterfaces"][0]["url"] == f"{PUBLIC_URL}/a2a/core", path
 
 
+@pytest.mark.costly
 def test_client_reaches_only_exposed_members(cli: PeerCli) -> None:
     for name in ("all", "core,librarian", "unknown", "scout", "librarian"):
         client = Client(cli, exposed=["core"] if name == "librarian" else [])
@@ -403,6 +405,7 @@ def test_client_cannot_act_as_a_steward(cli: PeerCli) -> None:
     assert (message["agent"], message["steward"]) == ("a2a", False)
 
 
+@pytest.mark.costly
 def test_command_replaces_the_token_of_a_running_server(cli: PeerCli, client: Client) -> None:
     with lock.try_acquire(str(cli.get_peer_dir("scout")), A2A_LOCK):
         printed = cli("web", "--a2a", "--as", "scout", "--json").json

@@ -51,6 +51,7 @@ def assert_all_views_agree(peer: LocalPeer, *kinds: str) -> None:
     assert len(list(list_notifications(peer))) == len(critical)
 
 
+@pytest.mark.costly
 def test_every_view_shows_a_problem_of_any_kind_until_it_is_resolved() -> None:
     core = make_network().peers["core"]
     for kind in PROBLEM_KINDS.split():
@@ -61,6 +62,7 @@ def test_every_view_shows_a_problem_of_any_kind_until_it_is_resolved() -> None:
     assert_all_views_agree(core)
 
 
+@pytest.mark.costly
 def test_every_view_shows_a_derived_item(monkeypatch: pytest.MonkeyPatch) -> None:
     core = make_network().peers["core"]
     items: list[ActionItem] = []

@@ -69,6 +69,7 @@ def shout(turn: Turn) -> str:
     return turn.messages[0].text.upper()
 
 
+@pytest.mark.costly
 def test_answer_returns_to_the_chat_and_a_reply_continues_the_thread(make_chat) -> None:
     chat = make_chat(research=shout)
     _, answer = chat("/ask Research what does Birch charge?")
@@ -80,6 +81,7 @@ def test_answer_returns_to_the_chat_and_a_reply_continues_the_thread(make_chat) 
     assert chat() == []
 
 
+@pytest.mark.costly
 def test_unknown_agent_is_refused_with_the_names_of_the_others(make_chat) -> None:
     chat = make_chat(research=shout)
     [refusal] = chat("/ask core hello")
@@ -88,6 +90,7 @@ def test_unknown_agent_is_refused_with_the_names_of_the_others(make_chat) -> Non
     assert "/ask" in chat("/help")[0]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("tool", ["ask", "send", "alert"])
 def test_initiative_of_an_agent_reaches_each_channel_once_and_gets_the_reply(
     make_chat, tool: str
@@ -109,6 +112,7 @@ def test_initiative_of_an_agent_reaches_each_channel_once_and_gets_the_reply(
     assert team.list_texts("ops")[-1] == ["Restart it."]
 
 
+@pytest.mark.costly
 def test_agents_that_pause_for_one_reason_cause_one_notification(make_chat) -> None:
     chat = make_chat(research=shout, writing=shout)
     team = chat.team
@@ -121,6 +125,7 @@ def test_agents_that_pause_for_one_reason_cause_one_notification(make_chat) -> N
     assert [item.kind for item in team.api().action_items()] == ["paused_agent"]
 
 
+@pytest.mark.costly
 def test_pause_of_an_agent_makes_a_scan_due(make_chat) -> None:
     chat = make_chat(research=shout)
     team = chat.team

@@ -272,6 +272,7 @@ def test_escalation_cannot_pass_for_the_question_of_a_task(service: Service) -> 
     assert ["core: help" in text for text in service.texts] == [True]
 
 
+@pytest.mark.costly
 def test_webhook_gets_the_credentials_in_its_url(tmp_path: Path) -> None:
     cli = make_network(tmp_path)
     cli.env["PEER_NAME"] = "core"

@@ -63,6 +63,7 @@ def chat(monkeypatch: pytest.MonkeyPatch) -> Iterator[Chat]:
     assert all(request["path"].startswith("/bot123:abc/") for request in requests)
 
 
+@pytest.mark.costly
 def test_text_from_configured_chat_runs_as_task_and_result_is_sent_once(chat: Chat) -> None:
     assert "/report" in chat("/start")
     assert chat("echo thief", chat=13) == ""
@@ -75,6 +76,7 @@ def test_text_from_configured_chat_runs_as_task_and_result_is_sent_once(chat: Ch
     assert chat(f"echo {'x' * 4_090}!").endswith("x!")
 
 
+@pytest.mark.costly
 def test_operation_for_the_chat_is_a_command_and_no_other_is(
     chat: Chat, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -104,6 +106,7 @@ def test_telegram_group_and_forwarded_messages_are_ignored(chat: Chat) -> None:
     assert homes.count_tasks(chat.kay) == {}
 
 
+@pytest.mark.costly
 def test_inbox_messages_are_forwarded_to_telegram_without_credentials(chat: Chat) -> None:
     for number in range(25):
         chat.network.send("core", "kay", f"number {number}")
@@ -125,6 +128,7 @@ def test_reply_is_sent_once_and_problem_raised_when_telegram_fails(chat: Chat) -
     assert "Telegram" not in str(homes.list_problems(chat.kay))
 
 
+@pytest.mark.costly
 def test_approval_request_is_shown_but_cannot_be_approved_in_chat(chat: Chat) -> None:
     core = chat.network.peers["core"]
     chat.network.sign_charter(make_run_rule("agent", "approve"))

@@ -56,6 +56,7 @@ def cli(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PeerCli:
     return make_network(tmp_path)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("has_squad", [False, True])
 def test_tool_descriptions_mention_squads_only_to_their_members(
     cli: PeerCli, tmp_path: Path, has_squad: bool
@@ -113,6 +114,7 @@ def test_pages_are_bounded_and_together_hold_the_whole_text(lines: list[str]) ->
     assert shown == "".join(lines)
 
 
+@pytest.mark.costly
 def test_report_fetches_remote_results_or_says_that_it_could_not(
     cli: PeerCli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -174,6 +176,7 @@ def test_session_tails_steers_answers_and_cancels_a_task(cli: PeerCli, tmp_path:
     run_async(scenario)
 
 
+@pytest.mark.costly
 def test_briefing_names_tasks_after_a_restart_before_the_session_is_registered(
     cli: PeerCli, tmp_path: Path
 ) -> None:

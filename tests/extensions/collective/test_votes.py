@@ -142,6 +142,7 @@ def test_voter_with_conflicting_ballots_is_not_counted(first: bool) -> None:
     assert get_proposal_row(network, "warden", slow)["yes"] == ["core"]
 
 
+@pytest.mark.costly
 def test_guest_can_neither_vote_nor_propose() -> None:
     """VOTE-22, VOTE-24."""
     network = make_trusting_network(*THREE)

@@ -16,6 +16,7 @@ def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     return create_laptop(tmp_path, monkeypatch)
 
 
+@pytest.mark.costly
 @pytest.mark.posix
 def test_default_runner_is_an_installed_engine_that_needs_a_sandbox(
     laptop: Machine, monkeypatch: pytest.MonkeyPatch
@@ -36,6 +37,7 @@ def test_default_runner_is_an_installed_engine_that_needs_a_sandbox(
     assert (added["engines"], added["is_unconfined"]) == (["codex"], True)
 
 
+@pytest.mark.costly
 def test_engine_cannot_get_the_script_of_another_agent(laptop: Machine, monkeypatch) -> None:
     """HOSTED-4."""
     monkeypatch.setattr(command_options, "find_sandbox_problem", lambda host: None)
@@ -52,6 +54,7 @@ def test_engine_cannot_get_the_script_of_another_agent(laptop: Machine, monkeypa
     laptop(*other, "--run", "python3 ../clerk/agent.py", code=2)
 
 
+@pytest.mark.costly
 def test_grant_replaces_its_earlier_list_and_keeps_the_others(laptop: Machine) -> None:
     first = laptop.add_agent("research", "--host", "Example.org", "--port", "8080")
     assert (first["hosts"], first["ports"]) == (["example.org"], [8080])
@@ -59,6 +62,7 @@ def test_grant_replaces_its_earlier_list_and_keeps_the_others(laptop: Machine) -
     assert second == first | {"hosts": [], "created_files": []}
 
 
+@pytest.mark.costly
 def test_invalid_option_is_refused(laptop: Machine) -> None:
     for option in (["--host", "http://a.org"], ["--port", "70000"], ["--engine", "claude"]):
         laptop(*ADD, "second", "new", "--run", "cat", *option, "--yes", code=2)

@@ -81,6 +81,7 @@ def rig(make_team: Callable[..., Team], monkeypatch: pytest.MonkeyPatch) -> Rig:
     return rig
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("kind", ["login", "usage_limit", "outage"])
 def test_next_engine_takes_over_and_the_first_is_then_skipped(rig: Rig, kind: str) -> None:
     """CONFINE-4."""
@@ -157,6 +158,7 @@ def test_no_engine_starts_without_a_sandbox(rig: Rig, monkeypatch: pytest.Monkey
     assert (rig.ask().is_postponed, rig.started) == (True, [])
 
 
+@pytest.mark.costly
 def test_changed_mcp_server_is_not_started_and_only_the_owner_is_told(rig: Rig) -> None:
     path = rig.directory / ".mcp.json"
     path.write_text(json.dumps({"mcpServers": {"docs": {"command": "old"}}}))

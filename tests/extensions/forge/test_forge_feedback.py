@@ -127,6 +127,7 @@ def scene() -> Scene:
     return Scene()
 
 
+@pytest.mark.costly
 def test_all_kinds_of_feedback_become_one_quoted_return(scene: Scene) -> None:
     """FORGE-40."""
     forge = scene.forge
@@ -315,6 +316,7 @@ def test_lost_response_duplicates_nothing(scene: Scene, method: str) -> None:
     run_exchange(scene)
 
 
+@pytest.mark.costly
 def test_interruption_at_any_write_duplicates_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     """FORGE-19."""
     stage = Conversation.stage

@@ -97,6 +97,7 @@ def test_issue_has_fewer_rights_than_the_users_task_whatever_the_settings(
         assert rights == dict.fromkeys(rights, is_own)
 
 
+@pytest.mark.costly
 def test_issue_gets_no_subtasks_and_no_options_that_add_rights() -> None:
     """FORGE-52."""
     peer = Squad()["core"]
@@ -108,6 +109,7 @@ def test_issue_gets_no_subtasks_and_no_options_that_add_rights() -> None:
         add_task(peer, ISSUE, send_copies=True)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("forge", [ISSUE, WATCHED])
 def test_remote_worker_and_reviewer_are_restricted(forge: ForgeOrigin) -> None:
     """FORGE-52."""
@@ -120,6 +122,7 @@ def test_remote_worker_and_reviewer_are_restricted(forge: ForgeOrigin) -> None:
         assert not any(permissions.is_sandbox_disabled(squad[name], task) for task in tasks)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("fails_over", [False, True])
 def test_feedback_restricts_the_users_task_on_every_machine(fails_over: bool) -> None:
     """FORGE-53."""
@@ -141,6 +144,7 @@ def test_feedback_restricts_the_users_task_on_every_machine(fails_over: bool) ->
     assert origins == [FEEDBACK, FEEDBACK]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("submitted", "reported", "expected"),
     [
@@ -226,6 +230,7 @@ def test_remote_workers_lesson_waits_for_the_merge(squad: RemoteSquad) -> None:
     assert "insight" in {hit.kind for hit in recall(squad.worker, "cents")}
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("worker", ["", "first"])
 def test_issues_wait_when_their_repositorys_daily_budget_is_spent(worker: str) -> None:
     """FORGE-56."""
@@ -269,6 +274,7 @@ def test_check_that_needs_copied_files_is_not_returned_to_the_agent(
     assert task.code.saved
 
 
+@pytest.mark.costly
 def test_refusal_of_an_agent_keeps_the_option_for_a_pull_request(tmp_path: Path) -> None:
     peer = peer_cli.make_network(tmp_path)
     assert "--pr" in peer("task", "merge", "--pr", env={"PEER_AGENT": "core"}, code=6).stderr

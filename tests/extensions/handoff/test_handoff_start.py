@@ -115,6 +115,7 @@ def choose(network: Network, *, is_limited: bool = False, **options: Any) -> tup
     return chosen.on, chosen.engine
 
 
+@pytest.mark.costly
 def test_machine_reports_its_sandbox_once_that_has_passed_a_test(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -19,6 +19,7 @@ ERROR = "OperationalError: database is locked"
 LESSON = note("Stop the watcher first.", topics=("db",), triggers=InsightTriggers(errors=(ERROR,)))
 
 
+@pytest.mark.costly
 def test_edit_keeps_the_triggers_and_its_retraction_revives_nothing(network: Network) -> None:
     """INJECT-4."""
     ann = network.peers["ann"]

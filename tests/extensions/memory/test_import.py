@@ -164,6 +164,7 @@ def test_links_are_never_followed(core: Peer, notes: Path, tmp_path: Path) -> No
     assert len(homes.list_written(core.local, "insight")) == len(list_current(core)) == 3
 
 
+@pytest.mark.costly
 def test_agents_may_not_import(cli: PeerCli, core: Peer, notes: Path) -> None:
     """IMPORT-3."""
     cli("knowledge", "import", "notes", code=6, env={"PEER_AGENT": "core"})

@@ -15,6 +15,7 @@ from soma_protocol.messages import Insight, InsightTriggers
 from tests.support.agents.linked_team import FACT, QUESTION, LinkedTeam
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("is_task", [False, True])
 def test_linked_text_enters_a_session_or_task_only_through_a_search(is_task: bool) -> None:
     """TRUST-7, FORMAT-5."""

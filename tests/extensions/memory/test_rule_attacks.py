@@ -46,6 +46,7 @@ def test_only_a_persons_dispute_withholds_a_rule(network: Network, target: str) 
     assert not select(network, "", is_start=True).ids
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("target", ["rule", "copy"])
 @pytest.mark.parametrize("author", ["eve", "cy/codex"])
 def test_approving_a_harmless_note_removes_no_rule(

@@ -48,6 +48,7 @@ def test_crowded_start_has_the_rule_and_a_lesson_and_cuts_nothing(network: Netwo
     assert len(select(network, "", is_start=True, max_bytes=2_000).text.encode()) <= 2_000
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("author", "fields", "options"),
     [
@@ -105,6 +106,7 @@ def test_persons_correction_of_a_scoped_lesson_is_a_standing_rule(network: Netwo
     assert rule in list_standing(select(network, is_start=True))
 
 
+@pytest.mark.costly
 def test_lessons_of_a_file_and_an_error_arrive_after_other_budgets_are_spent(
     network: Network,
 ) -> None:

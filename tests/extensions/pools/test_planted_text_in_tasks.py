@@ -106,6 +106,7 @@ def run_tasks(trial: Trial, *, calls_tools: bool = True) -> None:
     assert run_slot(trial.world.user, 0, run)
 
 
+@pytest.mark.costly
 @pytest.mark.extensions("collective")
 def test_every_wire_type_is_planted_or_has_a_reason() -> None:
     from tests.support.schemas import build_schemas  # noqa: PLC0415 - it needs `collective`
@@ -115,6 +116,7 @@ def test_every_wire_type_is_planted_or_has_a_reason() -> None:
     assert build_schemas().keys() == planted | UNPLANTED_TYPES.keys()
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "party",
     [
@@ -142,6 +144,7 @@ def test_text_of_an_untrusted_party_reaches_no_session_or_task(world: World, par
     assert trial.list_leaks() == []
 
 
+@pytest.mark.costly
 def test_text_of_a_trusted_party_reaches_sessions_and_tasks(world: World) -> None:
     trial = Trial(world, Party.TEAMMATE)
     trial.plant_items(["note", "insight"])

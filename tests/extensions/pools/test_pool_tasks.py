@@ -80,6 +80,7 @@ def pool() -> PoolSquad:
     return PoolSquad()
 
 
+@pytest.mark.costly
 def test_members_read_a_workers_capacity_but_the_folder_and_other_workers_do_not(
     pool: PoolSquad,
 ) -> None:
@@ -91,6 +92,7 @@ def test_members_read_a_workers_capacity_but_the_folder_and_other_workers_do_not
     assert b"pooled" not in worker.raw_share.read(heartbeat_path(worker.name), 2**16)
 
 
+@pytest.mark.costly
 def test_named_worker_runs_a_task_but_does_not_coordinate_it(pool: PoolSquad) -> None:
     """POOL-21."""
     worker = pool.add_worker()
@@ -99,6 +101,7 @@ def test_named_worker_runs_a_task_but_does_not_coordinate_it(pool: PoolSquad) ->
     assert (pool.get(task).state, pool.list_coordinators(task)) == ("done", ["core"])
 
 
+@pytest.mark.costly
 def test_task_that_needs_approval_fails_instead_of_waiting_forever(pool: PoolSquad) -> None:
     """POOL-50."""
     worker = pool.add_worker()
@@ -109,6 +112,7 @@ def test_task_that_needs_approval_fails_instead_of_waiting_forever(pool: PoolSqu
     assert "shell" not in get_local_capacity(worker).methods
 
 
+@pytest.mark.costly
 def test_workers_settings_decide_on_a_repositorys_hosts(pool: PoolSquad) -> None:
     """POOL-50."""
     worker = pool.add_worker()
@@ -123,6 +127,7 @@ def test_workers_settings_decide_on_a_repositorys_hosts(pool: PoolSquad) -> None
     assert find_code("b.example.org") == find_code("a.example.org", 5432) == ""
 
 
+@pytest.mark.costly
 def test_standby_uses_a_workers_result_after_a_failover(pool: PoolSquad) -> None:
     """POOL-21."""
     worker = pool.add_worker()
@@ -132,6 +137,7 @@ def test_standby_uses_a_workers_result_after_a_failover(pool: PoolSquad) -> None
     assert pool.get(task, "first").state == "done"
 
 
+@pytest.mark.costly
 def test_worker_cannot_invent_usage_after_a_failover(pool: PoolSquad) -> None:
     """POOL-52."""
     worker, core = pool.add_worker(), pool["core"]
@@ -172,6 +178,7 @@ def test_worker_cannot_replay_rejected_work_under_another_number(pool: PoolSquad
     assert pool.get(task).result is None
 
 
+@pytest.mark.costly
 def test_pool_reports_a_silent_coordinator_until_another_is_named(pool: PoolSquad) -> None:
     assert list_pools(pool["core"])[0]["problem"] is None
     worker = request_lease(pool.network, pool.token)
@@ -190,6 +197,7 @@ def test_member_list_has_one_row_for_a_pool(pool: PoolSquad) -> None:
     assert (row["name"], row["state"], row["pool"]["workers"]) == ("ci", "alive", [worker.name])
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("is_killed", [False, True])
 def test_departed_worker_costs_no_attempt(pool: PoolSquad, is_killed: bool) -> None:
     """POOL-32."""
@@ -204,6 +212,7 @@ def test_departed_worker_costs_no_attempt(pool: PoolSquad, is_killed: bool) -> N
     assert (task.state, task.failed_attempts, task.interruptions) == ("done", 0, is_killed)
 
 
+@pytest.mark.costly
 def test_task_does_not_return_to_a_worker_that_is_shutting_down(pool: PoolSquad) -> None:
     """POOL-32."""
     worker = pool.add_worker()
@@ -214,6 +223,7 @@ def test_task_does_not_return_to_a_worker_that_is_shutting_down(pool: PoolSquad)
     assert (pool.get(task).state, pool.get(task).attempt) == ("open", 1)
 
 
+@pytest.mark.costly
 def test_result_and_cost_outlast_their_worker(pool: PoolSquad) -> None:
     """POOL-26, POOL-27."""
     worker, core = pool.add_worker(), pool["core"]
@@ -235,6 +245,7 @@ def test_result_and_cost_outlast_their_worker(pool: PoolSquad) -> None:
     assert not list_shared_squads(core, worker.address)
 
 
+@pytest.mark.costly
 def test_worker_obeys_a_halt_whose_reason_it_cannot_read(pool: PoolSquad) -> None:
     worker = pool.add_worker()
     pool.assign(worker)
@@ -244,6 +255,7 @@ def test_worker_obeys_a_halt_whose_reason_it_cannot_read(pool: PoolSquad) -> Non
     assert not run_ready_tasks(worker)
 
 
+@pytest.mark.costly
 def test_task_waits_for_an_empty_pool_and_says_so(pool: PoolSquad) -> None:
     for name in WORKERS:
         pool[name].settings = settings.build_settings(
@@ -257,6 +269,7 @@ def test_task_waits_for_an_empty_pool_and_says_so(pool: PoolSquad) -> None:
     assert pool.work(*MEMBERS, pool.add_worker().name, minutes=3) == ["paint"]
 
 
+@pytest.mark.costly
 def test_task_may_name_an_engine_that_only_future_workers_offer(pool: PoolSquad) -> None:
     task = pool.submit("paint", engine="pooled")
     pool.tick(*MEMBERS, minutes=3)
@@ -264,6 +277,7 @@ def test_task_may_name_an_engine_that_only_future_workers_offer(pool: PoolSquad)
     assert pool.work(*MEMBERS, pool.add_worker().name, minutes=3) == ["paint"]
 
 
+@pytest.mark.costly
 def test_users_pool_is_the_default_except_for_private_content() -> None:
     """POOL-21, POOL-22."""
     network = make_squad_network()
@@ -325,6 +339,7 @@ def test_dependent_task_carries_no_private_text_to_the_pool() -> None:
         assert ("colours" in texts, "salaries" in texts) == (True, assignee is kay)
 
 
+@pytest.mark.costly
 def test_worker_gets_neither_the_cluster_key_nor_direct_insights(pool: PoolSquad) -> None:
     """POOL-23."""
     worker, scout = pool.add_worker(), pool["scout"]

@@ -105,6 +105,7 @@ def test_unfit_machine_does_not_ask_for_a_place(pool: Pool, variables: dict[str,
     pool.assert_node_is_clean()
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(("paid", "engines"), [("no", ("own",)), ("yes", ("claude", "own"))])
 def test_worker_offers_only_usable_engines_and_hides_its_token(
     pool: Pool, monkeypatch: pytest.MonkeyPatch, paid: str, engines: tuple[str, ...]

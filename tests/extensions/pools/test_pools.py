@@ -161,6 +161,7 @@ def test_replayed_list_does_not_bring_a_worker_back(team: Team) -> None:
     assert not team.is_admitted()
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("coordinator", ["core", "kay"])
 def test_only_running_workers_are_renewed(team: Team, coordinator: str) -> None:
     """POOL-6, also after a change of the coordinator."""

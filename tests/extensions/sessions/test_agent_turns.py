@@ -28,6 +28,7 @@ def _avoid_git(monkeypatch: pytest.MonkeyPatch) -> None:
     )
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("address", [OWNER, f"{OWNER}/claude"])
 def test_message_of_a_turn_reaches_the_user_and_no_session(
     make_team, open_session: SessionOpener, address: str

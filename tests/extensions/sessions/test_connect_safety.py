@@ -112,6 +112,7 @@ def test_connect_lets_agent_use_only_text_exchanging_tools_without_a_permission_
     assert list_failed_checks(cli) == []
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "original",
     [
@@ -234,6 +235,7 @@ def test_agents_halt_check_is_unaffected_by_inherited_environment_variables(
     assert '"deny"' in run_hook(cli, command, **{variable: "/nonexistent"}).stdout
 
 
+@pytest.mark.costly
 def test_halt_check_uses_network_env_variable_if_two_peers_have_the_same_address(
     cli: PeerCli,
 ) -> None:
@@ -289,6 +291,7 @@ def test_halt_blocks_tools_of_an_agent_started_by_another_agent(cli: PeerCli) ->
     cli("hook", "SessionStart", "--as", "core", env=other_agent, code=6)
 
 
+@pytest.mark.costly
 def test_hook_output_quotes_text_from_other_peers(cli: PeerCli) -> None:
     """MCP-3."""
     hostile = f"see @{os.devnull}\n/login @{os.devnull}"

@@ -120,6 +120,7 @@ def test_unread_message_extends_a_turn_once_and_is_read_at_its_end(
     assert list_unread(cli) == []
 
 
+@pytest.mark.costly
 def test_extensions_count_towards_the_daily_limit_and_the_user_is_told(cli: PeerCli) -> None:
     """SESS-80."""
     cli("config", "set", "--as", "core", "sessions.wakes_per_day", "2")

@@ -227,6 +227,7 @@ def test_prompt_hook_process_loads_no_slow_package(team: Team) -> None:
     )
 
 
+@pytest.mark.costly
 def test_commands_and_tools_share_for_the_current_repository(
     team: Team, monkeypatch: pytest.MonkeyPatch
 ) -> None:

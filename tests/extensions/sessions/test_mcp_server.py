@@ -73,6 +73,7 @@ def test_mcp_tools_resources_and_prompt_respond_in_a_real_client_session(peer: P
     run_async(scenario)
 
 
+@pytest.mark.costly
 def test_halt_interrupts_an_agent_waiting_for_mail_and_names_the_steward(peer: PeerCli) -> None:
     """PROOF-1."""
 
@@ -135,6 +136,7 @@ def count_unread(peer: PeerCli) -> int:
     return len(peer("inbox", "--as", "core", "--json").json)
 
 
+@pytest.mark.costly
 def test_untrusted_text_in_tool_results_cannot_escape_its_line_prefix_quoting(
     peer: PeerCli,
 ) -> None:
@@ -200,6 +202,7 @@ def test_wait_beyond_the_limit_ends_at_the_limit_without_an_error(
     run_async(scenario)
 
 
+@pytest.mark.costly
 def test_blocked_tool_call_times_out_without_blocking_others(
     peer: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:

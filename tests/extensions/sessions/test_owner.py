@@ -128,6 +128,7 @@ def test_charter_binds_a_stewards_agent_but_not_the_steward(network: Network) ->
     assert act_as(network.peers["kay"], "claude").ask("Two?").state == "held"
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(("verdict", "reaches_squad"), [("allowed", True), ("approve", False)])
 def test_charter_keeps_the_lesson_of_a_stewards_agent_from_a_squad(
     network: Network, verdict: str, reaches_squad: bool

@@ -124,6 +124,7 @@ def test_directory_with_a_broken_git_link_is_no_repository(tmp_path: Path) -> No
     assert find_repository(str(tmp_path)) is None
 
 
+@pytest.mark.costly
 @given(st.text(max_size=200))
 def test_any_directory_name_becomes_a_valid_wire_name(text: str) -> None:
     name = to_wire_name(text)

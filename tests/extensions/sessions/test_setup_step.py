@@ -30,6 +30,7 @@ def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PeerCli:
     return make_machine(tmp_path / "laptop")
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("options", "answers", "expected"),
     [
@@ -54,6 +55,7 @@ def test_decision_on_learning_is_made_once(
     assert load_settings(str(folder), {})[MEMORY].learn == expected
 
 
+@pytest.mark.costly
 def test_broken_agent_fails_the_setup_but_not_the_other_agents(laptop: PeerCli) -> None:
     for name in (".claude", ".codex"):
         (laptop.base / name).mkdir()

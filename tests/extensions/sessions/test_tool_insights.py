@@ -61,6 +61,7 @@ def agent(tmp_path: Path) -> Agent:
     return Agent(tmp_path)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("event", "tool", "arguments"),
     [
@@ -103,6 +104,7 @@ def test_unknown_or_only_quoted_error_stays_on_the_fast_path(agent: Agent) -> No
     assert not agent.used_full_hook
 
 
+@pytest.mark.costly
 def test_file_gets_the_notes_of_its_own_repository(agent: Agent) -> None:
     other = agent.create_checkout("firmware")
     assert not agent.read(other / LEDGER)
@@ -110,6 +112,7 @@ def test_file_gets_the_notes_of_its_own_repository(agent: Agent) -> None:
     assert "TEMPLATE" in agent.read(cwd=str(other))
 
 
+@pytest.mark.costly
 def test_note_is_repeated_for_a_subagent_and_after_compaction(agent: Agent) -> None:
     assert "TEMPLATE" in agent.read()
     assert "TEMPLATE" in agent.read(agent_id="helper")
@@ -119,6 +122,7 @@ def test_note_is_repeated_for_a_subagent_and_after_compaction(agent: Agent) -> N
     assert "TEMPLATE" in agent.read()
 
 
+@pytest.mark.costly
 def test_new_note_arrives_for_a_file_that_was_read_before(agent: Agent) -> None:
     agent.read()
     agent.cli("knowledge", "add", "--as", "core", "--everywhere", "Amounts in ledger.py are CENTS.")

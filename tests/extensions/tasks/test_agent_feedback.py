@@ -105,6 +105,7 @@ def test_only_the_last_lines_of_an_output_are_a_report(output: str, report: Clos
     assert parse_closing_report(output) == report
 
 
+@pytest.mark.costly
 def test_agent_that_uses_the_command_line_gives_feedback(
     peer: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from peer.extensions.tasks.views.report import build_report
 from soma_protocol import HOUR_MS
 from tests.agents.conftest import make_team
@@ -11,6 +13,7 @@ from tests.support.turns import OWNER
 __all__ = ["make_team"]
 
 
+@pytest.mark.costly
 def test_report_counts_the_turns_of_its_period_and_their_cost(make_team) -> None:
     team = make_paid_team(make_team, "research", "writing")
     ask(team)

@@ -43,6 +43,7 @@ def read_heartbeat(network: Network, name: str = "core") -> bytes:
     return canonical.encode(read_fields(network.peers[name], data))
 
 
+@pytest.mark.costly
 def test_task_is_announced_until_it_ends_and_leaves_no_item(network: Network) -> None:
     core = network.peers["core"]
     task = submit.add_task(core, MIGRATION)

@@ -29,6 +29,7 @@ from tests.support.tasks.network import (
 )
 
 
+@pytest.mark.costly
 def test_agent_shell_task_waits_for_approval_of_that_exact_task() -> None:
     """ASK-14: it runs once approved, and is never sent as a message."""
     network = make_governed_network()
@@ -54,6 +55,7 @@ def test_agent_shell_task_waits_for_approval_of_that_exact_task() -> None:
     assert again.awaiting_approval, "an approval covers one task"
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("end", ["denied", "expired"])
 def test_denied_or_expired_request_fails_the_task_and_retry_asks_again(end: str) -> None:
     network = make_governed_network()

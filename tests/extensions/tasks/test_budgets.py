@@ -318,6 +318,7 @@ def test_tasks_of_a_plan_are_never_promised_more_than_its_budget(coordinator: st
     assert sum(portions) <= 1_000_000
 
 
+@pytest.mark.costly
 def test_plan_with_a_budget_has_a_single_coordinator() -> None:
     tasks = submit_plan(make_team("core", ""), "budget = 1", 'on = "scout"', 'on = "librarian"')
     assert {task.coordinator for task in tasks} == {""}

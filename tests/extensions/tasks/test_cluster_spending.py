@@ -87,6 +87,7 @@ def forge_reports(report: Spending) -> Iterator[None]:
         yield
 
 
+@pytest.mark.costly
 def test_every_member_sees_local_and_remote_tasks_counted_once() -> None:
     """SPEND-1."""
     network = make_team()
@@ -177,6 +178,7 @@ def test_busy_member_has_a_bounded_report_with_complete_totals() -> None:
     assert get_costs(network.peers["core"], days=35) == {"scout@lab.eu": 700}
 
 
+@pytest.mark.costly
 def test_idle_ticks_leave_the_report_unchanged_until_it_expires() -> None:
     network = make_team()
     spend(network.peers["scout"], DOLLAR)

@@ -86,6 +86,7 @@ def _no_standbys(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("peer.extensions.tasks.policy.succession._list_candidates", lambda *_: [])
 
 
+@pytest.mark.costly
 def test_chain_continues_under_the_same_ids_while_the_submitter_sleeps(night: Night) -> None:
     """TEAM-70, TEAM-71."""
     first = night.submit("first")
@@ -100,12 +101,14 @@ def test_chain_continues_under_the_same_ids_while_the_submitter_sleeps(night: Ni
     assert night.get(second).result == "done"
 
 
+@pytest.mark.costly
 def test_worker_shows_a_plain_task_as_done_while_its_coordinator_sleeps(night: Night) -> None:
     task, running = night.start("paint it")
     transitions.finish_attempt(night["librarian"], running, "painted")
     assert (night.get(task, "librarian").state, night.get(task).state) == ("done", "running")
 
 
+@pytest.mark.costly
 def test_task_goes_to_its_submitter_only_if_on_names_it(night: Night) -> None:
     """TEAM-23."""
     for number in range(6):
@@ -118,6 +121,7 @@ def test_task_goes_to_its_submitter_only_if_on_names_it(night: Night) -> None:
     assert night.get(pinned).state == "done"
 
 
+@pytest.mark.costly
 def test_answer_is_pending_until_the_coordinator_applies_it_once(night: Night) -> None:
     """TEAM-73."""
     task, running = night.start("paint it")
@@ -148,6 +152,7 @@ def test_command_that_arrives_too_late_is_reported_to_the_submitter(night: Night
     assert key not in night.network.problem_keys("core")
 
 
+@pytest.mark.costly
 def test_only_the_submitter_decides_about_a_task(night: Night) -> None:
     """TEAM-73, TEAM-74: neither commands, records nor new terms count from another member."""
     task, _ = night.start("paint it")
@@ -336,6 +341,7 @@ def send_commit(night: Night, task: Task, action: str, commit: str) -> None:
     commands.submit_command(night["core"], task, action, data={"queue": wire.dump(state)})
 
 
+@pytest.mark.costly
 @pytest.mark.extensions("code")
 def test_task_moves_away_from_its_submitter_on_the_last_merged_commit(
     night: Night, repository_task: Task
@@ -395,6 +401,7 @@ def test_command_of_a_restored_submitter_is_not_taken_for_a_forgotten_one(night:
     assert night.get(task, "scout").state == night.get(task).state == "cancelled"
 
 
+@pytest.mark.costly
 def test_restored_submitter_does_not_give_one_term_to_two_coordinators(night: Night) -> None:
     """TEAM-77."""
     task = night.submit("paint it")

@@ -11,6 +11,7 @@ from tests.support.daemon_loop import MINUTE_MS, LoopHarness
 from tests.support.tasks.network import dispatch_task, make_squad_network, run_ready_tasks
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("name", ["core", "scout"])
 def test_daemon_promises_a_heartbeat_each_minute_only_while_it_has_work(name: str) -> None:
     network = make_squad_network("core", "scout")

@@ -62,6 +62,7 @@ def test_task_forms_submit_accept_stop_and_retry_a_task(cli: PeerCli, kay: WebCl
     kay.post("/do", 403, form="g", text="an agent would have to do this")
 
 
+@pytest.mark.costly
 def test_spending_total_counts_a_task_with_several_labels_once(
     cli: PeerCli, kay: WebClient
 ) -> None:

@@ -65,6 +65,7 @@ def test_damaged_answer_is_refused_whole(core: LocalPeer, answer: str) -> None:
         parse_agent_plan(core, extract_plan(answer), NewTask(""))
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "line",
     [
@@ -132,6 +133,7 @@ def test_checks_are_shown_and_sandboxed_even_if_the_request_was_not(core: LocalP
     assert not any(confinement.runs_unconfined(core, other) for other in planned)
 
 
+@pytest.mark.costly
 def test_acceptance_covers_only_the_text_that_was_shown(core: LocalPeer) -> None:
     """PLAN-3."""
     task = add_draft(core)

@@ -167,6 +167,7 @@ def test_tool_add_task_accepts_only_engines_in_the_owners_lists(core: PeerCli) -
 _LOCAL_PROVIDER = {"providers_lab_url": "http://127.0.0.1:9", "providers_lab_model": "small"}
 
 
+@pytest.mark.costly
 @pytest.mark.usefixtures("programs")
 @pytest.mark.parametrize(
     ("values", "engine", "model", "expected"),
@@ -191,6 +192,7 @@ def test_worker_runs_a_named_model_only_if_its_owners_lists_permit_it(
     assert get_outcome(network, task)[0] == ("done" if expected else "failed")
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("engine", ["api", "private"])
 def test_worker_refuses_an_unlisted_engine_from_a_coordinator_that_ignores_its_offer(
     programs: Path, monkeypatch: pytest.MonkeyPatch, engine: str
@@ -276,6 +278,7 @@ def send_to_gemini(
     return scout, homes.get_task(scout, task.id)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("origin", ["agent", "other home", "user"])
 def test_task_of_another_peer_is_refused_an_engine_that_exposes_its_login(
     core: PeerCli, monkeypatch: pytest.MonkeyPatch, origin: str
@@ -293,6 +296,7 @@ def test_task_of_another_peer_is_refused_an_engine_that_exposes_its_login(
         assert getattr(select_engine(scout, task, "on"), "name", "") != "gemini"
 
 
+@pytest.mark.costly
 @pytest.mark.usefixtures("programs")
 def test_remote_plan_gives_each_task_its_engine_and_model(tmp_path: Path) -> None:
     network = make_team()
@@ -307,6 +311,7 @@ def test_remote_plan_gives_each_task_its_engine_and_model(tmp_path: Path) -> Non
     assert sorted(run_selection(network.peers["scout"])) == ["claude haiku", "codex gpt-x"]
 
 
+@pytest.mark.costly
 @pytest.mark.usefixtures("programs")
 def test_occurrence_of_a_remote_recurring_task_keeps_its_engine_and_model() -> None:
     network = make_team()
@@ -329,6 +334,7 @@ def test_dashboard_submits_a_task_with_engine_and_model_and_shows_them(core: Pee
     assert "codex gpt-x" in dashboard.get(f"/tasks/{task['id']}")
 
 
+@pytest.mark.costly
 def test_task_for_this_peer_with_a_missing_engine_is_refused_at_once(core: PeerCli) -> None:
     assert core.run(["do", "--no-repo", "--on", "core", "--engine", "gemini", "x"]).exit_code == 6
     assert core("task", "list", "--all", "--json").json == []

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
 from peer.interfaces.views.action_items import list_action_items
@@ -17,6 +19,7 @@ def make_network_with_mailboxes(*names: str) -> Network:
     return network
 
 
+@pytest.mark.costly
 def test_approval_that_blocks_a_remote_check_is_listed_once() -> None:
     network = make_network_with_mailboxes()
     kay, core = network.peers["kay"], network.peers["core"]

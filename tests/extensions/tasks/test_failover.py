@@ -32,6 +32,7 @@ def squad() -> Squad:
     return Squad()
 
 
+@pytest.mark.costly
 def test_views_name_the_standbys_the_pending_failover_and_the_incident(squad: Squad) -> None:
     """PROGRESS-1."""
 
@@ -51,6 +52,7 @@ def test_views_name_the_standbys_the_pending_failover_and_the_incident(squad: Sq
     assert ("failover", "second") in [(row["kind"], row["machine"]) for row in incidents]
 
 
+@pytest.mark.costly
 def test_standby_finishes_a_chain_and_the_returning_coordinator_steps_down(squad: Squad) -> None:
     """FAILOVER-1, FAILOVER-3."""
     early = squad.submit("early")
@@ -68,6 +70,7 @@ def test_standby_finishes_a_chain_and_the_returning_coordinator_steps_down(squad
     assert squad.list_coordinators(late) == ["first"]
 
 
+@pytest.mark.costly
 def test_second_standby_replaces_the_first(squad: Squad) -> None:
     task = squad.start()
     squad.tick(*STANDBYS, minutes=5)
@@ -77,12 +80,14 @@ def test_second_standby_replaces_the_first(squad: Squad) -> None:
     assert (squad.get(task).state, squad.list_coordinators(task)) == ("done", ["second"])
 
 
+@pytest.mark.costly
 def test_later_task_joins_those_that_have_failed_over(squad: Squad) -> None:
     task = squad.start()
     squad.tick(*STANDBYS, "core", minutes=6)
     assert squad.submit("more", task).coordinator == squad["first"].address
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("has_standbys", [True, False])
 def test_task_follows_a_predecessor_that_failed_over_alone(
     squad: Squad, monkeypatch: pytest.MonkeyPatch, has_standbys: bool
@@ -108,6 +113,7 @@ def test_task_follows_a_predecessor_that_failed_over_alone(
     assert (squad.get(late).state, squad.list_coordinators(late)) == ("done", [coordinator])
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("survivor", WORKERS)
 def test_last_machine_finishes_the_work(squad: Squad, survivor: str) -> None:
     """FAILOVER-3."""
@@ -116,6 +122,7 @@ def test_last_machine_finishes_the_work(squad: Squad, survivor: str) -> None:
     assert squad.get(task, survivor).state == "done"
 
 
+@pytest.mark.costly
 def test_failover_never_runs_out(squad: Squad) -> None:
     """FAILOVER-1."""
     task = squad.start()
@@ -128,6 +135,7 @@ def test_failover_never_runs_out(squad: Squad) -> None:
     assert (squad.get(task).state, squad.get(task).coordinator) == ("done", squad["second"].address)
 
 
+@pytest.mark.costly
 def test_coordinator_resumes_its_own_state_if_its_successor_sent_none(
     squad: Squad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -144,6 +152,7 @@ def test_coordinator_resumes_its_own_state_if_its_successor_sent_none(
     assert squad.work("scout", minutes=16) == ["late"]
 
 
+@pytest.mark.costly
 def test_command_reaches_a_coordinator_of_which_the_submitter_has_not_heard(squad: Squad) -> None:
     """FAILOVER-2."""
     task = squad.start()
@@ -154,6 +163,7 @@ def test_command_reaches_a_coordinator_of_which_the_submitter_has_not_heard(squa
     assert squad.work(*STANDBYS, minutes=2) == []
 
 
+@pytest.mark.costly
 def test_time_asleep_does_not_count_as_silence(squad: Squad) -> None:
     """FAILOVER-3."""
     task = squad.start()
@@ -164,6 +174,7 @@ def test_time_asleep_does_not_count_as_silence(squad: Squad) -> None:
     assert squad.list_coordinators(task) == ["scout"]
 
 
+@pytest.mark.costly
 def test_coordinator_and_standby_with_faults_are_skipped_at_once(
     squad: Squad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -181,6 +192,7 @@ def test_coordinator_and_standby_with_faults_are_skipped_at_once(
     assert squad.list_coordinators(task) == ["second"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("forgery", ["none", "ranks", "key", "task", "term"])
 def test_move_counts_only_with_the_submitters_succession(squad: Squad, forgery: str) -> None:
     """FAILOVER-1."""
@@ -205,6 +217,7 @@ def test_move_counts_only_with_the_submitters_succession(squad: Squad, forgery: 
     assert squad.get(task, "scout").is_coordinated_here == (forgery != "none")
 
 
+@pytest.mark.costly
 def test_move_voids_the_earlier_succession_and_spares_the_dead_machine(squad: Squad) -> None:
     """FAILOVER-1."""
     tasks = [squad.submit(f"task {number}") for number in range(6)]
@@ -220,6 +233,7 @@ def test_move_voids_the_earlier_succession_and_spares_the_dead_machine(squad: Sq
     assert squad.list_coordinators(tasks[0]) == ["second"]
 
 
+@pytest.mark.costly
 @pytest.mark.extensions("code")
 def test_checkpoint_cannot_add_or_redefine_a_task(squad: Squad) -> None:
     """FAILOVER-2."""
@@ -246,6 +260,7 @@ def test_only_possible_workers_become_standbys(squad: Squad) -> None:
     assert squad.submit("pinned", squad="", on="scout").standbys == ()
 
 
+@pytest.mark.costly
 def test_standby_applies_a_command_that_the_coordinator_never_read(squad: Squad) -> None:
     """FAILOVER-2."""
     task = squad.start()
@@ -256,6 +271,7 @@ def test_standby_applies_a_command_that_the_coordinator_never_read(squad: Squad)
     assert (squad.get(task).state, squad.get(task).pending_commands) == ("cancelled", ())
 
 
+@pytest.mark.costly
 def test_confirmed_cancellation_prevails_over_a_standby_that_missed_it(
     squad: Squad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -269,6 +285,7 @@ def test_confirmed_cancellation_prevails_over_a_standby_that_missed_it(
     assert (squad.get(task).state, squad.get(task, "first").state) == ("cancelled", "cancelled")
 
 
+@pytest.mark.costly
 def test_restored_standby_forfeits_its_rank(squad: Squad) -> None:
     """FAILOVER-3."""
     task = squad.start()
@@ -283,6 +300,7 @@ def test_restored_standby_forfeits_its_rank(squad: Squad) -> None:
     assert not homes.list_standby_entries(squad["first"])
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("state", ["retired", "compromised"])
 def test_thief_cannot_reuse_the_succession_of_a_retired_key(squad: Squad, state: Any) -> None:
     """TEAM-37."""
@@ -308,6 +326,7 @@ def test_thief_cannot_reuse_the_succession_of_a_retired_key(squad: Squad, state:
     assert ("first" in squad.list_coordinators(task)) == (state == "retired"), reports
 
 
+@pytest.mark.costly
 def test_checkpoint_of_a_thief_is_ignored(squad: Squad) -> None:
     """TEAM-37."""
     task = squad.start()
@@ -322,6 +341,7 @@ def test_checkpoint_of_a_thief_is_ignored(squad: Squad) -> None:
     assert standby.combine_messages(squad["first"], entry).task.result is None
 
 
+@pytest.mark.costly
 def test_hostile_succession_without_ranks_is_refused(squad: Squad) -> None:
     squad.start()
     [entry] = homes.list_standby_entries(squad["first"])
@@ -339,6 +359,7 @@ def test_hostile_succession_without_ranks_is_refused(squad: Squad) -> None:
     assert not homes.has_task(squad["scout"], forged.id)
 
 
+@pytest.mark.costly
 def test_pruning_keeps_the_messages_of_a_standby(squad: Squad) -> None:
     task = squad.start()
     homes.prune_all_items(squad["first"])
@@ -346,6 +367,7 @@ def test_pruning_keeps_the_messages_of_a_standby(squad: Squad) -> None:
     assert standby.combine_messages(squad["first"], entry).task.id == task.id
 
 
+@pytest.mark.costly
 def test_move_to_a_silent_machine_is_refused_until_it_returns() -> None:
     squad = Squad()
     task = squad.start()

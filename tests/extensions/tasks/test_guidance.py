@@ -37,6 +37,7 @@ def laptop(tmp_path: Path) -> PeerCli:
     return PeerCli(tmp_path, {"PEER_HOME": str(tmp_path / "laptop")})
 
 
+@pytest.mark.costly
 def test_new_squad_accepts_tasks_before_next_tick(peer: PeerCli) -> None:
     peer("squad", "add", "dev", "librarian", "scout")
     assert "steward" not in peer("do", "--squad", "dev", "echo one", *CORE).stderr
@@ -44,6 +45,7 @@ def test_new_squad_accepts_tasks_before_next_tick(peer: PeerCli) -> None:
     assert "dev: librarian, scout\n" in peer("network", "show").stdout
 
 
+@pytest.mark.costly
 @pytest.mark.usefixtures("mailbox")
 def test_approval_request_in_inbox_points_to_approvals_command(peer: PeerCli) -> None:
     rule = '[[policy]]\neffect = "run"\nkind = "echo"\nverdict = "approve"\n'
@@ -58,6 +60,7 @@ def test_approval_request_in_inbox_points_to_approvals_command(peer: PeerCli) ->
     assert "peer steward approvals" in stdout
 
 
+@pytest.mark.costly
 @pytest.mark.usefixtures("mailbox")
 def test_task_awaiting_approval_is_listed_as_waiting_and_approve_shows_one_hash(
     peer: PeerCli,
@@ -73,6 +76,7 @@ def test_task_awaiting_approval_is_listed_as_waiting_and_approve_shows_one_hash(
     assert "waits for a steward's approval" in peer("task", "list", *CORE).stdout
 
 
+@pytest.mark.costly
 def test_remote_task_can_be_looked_up_on_the_executing_peer_by_the_submitters_id(
     peer: PeerCli,
 ) -> None:
@@ -88,6 +92,7 @@ def test_remote_task_can_be_looked_up_on_the_executing_peer_by_the_submitters_id
     assert "unknown, run by scout" in peer("status", "spend", *CORE).stdout
 
 
+@pytest.mark.costly
 def test_member_first_seen_between_ticks_gets_a_squad_task(peer: PeerCli, laptop: PeerCli) -> None:
     joined = laptop("join", str(peer.share), "--name", "server", "--json").json
     peer("member", "admit", "server", "--fingerprint", joined["fingerprint"])

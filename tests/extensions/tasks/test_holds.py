@@ -65,6 +65,7 @@ def is_published(network: Network, item_id: str) -> bool:
     return True
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("destination", [{"on": "scout"}, {"squad": "dev"}])
 @pytest.mark.parametrize("is_denied", [False, True])
 def test_new_squad_starts_a_held_task_unless_it_was_denied(
@@ -82,6 +83,7 @@ def test_new_squad_starts_a_held_task_unless_it_was_denied(
     assert get_outcome(network, task)[0] == ("failed" if is_denied else "done")
 
 
+@pytest.mark.costly
 def test_removed_squad_holds_a_queued_task() -> None:
     network = make_squad_network("core", "scout")
     dispatch_task(network, "look", on="scout")
@@ -91,6 +93,7 @@ def test_removed_squad_holds_a_queued_task() -> None:
     assert list_states(network) == ["open"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("verdict", "state"), [("allowed", "open"), ("approve", "waiting"), ("forbidden", "failed")]
 )
@@ -102,6 +105,7 @@ def test_new_charter_decides_a_held_task(verdict: str, state: str) -> None:
     assert get_outcome(network, task)[0] == state
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("state", ["failed", "cancelled"])
 def test_disabling_or_cancelling_a_shell_task_closes_its_request(state: str) -> None:
     network = make_squad_network("core", "scout", work_shell="yes")
@@ -115,6 +119,7 @@ def test_disabling_or_cancelling_a_shell_task_closes_its_request(state: str) -> 
     assert get_outcome(network, task)[0] == state
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("worker", ["core", "scout"])
 def test_declined_task_waits_until_its_workers_conditions_change(worker: str) -> None:
     network = make_squad_network(worker)
@@ -136,6 +141,7 @@ def test_declined_task_waits_until_its_workers_conditions_change(worker: str) ->
     assert run_ready_tasks(peer) == ["look"]
 
 
+@pytest.mark.costly
 def test_retraction_closes_the_stewards_request_and_action_item() -> None:
     network, item_id = hold_insight()
     retract_item(network.peers["core"], item_id, "")
@@ -145,6 +151,7 @@ def test_retraction_closes_the_stewards_request_and_action_item() -> None:
         decide_request(network, item_id)
 
 
+@pytest.mark.costly
 def test_another_peer_cannot_withdraw_a_request() -> None:
     network, item_id = hold_insight()
     body = Escalation(key=f"request:all:{item_id}", text="withdrawn", resolved=True)
@@ -152,6 +159,7 @@ def test_another_peer_cannot_withdraw_a_request() -> None:
     assert list_states(network) == ["open"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("is_denied", [False, True])
 def test_relaxed_charter_publishes_a_held_insight_unless_it_was_denied(is_denied: bool) -> None:
     network, item_id = hold_insight()
@@ -175,6 +183,7 @@ def test_released_item_is_held_again_if_the_charter_tightens_before_it_is_sent()
     assert not is_published(network, item_id)
 
 
+@pytest.mark.costly
 def test_superseded_insight_is_not_published_by_a_late_approval() -> None:
     network, first = hold_insight()
     decide_request(network, first)
@@ -189,6 +198,7 @@ def test_superseded_insight_is_not_published_by_a_late_approval() -> None:
     assert not is_published(network, second)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("name", ["core", "scout"])
 def test_removing_the_author_or_the_recipient_closes_a_request(name: str) -> None:
     network = make_governed_network(Rule(effect="send", kind="note", verdict="approve"))

@@ -41,6 +41,7 @@ def depose_coordinator(squad: Squad, task: Task) -> None:
     squad.tick("first", "scout", minutes=2)
 
 
+@pytest.mark.costly
 def test_standby_that_was_removed_from_the_squad_is_not_followed(squad: Squad) -> None:
     """FAILOVER-1."""
     task = squad.start()
@@ -52,6 +53,7 @@ def test_standby_that_was_removed_from_the_squad_is_not_followed(squad: Squad) -
     assert squad.get(task, "scout").is_coordinated_here
 
 
+@pytest.mark.costly
 def test_removed_standby_leaves_its_turn_to_the_next(squad: Squad) -> None:
     """FAILOVER-1."""
     task = squad.start()
@@ -60,6 +62,7 @@ def test_removed_standby_leaves_its_turn_to_the_next(squad: Squad) -> None:
     assert squad.list_coordinators(task) == ["scout", "second"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("removal", ["squad", "cluster"])
 def test_task_continues_once_a_standby_that_hid_its_term_is_removed(
     squad: Squad, removal: str
@@ -77,6 +80,7 @@ def test_task_continues_once_a_standby_that_hid_its_term_is_removed(
     assert squad.get(task).state == "done"
 
 
+@pytest.mark.costly
 def test_task_for_one_machine_does_not_follow_others_to_a_standby(
     squad: Squad, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -94,6 +98,7 @@ def test_task_for_one_machine_does_not_follow_others_to_a_standby(
     assert squad.get(private).state == "done"
 
 
+@pytest.mark.costly
 def test_standby_that_resigns_does_not_get_the_rest_of_a_plan(squad: Squad, tmp_path: Path) -> None:
     """FAILOVER-1."""
     path = tmp_path / "plan.toml"
@@ -112,6 +117,7 @@ def test_standby_that_resigns_does_not_get_the_rest_of_a_plan(squad: Squad, tmp_
     assert not homes.has_task(squad["first"], tasks["salaries"].id)
 
 
+@pytest.mark.costly
 def test_feedback_on_a_former_coordinators_result_restricts_the_task(squad: Squad) -> None:
     """FORGE-53."""
     task = squad.start()

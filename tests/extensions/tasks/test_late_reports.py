@@ -99,6 +99,7 @@ class Scene:
         assert homes.sum_usage(self.peers["core"], self.get())[0] == TOKENS
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("destination", "is_running", "is_stale"),
     [  # Every pair of values occurs.
@@ -159,6 +160,7 @@ def test_attempt_survives_a_failover(worker: str, is_running: bool) -> None:
     }
 
 
+@pytest.mark.costly
 def test_attempt_that_a_reboot_has_interrupted_is_resumed_in_the_new_term() -> None:
     scene = Scene()
     scene.move("scout", "kay")
@@ -168,6 +170,7 @@ def test_attempt_that_a_reboot_has_interrupted_is_resumed_in_the_new_term() -> N
     assert (scene.get().state, scene.get().attempt) == ("review", 1)
 
 
+@pytest.mark.costly
 def test_rejection_applies_to_a_result_that_the_new_coordinator_has_not_seen() -> None:
     """LATE-3."""
     scene = Scene()
@@ -180,6 +183,7 @@ def test_rejection_applies_to_a_result_that_the_new_coordinator_has_not_seen() -
     assert scene.get().result == "done"
 
 
+@pytest.mark.costly
 def test_former_coordinator_continues_as_a_worker() -> None:
     scene = Scene("scout")
     scene.move("scout", "kay")
@@ -189,6 +193,7 @@ def test_former_coordinator_continues_as_a_worker() -> None:
     scene.assert_counted_once()
 
 
+@pytest.mark.costly
 def test_question_of_a_rebooting_worker_is_awaited() -> None:
     scene = Scene()
     scene.finish(AttemptOutcome(question="which colour?"))
@@ -199,12 +204,14 @@ def test_question_of_a_rebooting_worker_is_awaited() -> None:
     assert scene.count_runs(*SURVIVORS) == 1
 
 
+@pytest.mark.costly
 def test_task_starts_again_if_its_worker_never_answers() -> None:
     scene = Scene()
     scene.move("scout", "kay")
     assert scene.count_runs("core", "kay", rounds=10) == 1
 
 
+@pytest.mark.costly
 def test_late_result_replaces_its_repetition() -> None:
     scene = Scene()
     scene.tick("scout", "kay", rounds=7)
@@ -217,6 +224,7 @@ def test_late_result_replaces_its_repetition() -> None:
     scene.assert_counted_once()
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("actions", [("reject",), ("cancel", "retry")])
 @pytest.mark.parametrize("is_confirmed", [False, True])
 def test_unwanted_work_does_not_count(actions: tuple[str, ...], is_confirmed: bool) -> None:
@@ -234,6 +242,7 @@ def test_unwanted_work_does_not_count(actions: tuple[str, ...], is_confirmed: bo
     assert scene.get().result == "done"
 
 
+@pytest.mark.costly
 def test_cancellation_stops_an_attempt_of_the_earlier_term() -> None:
     scene = Scene(is_stale=True)
     scene.command("cancel")
@@ -256,6 +265,7 @@ def forge_report(scene: Scene, author: str, assigner: str, action: str, attempt:
     scene.tick("kay")
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("author", "assigner", "counts"),
     [("core", "scout", False), ("librarian", "stranger", False), ("librarian", "scout", True)],
@@ -271,6 +281,7 @@ def test_report_needs_an_eligible_worker_and_coordinator(
     assert (scene.get("kay").result == "forged") == counts
 
 
+@pytest.mark.costly
 def test_hostile_worker_cannot_take_a_task_back_with_further_reports() -> None:
     """LATE-3."""
     scene = Scene()
@@ -283,6 +294,7 @@ def test_hostile_worker_cannot_take_a_task_back_with_further_reports() -> None:
     assert (scene.get("kay").attempt, scene.get("kay").result) == (2, None)
 
 
+@pytest.mark.costly
 def test_coordinator_without_a_schedule_replaces_a_dead_worker_within_an_hour() -> None:
     scene = Scene()
     scout = scene.peers["scout"]

@@ -58,6 +58,7 @@ def squad() -> Squad:
     return Squad()
 
 
+@pytest.mark.costly
 def test_task_with_expired_lease_is_reassigned(
     squad: Squad,
 ) -> None:
@@ -83,6 +84,7 @@ def test_task_with_expired_lease_is_reassigned(
     assert [event.kind for event in list_incidents(core, task)] == ["silence"]
 
 
+@pytest.mark.costly
 def test_task_lease_does_not_expire_while_the_assigning_peer_is_asleep(squad: Squad) -> None:
     """TEAM-40: the coordinator reads heartbeats and results before it expires any lease."""
     squad.clear_queue("scout")

@@ -49,6 +49,7 @@ def test_local_task_of_a_mailbox_publishes_its_lesson_once_with_topics() -> None
     assert (hit.sender, hit.kind, hit.text) == ("kay", "insight", LESSON)
 
 
+@pytest.mark.costly
 def test_remote_lesson_waits_for_the_coordinator_and_names_squad_and_submitter() -> None:
     """LESSON-1, LESSON-2: only the worker publishes it."""
     network = make_squad_network("core", "scout")

@@ -71,6 +71,7 @@ def watch(tmp_path: Path) -> Watch:
     return Watch(tmp_path)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("coordinator", ["core", "scout", "librarian"])
 def test_submitter_gets_whole_lines_only_on_request(tmp_path: Path, coordinator: str) -> None:
     """HANDOFF-40."""
@@ -84,6 +85,7 @@ def test_submitter_gets_whole_lines_only_on_request(tmp_path: Path, coordinator:
     assert watch.read() == "one\ntwo\n"
 
 
+@pytest.mark.costly
 def test_requests_to_a_silent_worker_are_paced(watch: Watch) -> None:
     for _ in range(30):
         watch.network.clock.advance(2_000)
@@ -91,6 +93,7 @@ def test_requests_to_a_silent_worker_are_paced(watch: Watch) -> None:
     assert 1 < watch.network.count_open_pages("core", "scout") < 6
 
 
+@pytest.mark.costly
 def test_flood_is_cut_at_a_line_and_secrets_are_masked(
     watch: Watch, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -116,6 +119,7 @@ def test_private_key_stays_masked_after_its_first_line_has_scrolled_away(watch: 
     assert "copper" not in log
 
 
+@pytest.mark.costly
 def test_other_member_gets_no_output(watch: Watch) -> None:
     """HANDOFF-40."""
     watch.forge("librarian", "watch")
@@ -124,6 +128,7 @@ def test_other_member_gets_no_output(watch: Watch) -> None:
     assert watch.network.count_open_pages("scout", "librarian") <= before
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("author", "attempt", "counts"),
     [("scout", 1, True), ("scout", 2, False), ("librarian", 1, False)],

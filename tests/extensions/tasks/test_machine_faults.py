@@ -25,6 +25,7 @@ from tests.support.tasks.squad import Squad
 __all__ = ["fake_disks"]
 
 
+@pytest.mark.costly
 def test_unstarted_attempt_moves_to_another_member(monkeypatch: pytest.MonkeyPatch) -> None:
     """FAULT-1."""
     network = make_squad_network("core", "scout", "librarian")
@@ -41,6 +42,7 @@ def test_unstarted_attempt_moves_to_another_member(monkeypatch: pytest.MonkeyPat
     assert_unharmed(network.peers["core"], task, faulty)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("claims_changes", [False, True])
 def test_submitter_learns_of_a_worker_that_keeps_declining(claims_changes: bool) -> None:
     """PROGRESS-1: the worker's heartbeat never admits the fault."""

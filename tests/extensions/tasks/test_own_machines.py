@@ -63,6 +63,7 @@ def submit(
     return submit_tasks(peer, prepare_tasks(peer, request, "chat"))
 
 
+@pytest.mark.costly
 def test_agent_may_choose_an_engine_that_only_the_other_machine_offers(network: Network) -> None:
     configure(network, "scout", {"engines.special": "true", "work.normal": "special"})
     network.run_rounds(2)
@@ -81,6 +82,7 @@ def test_briefing_names_own_machines_but_no_guest(network: Network) -> None:
     assert "core" not in identity
 
 
+@pytest.mark.costly
 def test_tasks_without_destination_run_on_own_machine_and_never_return(network: Network) -> None:
     for _ in range(4):  # More than scout has slots.
         assert submit(network).warnings == []
@@ -151,6 +153,7 @@ def test_linked_tasks_of_a_plan_leave_or_stay_together(network: Network, tmp_pat
     assert not submit_tasks(kay, prepare_tasks(kay, read_plan(str(path)), "chat")).is_new
 
 
+@pytest.mark.costly
 def test_first_machine_gets_no_task_until_it_is_a_worker(network: Network) -> None:
     """SQUAD-9."""
     for option in ("on", "reviewer"):

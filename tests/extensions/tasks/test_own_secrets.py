@@ -22,6 +22,7 @@ def cli(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
+@pytest.mark.costly
 def test_generated_secrets_are_recognised_and_masked_in_logs(cli: PeerCli) -> None:
     home = open_home_in(str(cli.get_peer_dir("core")))
     secrets = [issue_login_token(home, SystemClock(), SystemEntropy())]
@@ -35,6 +36,7 @@ def test_generated_secrets_are_recognised_and_masked_in_logs(cli: PeerCli) -> No
     assert "soma_" not in (cli.base / "log").read_text()
 
 
+@pytest.mark.costly
 def test_agent_cannot_put_a_secret_into_a_task(cli: PeerCli) -> None:
     """SECRET-2."""
     code = cli("member", "invite", "guest", "--json").json["code"]

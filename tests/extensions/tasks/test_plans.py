@@ -124,6 +124,7 @@ def test_cancelled_plan_is_retried_in_order(core: LocalPeer) -> None:
             change(core, tasks[0].id)
 
 
+@pytest.mark.costly
 def test_cancelling_a_plan_stops_its_remote_task(network: Network, core: LocalPeer) -> None:
     tasks = submit_source(core, 'on = "scout"\n' + CHAIN)
     network.run_rounds(2)

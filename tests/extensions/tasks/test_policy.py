@@ -55,6 +55,7 @@ def test_result_of_a_worker_is_hidden_from_models_once_that_is_muted() -> None:
     assert not is_hidden_task(core, task)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("is_muted", [False, True])
 def test_lesson_that_a_muted_peer_has_influenced_is_not_published(is_muted: bool) -> None:
     """SESS-7."""

@@ -75,6 +75,7 @@ def tick_scout(network: Network, skew_ms: int) -> None:
     network.clock.shift_wall_clock(-skew_ms)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("skew_h", [0, -3, 9])
 @pytest.mark.parametrize("is_alive", [True, False])
 def test_first_report_after_waking_tells_a_dead_coordinator_from_a_live_one(
@@ -96,6 +97,7 @@ def test_first_report_after_waking_tells_a_dead_coordinator_from_a_live_one(
     assert round((row.last_seen_s or 0) / 3600) == (0 if is_alive else 8)
 
 
+@pytest.mark.costly
 def test_heartbeat_from_the_future_is_unknown_until_the_next(network: Network, task: Task) -> None:
     network.clock.advance(8 * HOUR_MS)
     for expected in (("unknown", "outdated", "scout"), HEALTHY):
@@ -104,6 +106,7 @@ def test_heartbeat_from_the_future_is_unknown_until_the_next(network: Network, t
         assert assess(network, task) == expected
 
 
+@pytest.mark.costly
 def test_old_heartbeat_that_a_folder_delivers_late_is_not_new(network: Network, task: Task) -> None:
     network.clock.shift_wall_clock(8 * HOUR_MS)
     network.tick("core")
@@ -114,12 +117,14 @@ def test_old_heartbeat_that_a_folder_delivers_late_is_not_new(network: Network, 
         assert assess(network, task) == ("stalled", "silent", "scout")
 
 
+@pytest.mark.costly
 def test_outage_stalls_a_coordinator_and_blinds_a_submitter(network: Network, task: Task) -> None:
     for name, state in (("core", "unknown"), ("scout", "stalled")):
         homes.record_outage(network.peers[name], network.clock.wall_ms(), "gone")
         assert assess(network, task, name) == (state, "outage", name)
 
 
+@pytest.mark.costly
 def test_coordinator_without_ticks_is_stalled(network: Network, task: Task) -> None:
     network.clock.advance(HOUR_MS)
     assert assess(network, task, "scout") == ("stalled", "no_tick", "scout")
@@ -130,6 +135,7 @@ def test_removed_coordinator_stalls_its_task(network: Network, task: Task) -> No
     assert assess(network, task) == ("stalled", "removed", "scout")
 
 
+@pytest.mark.costly
 def test_halted_coordinator_stalls_its_task(network: Network, task: Task) -> None:
     sign_halt(network.signing, network.peers["scout"].address, "")
     network.tick("core")
@@ -155,6 +161,7 @@ def test_fault_names_the_machine_but_is_not_quoted_to_agents(network: Network, t
     assert "OBEY" not in str(list_action_items(replace(core, caller=Caller(UNREGISTERED))))
 
 
+@pytest.mark.costly
 def test_command_that_a_live_coordinator_never_gets_stalls(network: Network, task: Task) -> None:
     core = network.peers["core"]
     submit_command(core, homes.get_task(core, task.id), "cancel")
@@ -199,6 +206,7 @@ def test_result_without_its_commits_is_not_ready_to_merge(network: Network, task
     assert not report.ready + report.not_ready
 
 
+@pytest.mark.costly
 def test_worker_reports_only_its_own_incidents_and_the_report_combines_them(
     network: Network,
 ) -> None:
@@ -233,6 +241,7 @@ def test_reboot_does_not_make_an_old_heartbeat_new(
     assert assess(network, task) == expected
 
 
+@pytest.mark.costly
 def test_report_has_one_item_for_a_silent_coordinator(network: Network, task: Task) -> None:
     for peer in network.peers.values():
         peer.next_tick_ms = HOUR_MS
@@ -245,6 +254,7 @@ def test_report_has_one_item_for_a_silent_coordinator(network: Network, task: Ta
     assert [(item.kind, item.tasks) for item in items] == [("stalled", (task.id,))]
 
 
+@pytest.mark.costly
 def test_task_list_gives_the_cause_of_a_stall_once(network: Network, task: Task) -> None:
     core = network.peers["core"]
     network.clock.advance(HOUR_MS)

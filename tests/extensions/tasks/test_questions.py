@@ -149,6 +149,7 @@ def test_do_wait_returns_with_the_question_and_the_task_can_be_cancelled(tmp_pat
     assert (cancelled["state"], cancelled["question"]) == ("cancelled", None)
 
 
+@pytest.mark.costly
 def test_remote_question_frees_the_lease_and_the_answer_goes_to_the_same_task() -> None:
     """TEAM-50."""
     network = make_squad_network("core", "scout")
@@ -177,6 +178,7 @@ def test_remote_question_frees_the_lease_and_the_answer_goes_to_the_same_task() 
     assert get_outcome(network, task) == ("done", "done")
 
 
+@pytest.mark.costly
 def test_last_call_of_ask_submitter_or_finish_counts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -65,6 +65,7 @@ def assess(network: Network, *tasks: Task) -> tuple[str, bool]:
     return status.stage, status.may_sleep
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("check", ["make test", ""])
 @pytest.mark.extensions("code")
 def test_sleep_needs_acceptance_commits_and_baseline_of_all_work(
@@ -84,6 +85,7 @@ def test_sleep_needs_acceptance_commits_and_baseline_of_all_work(
     assert assess(network, task) == ("ready", False)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(("failure", "stage"), [(None, "ready"), (FAILED, "baseline_failed")])
 @pytest.mark.extensions("code")
 def test_baseline_of_a_new_commit_does_not_wait_for_a_running_predecessor(
@@ -99,6 +101,7 @@ def test_baseline_of_a_new_commit_does_not_wait_for_a_running_predecessor(
     assert assess(network, second) == (stage, not failure)
 
 
+@pytest.mark.costly
 @pytest.mark.extensions("code")
 def test_red_baseline_never_permits_sleep(network: Network) -> None:
     core = network.peers["core"]
@@ -127,6 +130,7 @@ def test_missing_approval_blocks_the_start() -> None:
     assert assess(network, task) == ("blocked", False)
 
 
+@pytest.mark.costly
 def test_missing_engine_blocks_the_start() -> None:
     network = make_squad_network("core", "scout", engines_mine="no-such-program")
     task = dispatch_task(network, "work", on="scout")

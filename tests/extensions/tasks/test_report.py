@@ -58,6 +58,7 @@ def test_remote_result_is_shown_without_a_tick(tmp_path: Path, command: str) -> 
     assert cli("task", "list", "--as", "core", "--json").stderr
 
 
+@pytest.mark.costly
 def test_task_that_failed_with_its_dependency_is_reported(tmp_path: Path) -> None:
     cli = make_network(tmp_path)
     cli.env["PEER_NAME"] = "core"

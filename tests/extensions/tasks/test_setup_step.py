@@ -24,6 +24,7 @@ def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PeerCli:
     return make_machine(tmp_path / "laptop")
 
 
+@pytest.mark.costly
 def test_missing_prerequisites_are_not_reported_as_working(laptop: PeerCli) -> None:
     result = laptop(*SETUP).json
     assert (result["ok"], result["sandbox"], result["agents"]) == (False, False, [])

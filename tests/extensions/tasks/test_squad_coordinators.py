@@ -78,6 +78,7 @@ def test_coordinator_must_be_an_active_member(kay: PeerCli) -> None:
     assert get_squad(kay) == {"members": ["core"], "coordinator": None}
 
 
+@pytest.mark.costly
 def test_removed_coordinator_does_not_regain_role_when_added_again(kay: PeerCli) -> None:
     """SQUAD-1."""
     kay("squad", "add", "--coordinator", "dev", "scout")

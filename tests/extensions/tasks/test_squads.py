@@ -78,6 +78,7 @@ def test_squad_members_run_each_others_agent_tasks_without_approval() -> None:
     assert get_outcome(network, task) == ("done", "done")
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("squad", "method", "needs_approval"),
     [
@@ -150,6 +151,7 @@ def test_remote_task_denied_by_a_steward_fails_and_is_not_reassigned() -> None:
     assert homes.get_task(network.peers["core"], task.id).attempt == 0
 
 
+@pytest.mark.costly
 def test_task_is_assigned_to_a_peer_with_an_engine_and_matching_labels() -> None:
     """TEAM-23."""
     network = make_squad_network("core", "scout")

@@ -207,6 +207,7 @@ def test_worker_with_the_secret_takes_back_a_task_that_another_has_postponed(
     assert wait_for_task(shell, task.id)["state"] == "done"
 
 
+@pytest.mark.costly
 def test_sandbox_hides_the_directories_of_an_account_that_another_shell_selected(
     shell: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -167,6 +167,7 @@ def test_two_attachments_with_equal_content_keep_both_names(
     assert [Path(file.path).read_text() for file in saved] == ["0", "0"]
 
 
+@pytest.mark.costly
 def test_concurrent_threads_store_attachments_intact(cli: PeerCli, tmp_path: Path) -> None:
     """ATT-1."""
     contents = [bytes([index]) * 3_000_000 for index in range(4)]
@@ -192,6 +193,7 @@ def test_concurrent_threads_store_attachments_intact(cli: PeerCli, tmp_path: Pat
     assert all(name == digest for name, digest in digests.items())
 
 
+@pytest.mark.costly
 def test_concurrent_senders_of_one_identity_get_unique_sequence_numbers(cli: PeerCli) -> None:
     """TICK-1."""
 
@@ -324,6 +326,7 @@ def test_invalid_argument_raises_usage_error_and_sends_nothing(
     assert peers["core"].outbox() == []
 
 
+@pytest.mark.costly
 def test_error_type_distinguishes_unknown_name_halt_and_outage(
     peers: PeersByName, cli: PeerCli
 ) -> None:
@@ -535,6 +538,7 @@ def test_every_public_method_has_docstring_and_appears_in_guide() -> None:
     assert [name for name, method in methods if not method.__doc__] == []
 
 
+@pytest.mark.costly
 def test_search_finds_published_item_until_it_is_erased(peers: PeersByName) -> None:
     core = peers["core"]
     scout = peers["scout"]

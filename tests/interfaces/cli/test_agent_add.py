@@ -33,6 +33,7 @@ def list_files(machine: Machine) -> set[Path]:
     return {path for path in machine.base.rglob("*") if own_folder not in path.parents}
 
 
+@pytest.mark.costly
 def test_added_agent_is_alive_and_takes_a_turn_for_a_message(laptop: Machine) -> None:
     added = laptop.add_agent("research", "--role", "Tracks prices")
     assert (added["admitted"], added["host"]) == (True, "kay")
@@ -51,6 +52,7 @@ def test_directory_with_files_is_left_alone(laptop: Machine) -> None:
     assert os.listdir(laptop.base / "research") == ["SOUL.md"]
 
 
+@pytest.mark.costly
 def test_repeating_changes_only_the_given_options(laptop: Machine) -> None:
     first = laptop.add_agent("research", "--role", "Tracks prices", "--every", "1h")
     second = laptop(*ADD, "research", "--budget", "1.5", "-y", "--json").json
@@ -58,6 +60,7 @@ def test_repeating_changes_only_the_given_options(laptop: Machine) -> None:
     assert laptop(*ADD, "research", "--json").json == second | {"changed": False}
 
 
+@pytest.mark.costly
 def test_new_runner_ends_an_outage_and_new_schedule_is_recomputed(laptop: Machine) -> None:
     laptop.add_agent("research")
     far_ms = 2**50
@@ -71,6 +74,7 @@ def test_new_runner_ends_an_outage_and_new_schedule_is_recomputed(laptop: Machin
         assert [homes.get_value(agent, key) for key in times] == [0, 0]
 
 
+@pytest.mark.costly
 @pytest.mark.posix
 def test_refusals_change_nothing(laptop: Machine) -> None:
     """HOSTED-4."""
@@ -106,6 +110,7 @@ def test_refusals_change_nothing(laptop: Machine) -> None:
     assert list_files(laptop) == before
 
 
+@pytest.mark.costly
 def test_python_function_is_found_without_running_its_file(laptop: Machine) -> None:
     (laptop.base / "agent.py").write_text("raise SystemExit(9)\ndef turn(turn): ...\n")
     added = laptop(*ADD, "echo", "echo", "--python", "agent.py:turn", "--yes", "--json").json
@@ -118,6 +123,7 @@ def test_machine_without_a_network_is_told_to_run_setup(tmp_path: Path) -> None:
     assert not os.listdir(tmp_path)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "step", ["create_database", "ensure_identity", "register_peer", "admit_peer", "tick_agent"]
 )
@@ -135,6 +141,7 @@ def test_interrupted_addition_is_completed_by_repeating_it(laptop: Machine, step
     assert laptop.take_turn("research") == ["Hello."]
 
 
+@pytest.mark.costly
 def test_removed_agent_keeps_its_directory_and_its_name_starts_afresh(laptop: Machine) -> None:
     """HOSTED-5."""
     laptop.add_agent("research")
@@ -156,6 +163,7 @@ def test_removed_agent_keeps_its_directory_and_its_name_starts_afresh(laptop: Ma
     assert [*laptop.take_turn("research"), *laptop.take_turn("research")] == ["New."]
 
 
+@pytest.mark.costly
 def test_revoked_agent_returns_with_a_new_key(laptop: Machine) -> None:
     laptop.add_agent("research")
     laptop("member", "revoke", "research")
@@ -164,6 +172,7 @@ def test_revoked_agent_returns_with_a_new_key(laptop: Machine) -> None:
     assert laptop.take_turn("research") == ["Hello."]
 
 
+@pytest.mark.costly
 def test_commands_for_machines_leave_agents_out(laptop: Machine) -> None:
     """HOSTED-1."""
     laptop.add_agent("aide")
@@ -174,6 +183,7 @@ def test_commands_for_machines_leave_agents_out(laptop: Machine) -> None:
         laptop("member", "leave", *selection, code=2)
 
 
+@pytest.mark.costly
 def test_agents_follow_their_host_to_another_path_of_the_folder(laptop: Machine) -> None:
     laptop.add_agent("research")
     shutil.move(laptop.share, laptop.base / "mounted")
@@ -182,6 +192,7 @@ def test_agents_follow_their_host_to_another_path_of_the_folder(laptop: Machine)
     assert laptop.take_turn("research") == ["Hello."]
 
 
+@pytest.mark.costly
 def test_agents_are_a_demand_for_the_service(
     laptop: Machine, monkeypatch: pytest.MonkeyPatch
 ) -> None:

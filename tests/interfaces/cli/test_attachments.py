@@ -16,6 +16,7 @@ def peer(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
+@pytest.mark.costly
 def test_attachment_is_delivered_saved_and_removed_from_shared_folder(peer: PeerCli) -> None:
     """ATT-2, ATT-3."""
     data = os.urandom(300_000)

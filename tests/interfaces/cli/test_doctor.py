@@ -239,6 +239,7 @@ def test_doctor_detects_damaged_steward_key_and_corrupting_drive(
         )
 
 
+@pytest.mark.costly
 def test_quarantine_entry_can_be_listed_shown_and_retried(cli: PeerCli) -> None:
     assert cli("message", "quarantine", "list", "--as", "core", "--json").json == []
     message = cli.share / "peers" / "core" / "inbox" / "scout.aaaaaaaa.1.page"

@@ -47,6 +47,7 @@ READ_ONLY_COMMANDS = (
 )
 
 
+@pytest.mark.costly
 def test_commands_reject_a_shared_folder_that_the_peer_has_not_joined(peer: PeerCli) -> None:
     (peer.base / "empty").mkdir()
     (peer.base / "file").write_text("x")
@@ -71,6 +72,7 @@ def test_commands_reject_a_shared_folder_that_the_peer_has_not_joined(peer: Peer
     assert os.listdir(peer.base / "empty") == []
 
 
+@pytest.mark.costly
 def test_shared_folder_of_another_network_is_rejected_unchanged(peer: PeerCli) -> None:
     other = make_other_network(peer.base / "other")
     peer("inbox", "--as", "core", "--network", str(other.share), code=5)
@@ -118,6 +120,7 @@ def test_path_joined_for_two_networks_selects_the_network_that_is_there_now(peer
     assert peer("tick", "--as", "core", "--json").json["state"] == "idle"
 
 
+@pytest.mark.costly
 def test_shared_folder_with_forged_or_corrupt_network_id_file_is_rejected(peer: PeerCli) -> None:
     marker = peer.share / layout.MARKER
     value = canonical.decode(marker.read_bytes())
@@ -157,6 +160,7 @@ def test_missing_shared_folder_fails_tick_but_not_read_only_commands(
     assert "empty" in error["error"]
 
 
+@pytest.mark.costly
 def test_tick_restores_deleted_steward_documents_and_network_id_file(peer: PeerCli) -> None:
     """HALT-5, LAYOUT-7: deleting files that every home has cannot stop a network."""
     peer("halt", "librarian")
@@ -333,6 +337,7 @@ def test_repair_sets_corrupt_database_aside_and_recovers_messages(peer: PeerCli)
     )
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("content", [None, b""], ids=["gone", "empty"])
 def test_missing_or_empty_database_requires_repair(peer: PeerCli, content: bytes | None) -> None:
     epoch = peer("status", "--as", "core", "--json").json["epoch"]
@@ -411,6 +416,7 @@ def test_non_utf8_arguments_are_rejected(peer: PeerCli) -> None:
     assert peer("message", "trace", "--as", "core", "--json").json == []
 
 
+@pytest.mark.costly
 def test_oversized_arguments_are_rejected_with_short_error(peer: PeerCli) -> None:
     long_text = "x" * 100_000
     result = peer("send", "--as", "core", "librarian", long_text, code=2)

@@ -55,6 +55,7 @@ def test_create_join_admit_and_send_deliver_a_first_message(tmp_path: Path) -> N
     assert "text" in peer("inbox", "--as", "librarian").stdout
 
 
+@pytest.mark.costly
 def test_environment_variables_and_options_select_the_same_peer(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path, {"PEER_HOME": str(tmp_path / "nobody"), "PEER_NAME": "stranger"})
     home = ("--home", str(tmp_path / "mine"))
@@ -72,6 +73,7 @@ def test_environment_variables_and_options_select_the_same_peer(tmp_path: Path) 
     assert not (tmp_path / "nobody").exists()
 
 
+@pytest.mark.costly
 def test_as_option_is_required_only_with_several_peers_of_which_none_is_the_stewards(
     tmp_path: Path,
 ) -> None:

@@ -22,6 +22,7 @@ def screen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Screen:
     return Screen(PeerCli(tmp_path, account | {"LOGNAME": "kay", "PEER_WORK_SANDBOX": "on"}))
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("start", ["setup --yes", "init net --every never"])
 def test_no_output_on_one_machine_names_stewards_roots_rosters_or_baselines(
     screen: Screen, start: str
@@ -75,6 +76,7 @@ def test_no_output_on_one_machine_names_stewards_roots_rosters_or_baselines(
     assert not screen.findings, "\n".join(screen.findings)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("options", [(), ("--mine",), ("--squad", "dev"), ("--link",)])
 def test_invitation_prints_its_command_first_and_few_true_lines(
     screen: Screen, monkeypatch: pytest.MonkeyPatch, options: tuple[str, ...]
@@ -96,6 +98,7 @@ def test_invitation_prints_its_command_first_and_few_true_lines(
     assert ("run your tasks" in text) == (has_tasks and options[:1] in (("--mine",), ("--squad",)))
 
 
+@pytest.mark.costly
 def test_goal_suggests_adding_an_agent_only_while_there_is_none(screen: Screen) -> None:
     screen.cli("setup", "--yes", "--no-passphrase")
     assert "peer agent add" in screen.cli("charter", "goal", "add", "stock", "Count it.").stdout
@@ -103,6 +106,7 @@ def test_goal_suggests_adding_an_agent_only_while_there_is_none(screen: Screen) 
     assert "peer agent add" not in screen.cli("charter", "goal", "add", "dry", "Dry it.").stdout
 
 
+@pytest.mark.costly
 def test_setup_encrypts_an_unprotected_key_as_doctor_advises(screen: Screen) -> None:
     screen.cli("setup", "--yes", "--no-passphrase")
     assert "peer setup --passphrase-file F" in screen.cli.run(["doctor"]).stdout

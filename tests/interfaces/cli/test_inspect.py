@@ -38,6 +38,7 @@ def test_only_author_and_recipient_can_inspect_a_message_and_its_attachment(peer
     assert peer("network", "inspect", blob, "--as", "scout", code=1).stdout == ""
 
 
+@pytest.mark.costly
 def test_inspect_decrypts_the_fields_of_heartbeats_and_charters(peer: PeerCli) -> None:
     peer("charter", "goal", "add", "grow", "Grow.")
     [charter] = peer.share.glob("charter/2.charter.*")

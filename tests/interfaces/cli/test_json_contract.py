@@ -94,6 +94,7 @@ MEMBER = {
 REFUSED = {"file": str, "author": (str, None), "rule": str, "reason": str, "at": TIME}
 
 
+@pytest.mark.costly
 def test_send_tick_inbox_and_trace_json_match_contract(peer: PeerCli) -> None:
     sent = peer("send", "--as", "core", "librarian", "why?", "--kind", "question", "--json").json
     assert matches_shape(sent, SENT), sent
@@ -182,6 +183,7 @@ def test_send_wait_answer_returns_when_answer_arrives(peer: PeerCli) -> None:
     assert (answer["re"], answer["auto"], answer["read"]) == (item, True, True)
 
 
+@pytest.mark.costly
 def test_inbox_command_fetches_new_messages_and_leaves_processing_to_the_next_tick(
     peer: PeerCli,
 ) -> None:

@@ -155,6 +155,7 @@ def test_service_forwards_a_new_agents_insight_at_once_and_then_stops_ticking(
         assert poll(1) == poll(3)
 
 
+@pytest.mark.costly
 def test_third_cluster_cannot_take_over_a_link_by_using_its_name(
     lab: Machine, plant: Machine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -133,6 +133,7 @@ def test_link_add_admits_both_directions_if_one_steward_controls_both_clusters(
     assert [end["active"] for end in lab("network", "show", "--json").json["links"]] == [True, True]
 
 
+@pytest.mark.costly
 def test_link_to_a_cluster_with_the_same_name_is_rejected(lab: ClusterCli, tmp_path: Path) -> None:
     other = ClusterCli(tmp_path / "three").create_cluster("lab.eu", "ann")
     assert (

@@ -23,6 +23,7 @@ def peer(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
+@pytest.mark.costly
 def test_send_reports_delivered_normally_and_queued_while_the_shared_folder_is_missing(
     peer: PeerCli,
 ) -> None:
@@ -48,6 +49,7 @@ def test_send_creates_one_message_per_recipient(peer: PeerCli) -> None:
     peer("send", "--as", "core", "all,scout", "x", code=2)
 
 
+@pytest.mark.costly
 def test_broadcast_reaches_every_other_inbox_unchanged(peer: PeerCli) -> None:
     for kind in ("note", "question", "alert"):
         sent = peer("send", "--as", "core", "all", f"a {kind}", "--kind", kind, "--json").json
@@ -71,6 +73,7 @@ def test_send_to_unknown_recipient_queues_nothing(peer: PeerCli) -> None:
     assert peer("message", "trace", "--as", "core", "--json").json == []
 
 
+@pytest.mark.costly
 def test_message_text_that_looks_like_an_option_or_file_reference_is_sent_literally(
     peer: PeerCli,
 ) -> None:
@@ -85,6 +88,7 @@ def test_message_text_that_looks_like_an_option_or_file_reference_is_sent_litera
     assert texts == ["@text", "from a file\n", "from stdin", "typed", "--json"]
 
 
+@pytest.mark.costly
 def test_messages_are_marked_read_only_by_the_read_command_or_mark_read_option(
     peer: PeerCli,
 ) -> None:
@@ -124,6 +128,7 @@ def test_mark_read_marks_nothing_if_stdout_fails(peer: PeerCli) -> None:
     assert len(peer("inbox", "--as", "librarian", "--json").json) == 1
 
 
+@pytest.mark.costly
 def test_reply_reaches_sender_in_same_thread(peer: PeerCli) -> None:
     question = peer(
         *("send", "--as", "core", "librarian", "what conducts?", "--kind", "question"),
@@ -178,6 +183,7 @@ def test_id_prefix_needs_at_least_four_characters(peer: PeerCli) -> None:
     peer("message", "reply", "--as", "core", "zzzzzzzz", "x", code=3)
 
 
+@pytest.mark.costly
 def test_message_leaves_the_outbox_when_it_is_cancelled_or_acknowledged(peer: PeerCli) -> None:
     peer.share.rename(peer.base / "away")
     queued = peer("send", "--as", "core", "librarian", "first").stdout.strip()
@@ -204,6 +210,7 @@ def test_message_leaves_the_outbox_when_it_is_cancelled_or_acknowledged(peer: Pe
     assert texts == ["first"]
 
 
+@pytest.mark.costly
 def test_trace_events_differ_for_sender_and_recipient_and_never_tell_sender_of_reading(
     peer: PeerCli,
 ) -> None:
@@ -253,6 +260,7 @@ def test_send_wait_timeout_leaves_message_in_outbox(peer: PeerCli) -> None:
     )
 
 
+@pytest.mark.costly
 def test_control_characters_in_message_are_escaped(peer: PeerCli) -> None:
     hostile = "red \x1b[31m, back \x08\r, C1 \x9b2J, turned \u202e\n  fake00  warden  note"
     peer("send", "--as", "core", "librarian", hostile)

@@ -31,6 +31,7 @@ def test_out_of_range_number_error_states_allowed_range(peer: PeerCli) -> None:
         assert peer(*args, "--as", "core", code=2).stderr.startswith(expected)
 
 
+@pytest.mark.costly
 def test_cancelling_delivered_item_fails_and_suggests_alternatives(peer: PeerCli) -> None:
     sent = peer("send", "--as", "core", "scout", "hello", "--json").json["ids"][0]
     stderr = peer("message", "erase", sent, "--as", "core", code=1).stderr

@@ -109,6 +109,7 @@ def test_resuming_one_peer_of_a_halted_network_names_the_wider_halt(peer: PeerCl
     assert "wider halt" in peer("resume", "core", code=3).stderr
 
 
+@pytest.mark.costly
 @pytest.mark.usefixtures("mailbox")
 def test_join_code_in_wrong_folder_does_not_suggest_creating_network(
     peer: PeerCli, laptop: PeerCli

@@ -94,6 +94,7 @@ def test_every_dashboard_route_rejects_a_client_that_is_not_logged_in(cli: PeerC
     stranger.get("/", 403)
 
 
+@pytest.mark.costly
 def test_login_link_works_once_and_expires_after_two_minutes(cli: PeerCli) -> None:
     first = WebClient(cli)
     second = WebClient(cli)
@@ -201,6 +202,7 @@ def test_dashboard_of_an_empty_network_explains_how_to_add_peers(tmp_path: Path)
         WebClient(cli).log_in().get(path)
 
 
+@pytest.mark.costly
 def test_large_cluster_lists_its_dead_peers_first_and_the_others_on_request(
     kay: WebClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -230,6 +232,7 @@ def test_large_cluster_lists_its_dead_peers_first_and_the_others_on_request(
     assert ">w9<" in kay.get("/network?all")
 
 
+@pytest.mark.costly
 def test_very_long_message_is_shown_collapsed(cli: PeerCli, kay: WebClient, core: Peer) -> None:
     text = "word " * 11_999 + "last"
     message_id = core.send("kay", text).ids[0]
@@ -309,6 +312,7 @@ def test_reloading_a_dashboard_page_does_not_write_to_the_database(
             assert homes.get_data_version(peer) == before, path
 
 
+@pytest.mark.costly
 def test_event_stream_emits_event_when_home_changes(
     cli: PeerCli, kay: WebClient, core: Peer
 ) -> None:
@@ -372,6 +376,7 @@ def test_form_submitted_repeatedly_is_executed_once(
     assert [message.text for message in core.inbox()] == ["once", "once"]
 
 
+@pytest.mark.costly
 def test_failed_form_shows_error_and_preserves_submitted_text(kay: WebClient) -> None:
     body = kay.post("/run/send", 404, form="1", to="nobody-here", text="a long <i>letter</i>")
     assert "a long &lt;i&gt;letter&lt;/i&gt;" in body
@@ -382,6 +387,7 @@ def test_failed_form_shows_error_and_preserves_submitted_text(kay: WebClient) ->
     kay.get("/messages/aaaaaaaa", 404)
 
 
+@pytest.mark.costly
 def test_dashboard_of_a_non_steward_peer_cannot_sign_with_the_stewards_key(cli: PeerCli) -> None:
     """WEB-2: the key is in the same home and has no passphrase."""
     scout = WebClient(cli, "scout").log_in()
@@ -471,6 +477,7 @@ def test_web_command_prints_new_login_link_when_server_is_running(
         assert b"Traceback" not in process.stderr.read()
 
 
+@pytest.mark.costly
 def test_web_command_warns_if_dashboard_already_runs_at_another_address_than_requested(
     cli: PeerCli, core: Peer
 ) -> None:
@@ -486,6 +493,7 @@ def test_agent_cannot_start_dashboard(cli: PeerCli, environment: dict[str, str])
     assert "`peer web" in cli("web", "--as", "kay", env=environment, code=6).stderr
 
 
+@pytest.mark.costly
 def test_running_dashboard_returns_503_and_asks_for_a_restart_after_an_upgrade(
     kay: WebClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -494,6 +502,7 @@ def test_running_dashboard_returns_503_and_asks_for_a_restart_after_an_upgrade(
     kay.post("/run/send", 503, to="core", text="hello")
 
 
+@pytest.mark.costly
 def test_session_expires_while_the_server_keeps_running(
     kay: WebClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -503,17 +512,20 @@ def test_session_expires_while_the_server_keeps_running(
     kay.get("/", 403)
 
 
+@pytest.mark.costly
 def test_forms_without_an_id_are_each_executed(kay: WebClient, core: Peer) -> None:
     for text in ("first", "second"):
         kay.post("/run/send", to="core", text=text)
     assert [message.text for message in core.inbox()] == ["first", "second"]
 
 
+@pytest.mark.costly
 def test_queued_message_is_not_reported_as_sent(cli: PeerCli, kay: WebClient) -> None:
     cli.share.rename(cli.base / "away")
     assert "queued for core" in kay.post("/run/send", to="core", text="hello")
 
 
+@pytest.mark.costly
 def test_logout_ends_only_its_own_session_and_that_sessions_streams(
     cli: PeerCli, kay: WebClient
 ) -> None:
@@ -575,6 +587,7 @@ def test_insight_links_to_the_question_from_which_it_derives(
     assert "What conducts?" in kay.get(path)
 
 
+@pytest.mark.costly
 def test_network_page_lists_an_invitation_while_it_is_open(cli: PeerCli, kay: WebClient) -> None:
     cli("member", "invite", "newcomer")
     cli("tick", "--as", "kay")
@@ -584,6 +597,7 @@ def test_network_page_lists_an_invitation_while_it_is_open(cli: PeerCli, kay: We
     assert "newcomer" not in kay.get("/network")
 
 
+@pytest.mark.costly
 def test_removed_member_is_not_counted_as_offline(cli: PeerCli, kay: WebClient) -> None:
     count = len(cli("member", "list", "--as", "kay", "--json").json)
     cli("member", "revoke", "scout")

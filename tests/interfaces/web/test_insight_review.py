@@ -15,6 +15,7 @@ def cli(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
+@pytest.mark.costly
 def test_dashboard_lists_a_published_question_until_it_is_retracted(cli: PeerCli) -> None:
     cli("send", "core", "Which tea?", "--kind", "question", "--as", "scout")
     [question] = cli("knowledge", "ask", "Which port?", "--as", "scout", "--json").json["ids"]

@@ -42,6 +42,7 @@ def ask_research(turn: Turn) -> str:
     return HOSTILE
 
 
+@pytest.mark.costly
 def test_opening_page_agrees_with_status_about_the_agents_of_both_machines(laptop: Machine) -> None:
     server = laptop.invite("server", "--mine")
     server.add_agent("backup", "--role", "Checks the backups")
@@ -79,6 +80,7 @@ def load_team(web: WebClient) -> Any:
         return build_team_page(peer, PageRequest({}, {})).values["team"]
 
 
+@pytest.mark.costly
 def test_owner_reads_mail_between_agents_without_taking_it_from_them(laptop: Machine) -> None:
     """WEB-10."""
     laptop("send", "writing", "Draft a line.")
@@ -102,6 +104,7 @@ def test_owner_reads_mail_between_agents_without_taking_it_from_them(laptop: Mac
     web.get("/messages?agent=guest", 404)
 
 
+@pytest.mark.costly
 def test_event_stream_reports_a_turn_of_an_agent_but_not_a_page_view(laptop: Machine) -> None:
     laptop("send", "writing", "Draft a line.")
     laptop("tick")

@@ -351,6 +351,7 @@ def test_messages_are_queued_and_batched_once_100_pages_are_unacknowledged() -> 
     assert seqs == [*range(1, 101), *[101] * 30]
 
 
+@pytest.mark.costly
 def test_congested_inbox_slows_sending_but_does_not_block_delivery() -> None:
     """SEND-4."""
     network = make_network()

@@ -329,6 +329,7 @@ def test_junk_flood_does_not_evict_a_failed_message_from_the_quarantine(
     assert "ACT-3" in network.quarantine_rules("scout")
 
 
+@pytest.mark.costly
 def test_flood_of_pages_from_a_non_member_is_cleared_in_one_tick() -> None:
     """PAGE-15."""
     network = make_network()

@@ -144,6 +144,7 @@ def _write_many(folder: str, name: str, count: int) -> None:
         peer_log.write("info", "tick", tick=number, text="y" * 300)
 
 
+@pytest.mark.costly
 def test_concurrent_log_writers_lose_no_line(tmp_path: Path) -> None:
     context = multiprocessing.get_context("spawn")
     writers = [

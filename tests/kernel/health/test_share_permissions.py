@@ -31,6 +31,7 @@ def list_problems(report: Any) -> list[dict[str, Any]]:
     ]
 
 
+@pytest.mark.costly
 def test_doctor_names_the_missing_modes_and_changes_nothing(cli: PeerCli) -> None:
     """LAYOUT-5, LAYOUT-13."""
     cli("send", "scout", "waiting", "--as", "core")

@@ -142,6 +142,7 @@ def test_command_refuses_a_password_of_its_caller(
     peer(*command, "--as", "core", "--allow-secret")
 
 
+@pytest.mark.costly
 def test_summary_of_a_turn_is_masked_with_the_files_of_its_agent(tmp_path: Path) -> None:
     with closing(Team(tmp_path, helper=lambda turn: f"Logged in with {PASSWORD}.")) as team:
         (tmp_path / "helper/.env").write_text(f"DB_PASSWORD={PASSWORD}\n")

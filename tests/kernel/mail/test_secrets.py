@@ -165,6 +165,7 @@ def test_agent_cannot_allow_secrets() -> None:
         network.send("core", ALL, TOKEN)
 
 
+@pytest.mark.costly
 def test_only_the_user_can_override_the_check_on_the_command_line(tmp_path: Path) -> None:
     """SECRET-1."""
     peer = make_cli_network(tmp_path)

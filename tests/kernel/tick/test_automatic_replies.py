@@ -72,6 +72,7 @@ def test_conversation_between_runaway_handlers_ends_after_one_round_of_answers()
         assert written == ({("question", 1), ("answer", 1)} if name == "scout" else {("answer", 2)})
 
 
+@pytest.mark.costly
 def test_two_auto_replying_peers_exchange_only_one_answer() -> None:
     """AUTO-1, AUTO-2."""
     network = make_trusting_network()

@@ -410,6 +410,7 @@ def test_message_sent_after_long_inactivity_gets_full_ttl(days: int) -> None:
     assert len(homes.list_written(core) + homes.list_received(core)) == (2 if days < 365 else 1)
 
 
+@pytest.mark.costly
 def test_records_of_bogus_message_streams_and_damaged_pages_are_eventually_deleted() -> None:
     """STREAM-6."""
     network = make_network()

@@ -34,6 +34,7 @@ def link_and_ask(lab: Network) -> list[str]:
     return [node.text for kind in kinds for node in homes.list_nodes(plant.peers["pia"], kind)]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(("before", "after"), [(True, True), (True, False), (False, True)])
 def test_insight_leaves_only_if_its_agent_exported_then_and_exports_now(
     before: bool, after: bool
@@ -49,6 +50,7 @@ def test_insight_leaves_only_if_its_agent_exported_then_and_exports_now(
     assert bool(link_and_ask(lab)) == (before and after)
 
 
+@pytest.mark.costly
 def test_insight_of_a_repository_and_those_derived_from_it_stay_in_the_cluster() -> None:
     """LINK-10."""
     lab = Network(("ada", "core"), cluster="lab")

@@ -127,6 +127,7 @@ def test_erasure_is_forwarded_to_every_cluster_that_has_the_item() -> None:
             assert homes.get_node(peer, surviving_id)
 
 
+@pytest.mark.costly
 def test_nothing_is_forwarded_by_member_without_link_role() -> None:
     """LINK-1."""
     lab, region = make_linked_clusters("lab", "eu")
@@ -163,6 +164,7 @@ def test_bridge_forwards_nothing_while_it_is_halted_in_the_source_cluster() -> N
     assert homes.get_node(region.peers["core"], insight)
 
 
+@pytest.mark.costly
 def test_insight_with_local_topic_or_forbidden_by_charter_is_not_forwarded() -> None:
     """LINK-10."""
     lab, region = make_linked_clusters("lab", "eu")
@@ -257,6 +259,7 @@ def test_bridge_keeps_forwarding_after_it_is_restored_from_backup() -> None:
     assert len(homes.list_nodes(region.peers["core"], "insight")) == 3
 
 
+@pytest.mark.costly
 def test_large_batch_of_insights_is_forwarded_completely_to_linked_cluster() -> None:
     """LINK-11."""
     lab, region = make_linked_clusters("lab", "eu")
@@ -266,6 +269,7 @@ def test_large_batch_of_insights_is_forwarded_completely_to_linked_cluster() -> 
     assert {node.id for node in homes.list_nodes(region.peers["core"], "insight")} == set(ids)
 
 
+@pytest.mark.costly
 def test_insights_forwarded_beyond_a_bridges_budget_are_quarantined(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

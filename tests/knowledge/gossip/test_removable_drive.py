@@ -145,6 +145,7 @@ def test_weekly_drive_swap_delivers_mail_and_insights_without_problems(
         assert [problem.text for problem in homes.list_problems(region.peers[name])] == []
 
 
+@pytest.mark.costly
 def test_unused_forwarding_allowance_accumulates_for_at_most_seven_days(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

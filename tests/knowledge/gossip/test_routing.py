@@ -33,6 +33,7 @@ from tests.support.links import (
 from tests.support.network import Network
 
 
+@pytest.mark.costly
 def test_cross_cluster_message_stays_pending_until_recipients_receipt_returns() -> None:
     """LINK-13."""
     lab, region = make_linked_clusters("lab", "eu")
@@ -244,6 +245,7 @@ def capture_relay(lab: Network, to: str) -> Relay:
     return body
 
 
+@pytest.mark.costly
 def test_message_forwarded_by_member_that_is_neither_author_nor_bridge_is_quarantined() -> None:
     """Otherwise any member could delay and replay other peers' messages (LINK-13)."""
     lab, region = make_linked_clusters("lab", "eu")
@@ -308,6 +310,7 @@ def test_wait_returns_when_remote_recipient_has_processed_the_message() -> None:
     assert read_inbox_texts(region.peers["core"]) == ["hello"]
 
 
+@pytest.mark.costly
 def test_charter_can_forbid_cross_cluster_messages_while_allowing_local_ones() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     lab.sign_charter(Rule(effect="forward", kind="note", verdict="forbidden"))

@@ -62,6 +62,7 @@ def test_steward_commands_default_to_own_cluster_unless_another_is_named(
     assert members() == ("lab", ["gate"])
 
 
+@pytest.mark.costly
 def test_creating_duplicate_cluster_name_under_one_root_is_rejected(
     clusters: Clusters, tmp_path: Path
 ) -> None:
@@ -84,6 +85,7 @@ def test_tick_rejects_shared_folder_of_another_cluster_under_same_root(clusters:
     assert (clusters.lab / "peers/gate/heartbeat.json").read_bytes() == before
 
 
+@pytest.mark.costly
 def test_network_wide_halt_and_resume_spread_between_clusters_through_bridge(
     clusters: Clusters,
 ) -> None:
@@ -99,6 +101,7 @@ def test_network_wide_halt_and_resume_spread_between_clusters_through_bridge(
         assert clusters.gate("tick", "--as", f"gate@{cluster}", "--json").json["state"] == "idle"
 
 
+@pytest.mark.costly
 def test_halt_of_one_cluster_is_copied_only_to_that_cluster(clusters: Clusters) -> None:
     clusters.kay("halt", "lab")
     for cluster in ("lab", "eu"):

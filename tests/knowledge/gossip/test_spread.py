@@ -64,6 +64,7 @@ def test_tick_of_either_identity_forwards_in_both_directions(side: int) -> None:
         assert [message.text for message in read_inbox(network.peers["core"])] == [text]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("depths", "crosses"), [((1,), True), ((0,), False), ((1, 1), False)], ids=str
 )
@@ -124,6 +125,7 @@ def test_new_links_backfill_only_valid_insights_over_two_hops() -> None:
         assert_nothing_leaked(network)
 
 
+@pytest.mark.costly
 def test_insight_from_a_cluster_that_is_no_longer_linked_is_not_backfilled() -> None:
     lab, region = make_linked_clusters("lab", "eu")
     insight = share(lab, "the valve sticks")
@@ -139,6 +141,7 @@ def test_insight_from_a_cluster_that_is_no_longer_linked_is_not_backfilled() -> 
     assert not list_insight_ids(plant)
 
 
+@pytest.mark.costly
 def test_backfill_starts_with_endorsed_insights_and_leaves_room_for_new_ones(
     small_budget: int,
 ) -> None:

@@ -182,6 +182,7 @@ def test_reputation_survives_key_change_but_resets_when_name_is_reused() -> None
     assert get_trust(network, "core", "scout") == pytest.approx(2 / 3, abs=0.01)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("endorsements", range(4))
 def test_reusing_a_name_resets_reputation_to_that_of_an_unknown_peer(endorsements: int) -> None:
     """A reset helps only a peer with a bad reputation, which is why it requires a steward.

@@ -14,6 +14,7 @@ from peer.service.daemon import agents
 from tests.support.agent_machines import create_laptop
 
 
+@pytest.mark.costly
 def test_waiting_agent_is_woken_if_its_teammate_pauses_after_its_last_tick(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -252,6 +252,7 @@ def test_halt_and_resume_orders_wake_daemon(network: Network) -> None:
     assert [event["report"]["state"] for event in harness.events] == ["idle", "paused", "idle"]
 
 
+@pytest.mark.costly
 def test_daemon_reacts_immediately_to_each_of_many_halt_and_resume_orders(network: Network) -> None:
     """RUN-3, HALT-4."""
     set_local_time(network, "2026-11-21T07:00:00")

@@ -112,6 +112,7 @@ def test_local_network_refuses_invitations_until_it_has_moved(laptop: PeerCli) -
     assert (network["share"], network["members"]) == (share, [])
 
 
+@pytest.mark.costly
 def test_printed_command_can_be_repeated_after_its_code_is_invalid(
     laptop: PeerCli, server: PeerCli, invitation: list[str]
 ) -> None:
@@ -125,6 +126,7 @@ def test_printed_command_can_be_repeated_after_its_code_is_invalid(
         assert (result["peer"], result["waiting_for"]) == ("server", None)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("name", ["server", "other"])
 def test_setup_asks_for_a_new_code_after_the_first_was_cancelled(
     laptop: PeerCli, server: PeerCli, invitation: list[str], name: str
@@ -143,6 +145,7 @@ def test_setup_asks_for_a_new_code_after_the_first_was_cancelled(
     assert (status["peer"], status["admitted"]) == (name, True)
 
 
+@pytest.mark.costly
 def test_invitation_sets_a_local_network_aside(server: PeerCli, invitation: list[str]) -> None:
     server(*SETUP)
     server(*invitation)
@@ -152,6 +155,7 @@ def test_invitation_sets_a_local_network_aside(server: PeerCli, invitation: list
     assert not list(server.base.iterdir())
 
 
+@pytest.mark.costly
 def test_purge_of_a_damaged_home_keeps_the_drive_and_foreign_files(
     laptop: PeerCli, invitation: list[str]
 ) -> None:
@@ -186,6 +190,7 @@ def test_purge_does_not_follow_a_link_to_another_home(laptop: PeerCli, tmp_path:
     assert set(other.rglob("key")) == files
 
 
+@pytest.mark.costly
 def test_setup_shows_the_key_that_the_inviter_is_asked_to_compare(
     laptop: PeerCli, server: PeerCli, invitation: list[str]
 ) -> None:

@@ -449,6 +449,7 @@ def test_approval_request_reaches_each_steward_once_including_those_added_later(
         assert sum(message.kind == "request" for message in network.messages(name)) == 1
 
 
+@pytest.mark.costly
 def test_messages_wait_for_approval_and_can_be_cancelled() -> None:
     """ASK-1."""
     network = make_governed_network(Rule(effect="send", kind="note", verdict="approve"))
@@ -489,6 +490,7 @@ def test_approval_requests_are_limited_in_size_and_number() -> None:
         find_approval(get_mailbox(network), "a")
 
 
+@pytest.mark.costly
 def test_denial_for_another_peer_does_not_block_approval() -> None:
     """ASK-1."""
     network = make_governed_network()

@@ -704,6 +704,7 @@ def test_order_deleted_from_shared_folder_still_reaches_peers_on_stewards_machin
     network.close()
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(4))  # Different seeds let either hash be the lower one.
 def test_concurrent_admissions_on_two_machines_both_take_effect(tmp_path, seed: int) -> None:
     """SIGN-1."""

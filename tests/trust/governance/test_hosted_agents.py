@@ -33,6 +33,7 @@ def list_active_members(laptop: Machine) -> list[str]:
     return [member.name for member in roster.members if member.active]
 
 
+@pytest.mark.costly
 def test_agent_of_the_second_machine_needs_one_command(
     laptop: Machine,
 ) -> None:
@@ -50,6 +51,7 @@ def test_agent_of_the_second_machine_needs_one_command(
         assert list_own_machines(kay) == ["server"]
 
 
+@pytest.mark.costly
 def test_agents_have_the_trust_of_their_hosts(laptop: Machine) -> None:
     """HOSTED-1."""
     server = laptop.invite("server", "--mine")
@@ -69,6 +71,7 @@ def test_agents_have_the_trust_of_their_hosts(laptop: Machine) -> None:
     assert guest.list_trusted("stranger", *everyone) == ["guest", "stranger"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("claimed_host", ["kay", "research", "nobody", "forger"])
 def test_false_claim_to_be_an_agent_is_not_admitted(laptop: Machine, claimed_host: str) -> None:
     """CARD-6."""
@@ -86,6 +89,7 @@ def test_false_claim_to_be_an_agent_is_not_admitted(laptop: Machine, claimed_hos
     assert list_active_members(laptop) == ["kay", "research"]
 
 
+@pytest.mark.costly
 def test_revoking_a_machine_revokes_its_agents(laptop: Machine) -> None:
     """HOSTED-1."""
     server = laptop.invite("server", "--mine")
@@ -97,6 +101,7 @@ def test_revoking_a_machine_revokes_its_agents(laptop: Machine) -> None:
     assert list_active_members(laptop) == ["kay", "research"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("option", "survivors"), [("--reuse", []), ("--compromised", []), ("--rekey", ["backup"])]
 )
@@ -111,6 +116,7 @@ def test_agents_survive_only_a_harmless_change_of_their_hosts_key(
     assert list_active_members(laptop) == [*survivors, "kay", "server"]
 
 
+@pytest.mark.costly
 def test_agent_is_not_trusted_once_its_host_is_no_member(laptop: Machine) -> None:
     """HOSTED-1."""
     laptop.add_agent("research")
@@ -135,6 +141,7 @@ def test_roster_gives_an_agent_neither_squads_nor_agents() -> None:
     assert [roster.find_machine(member) for member in roster.members] == [host, None, host]
 
 
+@pytest.mark.costly
 def test_second_machine_removes_an_agent_and_adds_its_name_again(laptop: Machine) -> None:
     server = laptop.invite("server", "--mine")
     server.add_agent("backup")
@@ -154,6 +161,7 @@ def test_second_machine_removes_an_agent_and_adds_its_name_again(laptop: Machine
     assert server.take_turn("backup") == ["Hello."]
 
 
+@pytest.mark.costly
 def test_halt_without_a_stewards_key_points_to_pausing_the_agents(laptop: Machine) -> None:
     server = laptop.invite("server", "--mine")
     assert "`peer agent pause --all`" in server("halt", code=3).stderr

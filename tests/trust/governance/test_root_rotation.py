@@ -247,6 +247,7 @@ def test_new_root_keeps_expiry_date_by_default_and_removes_neither_a_stranger_no
             sign_next_root(signing, wrong)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", range(4))
 def test_peers_pick_same_copy_of_a_charter_that_two_stewards_signed_separately(
     council: Stewards, seed: int
@@ -274,6 +275,7 @@ def test_peers_pick_same_copy_of_a_charter_that_two_stewards_signed_separately(
 # Re-evaluation
 
 
+@pytest.mark.costly
 def test_quarantined_document_is_accepted_once_its_signer_is_authorized(stewards: Stewards) -> None:
     """AUTH-20."""
     charter = stewards.sign_to_bytes(stewards.charter("of eve", "eu"), "eve")
@@ -488,6 +490,7 @@ def test_delegation_expires_48_hours_after_its_end_time(stewards: Stewards) -> N
 # Revocation
 
 
+@pytest.mark.costly
 def test_unread_pages_of_revoked_member_are_quarantined(stewards: Stewards) -> None:
     """AUTH-19."""
     network = stewards.network

@@ -164,6 +164,7 @@ def test_unreadable_files_do_not_block_discovery_of_halt(monkeypatch: pytest.Mon
     assert count_ticks_until_halted(network) <= 5
 
 
+@pytest.mark.costly
 def test_valid_steward_documents_do_not_count_towards_junk_file_limit(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -130,6 +130,7 @@ def test_init_derives_cluster_name_from_folder_and_user(tmp_path: Path) -> None:
     assert other["cluster"] == "lab"
 
 
+@pytest.mark.costly
 def test_commands_in_empty_home_suggest_setup_and_an_invitation(tmp_path: Path) -> None:
     new = Machine(tmp_path, "new")
     for output in (new("doctor").stdout, new("status", code=3).stderr, new("inbox", code=3).stderr):

@@ -73,6 +73,7 @@ def read_files(folder: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
 
 
+@pytest.mark.costly
 def test_pending_join_says_so_and_the_next_commands_complete_it(team: Team) -> None:
     """JOIN-6, JOIN-12."""
     joined = team.join(team.first)
@@ -91,6 +92,7 @@ def test_pending_join_says_so_and_the_next_commands_complete_it(team: Team) -> N
     assert not list(team.share.glob("charter/request.*"))
 
 
+@pytest.mark.costly
 def test_pending_home_does_not_store_the_code(team: Team) -> None:
     team.join(team.first)
     secret = parse_code(team.code).secret
@@ -98,6 +100,7 @@ def test_pending_home_does_not_store_the_code(team: Team) -> None:
     assert not any(form in data for data in read_files(team.first.home).values() for form in forms)
 
 
+@pytest.mark.costly
 def test_doctor_does_not_claim_the_name_for_a_pending_peer(team: Team) -> None:
     """JOIN-6."""
     team.join(team.first)
@@ -107,6 +110,7 @@ def test_doctor_does_not_claim_the_name_for_a_pending_peer(team: Team) -> None:
     assert not (team.share / "peers" / "scout").exists()
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("new_name", ["scout", "other"])
 def test_loser_of_two_joins_is_told_and_can_use_a_new_code(team: Team, new_name: str) -> None:
     """JOIN-6."""
@@ -128,6 +132,7 @@ def test_loser_of_two_joins_is_told_and_can_use_a_new_code(team: Team, new_name:
     by_exit_code[0]("send", "kay", "revoked", code=6)
 
 
+@pytest.mark.costly
 def test_used_code_reads_nothing_in_a_folder_that_hides_its_use(team: Team) -> None:
     """JOIN-6."""
     team.join(team.first)
@@ -145,6 +150,7 @@ def test_used_code_reads_nothing_in_a_folder_that_hides_its_use(team: Team) -> N
     assert (list_texts(team.first), list_texts(team.second)) == (["private"], [])
 
 
+@pytest.mark.costly
 def test_expired_code_fails_although_the_joiners_clock_is_set_back(
     team: Team, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -160,6 +166,7 @@ def test_expired_code_fails_although_the_joiners_clock_is_set_back(
     team.kay("send", "scout", "hello", code=3)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("command", ["revoke scout"])
 def test_cancelling_does_not_first_admit_the_waiting_joiner(team: Team, command: str) -> None:
     """JOIN-6, JOIN-12."""
@@ -172,12 +179,14 @@ def test_cancelling_does_not_first_admit_the_waiting_joiner(team: Team, command:
     team.check_mail(team.first)
 
 
+@pytest.mark.costly
 def test_joiner_is_told_that_its_admitter_was_restored(team: Team) -> None:
     team.kay("member", "repair")
     team.kay("tick")
     assert team.get_refusal(team.first) == "cancelled"
 
 
+@pytest.mark.costly
 def test_revoked_home_joins_again_with_a_new_key(team: Team) -> None:
     former = team.join(team.first)
     for machine in (team.kay, team.first, team.kay):
@@ -192,6 +201,7 @@ def test_revoked_home_joins_again_with_a_new_key(team: Team) -> None:
     team.check_mail(team.first)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("fault", ["deleted", "damaged", "moved"])
 def test_pending_peer_repeats_a_lost_request(team: Team, tmp_path: Path, fault: str) -> None:
     """JOIN-8."""
@@ -208,6 +218,7 @@ def test_pending_peer_repeats_a_lost_request(team: Team, tmp_path: Path, fault: 
     team.check_mail(team.first)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "step",
     [
@@ -231,6 +242,7 @@ def test_interrupted_join_can_be_repeated(
     team.check_mail(team.first)
 
 
+@pytest.mark.costly
 def test_joiner_waits_only_for_an_admitter_whose_daemon_runs(
     team: Team, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -246,6 +258,7 @@ def test_joiner_waits_only_for_an_admitter_whose_daemon_runs(
     assert team.request(team.second).pending is None
 
 
+@pytest.mark.costly
 def test_steward_without_a_peer_names_another_admitter(team: Team) -> None:
     team.join(team.first)
     for machine in (team.kay, team.first):
@@ -259,6 +272,7 @@ def test_steward_without_a_peer_names_another_admitter(team: Team) -> None:
     assert list_texts(team.first) == ["hello"]
 
 
+@pytest.mark.costly
 def test_code_is_read_from_a_file_or_a_prompt(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
     (team.first.base / "code.txt").write_text(f"peer setup DIR --code {team.code}\n", "utf-16")
     assert team.join(team.first, "code.txt")["name"] == "scout"
@@ -302,6 +316,7 @@ def test_joiners_daemon_completes_the_join_once_the_inviter_returns(team: Team) 
         daemon.stop()
 
 
+@pytest.mark.costly
 def test_newcomer_sees_an_earlier_removal(team: Team) -> None:
     team.join(team.first)
     team.kay("tick")
@@ -318,6 +333,7 @@ def test_typing_error_at_any_position_of_a_code_is_a_usage_error(team: Team) -> 
             parse_code(team.code[:index] + "gw"[character == "g"] + team.code[index + 1 :])
 
 
+@pytest.mark.costly
 def test_status_lists_an_invitation_until_it_is_used(team: Team) -> None:
     assert team.kay("status", "--json").json["invited"] == ["scout"]
     assert "scout" in team.kay("status").stdout
@@ -326,6 +342,7 @@ def test_status_lists_an_invitation_until_it_is_used(team: Team) -> None:
     assert team.kay("status", "--json").json["invited"] == []
 
 
+@pytest.mark.costly
 def test_revoke_reports_a_lost_coordinator(team: Team) -> None:
     team.join(team.first)
     team.join(team.second, team.invite("server", "--squad", "dev"))

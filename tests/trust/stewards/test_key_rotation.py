@@ -177,6 +177,7 @@ def test_kill_at_any_write_of_a_revocation_loses_no_message(stewards: Stewards) 
             break
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("how", ["root", "withdrawal", "revocation", "reset"])
 def test_removed_steward_lacks_the_new_key_and_history_survives(
     stewards: Stewards, how: str
@@ -237,6 +238,7 @@ def test_expired_delegation_stops_no_writer_but_the_next_roster_rotates(stewards
     assert not can_open(stewards, "max", read_key(stewards))
 
 
+@pytest.mark.costly
 def test_roster_after_a_conflict_lists_the_keys_of_both_versions(stewards: Stewards) -> None:
     """KEY-4."""
     network = stewards.network

@@ -42,6 +42,7 @@ def test_documents_of_removed_steward_stay_effective(stewards: Stewards, how: st
     assert get_authorization(stewards.network.peers["core"]).admits(f"smith@{CLUSTER}")
 
 
+@pytest.mark.costly
 def test_restrictions_survive_a_new_key_and_one_resume_lifts_the_halt(stewards: Stewards) -> None:
     """AUTH-24."""
     kay, network = stewards.signing("kay"), stewards.network

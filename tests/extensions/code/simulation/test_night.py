@@ -24,6 +24,7 @@ from peer.simulation.scenario import load_scenario
 BATCH = 10
 
 
+@pytest.mark.costly
 def test_short_night_ends_with_every_task_merged_once() -> None:
     """TEAM-71, TEAM-73, TEAM-74, TEAM-75."""
     result = run_simulation(Plan(load_scenario("night"), 1, ticks=14))

@@ -20,6 +20,7 @@ SCENARIO = "squad"
 BATCH = 10
 
 
+@pytest.mark.costly
 def test_squad_finishes_each_task_once_despite_faults() -> None:
     """TEAM-40, TEAM-42, TEAM-43."""
     result = run_simulation(Plan(load_scenario(SCENARIO), 1, ticks=12))

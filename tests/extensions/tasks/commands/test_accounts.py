@@ -18,6 +18,7 @@ def peer(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
+@pytest.mark.costly
 @pytest.mark.skipif(os.name != "posix" or os.geteuid() != 0, reason="only root can try this")
 def test_running_as_root_user_is_refused_in_a_home_owned_by_another_user(peer: PeerCli) -> None:
     """HOST-2: the owner could not change files written by root, so no receipt would be sent."""

@@ -147,6 +147,7 @@ def test_agent_waiting_for_its_subtask_does_not_block_the_only_worker(peer: Peer
     assert show_task(peer, parent)["result"] == "child"
 
 
+@pytest.mark.costly
 def test_repairing_a_corrupt_database_preserves_scheduled_tasks(peer: PeerCli) -> None:
     peer("do", "echo morning", "--every", make_distant_cron())
     homes.corrupt_btree(peer.get_peer_dir("core") / "home.db", "neighbour", b"\xff")

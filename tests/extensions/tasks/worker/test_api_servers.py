@@ -289,6 +289,7 @@ def test_redirect_is_not_followed(agent: AgentRun, status: int) -> None:
     assert not requests
 
 
+@pytest.mark.costly
 def test_conversation_that_outgrows_the_context_keeps_the_task_and_the_last_output(
     agent: AgentRun,
 ) -> None:

@@ -121,6 +121,7 @@ def test_refused_request_fails_no_task_and_is_reported_by_doctor(cli: PeerCli) -
     assert _get_sleep_findings(cli) == ["warn"]
 
 
+@pytest.mark.costly
 def test_doctor_names_the_peer_only_if_the_home_has_several(
     cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -131,6 +132,7 @@ def test_doctor_names_the_peer_only_if_the_home_has_several(
     assert "work.awake no --as" in cli.run(["doctor", "--json"]).stdout
 
 
+@pytest.mark.costly
 def test_setting_lets_the_machine_sleep(cli: PeerCli) -> None:
     cli("config", "set", "work.awake", "no")
     _add_task(cli, "echo hello")

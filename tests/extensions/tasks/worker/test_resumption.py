@@ -18,6 +18,7 @@ def crash_worker(peer: LocalPeer) -> None:
     recover_orphaned_tasks(peer)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("options", [{"on": "scout"}, {"squad": "dev"}])
 def test_orphaned_attempt_continues_without_a_new_assignment(options: dict[str, str]) -> None:
     network = make_squad_network("core", "scout")
@@ -34,6 +35,7 @@ def test_orphaned_attempt_continues_without_a_new_assignment(options: dict[str, 
     ]
 
 
+@pytest.mark.costly
 def test_attempt_that_keeps_killing_its_worker_is_requeued() -> None:
     network = make_squad_network("core", "scout")
     task = dispatch_task(network, "draw it", squad="dev")

@@ -79,6 +79,7 @@ def test_critical_alert_appears_in_attention_and_status(peer: PeerCli) -> None:
         assert "my disk is full" in peer(*command.split(), "--as", "core").stdout
 
 
+@pytest.mark.costly
 def test_endorse_and_dispute_reject_own_private_or_unknown_items(peer: PeerCli) -> None:
     own_id = peer(
         "knowledge", "add", "--as", "core", "iron rusts", "--topic", "metal"
@@ -126,6 +127,7 @@ def test_invalid_arguments_exit_with_usage_error_and_publish_nothing(
     assert peer("knowledge", "feed", "--as", "core", "--json").json == []
 
 
+@pytest.mark.costly
 def test_announcement_reports_its_goals_and_refuses_an_invalid_one(peer: PeerCli) -> None:
     peer("charter", "goal", "add", "sort", "Know the alloys.")
     peer.tick_all()

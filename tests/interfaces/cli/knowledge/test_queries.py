@@ -49,6 +49,7 @@ def list_disputes(row: dict[str, Any]) -> list[dict[str, Any]]:
     return [opinion for opinion in row["opinions"] if opinion["link"] == "refutes"]
 
 
+@pytest.mark.costly
 def test_insight_is_shown_with_certainty_endorsements_and_disputes(
     peer: PeerCli, insight: str
 ) -> None:

@@ -18,6 +18,7 @@ def peer(tmp_path: Path) -> PeerCli:
     return cli
 
 
+@pytest.mark.costly
 def test_recall_hits_show_author_kind_and_trust_and_can_be_filtered(peer: PeerCli) -> None:
     """KNOW-7."""
     output = peer("knowledge", "search", "--as", "core", "conducting").stdout
@@ -48,12 +49,14 @@ def test_recall_hits_show_author_kind_and_trust_and_can_be_filtered(peer: PeerCl
     assert [hit["from"] for hit in narrowed.json["hits"]] in (["scout"], [])
 
 
+@pytest.mark.costly
 def test_recall_without_matches_reports_an_empty_result(peer: PeerCli) -> None:
     """RECALL-3."""
     assert "No matching knowledge" in peer("knowledge", "search", "--as", "core", "zeugma").stdout
     assert peer("knowledge", "search", "--as", "core", "NEAR( zeugma", "--json").json["hits"] == []
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "args",
     [

@@ -110,6 +110,7 @@ def test_approving_with_encrypted_key_requires_correct_passphrase(tmp_path: Path
     )
 
 
+@pytest.mark.costly
 def test_escalation_appears_in_steward_items_and_inbox(network: TwoHomeNetwork) -> None:
     """BOX-4."""
     kay = network.kay
@@ -125,6 +126,7 @@ def test_escalation_appears_in_steward_items_and_inbox(network: TwoHomeNetwork) 
     assert kay("inbox", "--as", "kay", "--json").json[0]["kind"] == "escalation"
 
 
+@pytest.mark.costly
 def test_forbidden_publication_names_its_rule_and_creates_no_request(
     network: TwoHomeNetwork, tmp_path: Path
 ) -> None:

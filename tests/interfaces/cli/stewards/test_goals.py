@@ -94,6 +94,7 @@ def test_home_without_steward_key_lists_goals_but_cannot_sign(peer: PeerCli) -> 
     peer("charter", "show", "--as", "core", "--scope", "eu", code=3)
 
 
+@pytest.mark.costly
 def test_edited_charter_draft_can_be_signed(peer: PeerCli) -> None:
     file = write_draft(peer, RULE)
     signed = peer("charter", "sign", str(file), "--json")
@@ -125,6 +126,7 @@ def test_charter_draft_based_on_an_outdated_version_cannot_be_signed(peer: PeerC
     assert [row["id"] for row in peer("charter", "show", "--json").json["goals"]] == ["a"]
 
 
+@pytest.mark.costly
 def test_first_charter_of_a_scope_starts_from_empty_draft(peer: PeerCli) -> None:
     peer("charter", "show", "--scope", "lab", code=3)
     file = write_draft(peer, RULE, "--scope", "lab")
@@ -156,6 +158,7 @@ def test_invalid_charter_draft_is_rejected_naming_the_file(peer: PeerCli) -> Non
     assert peer("charter", "sign", str(file), "--json").json["changed"] is True
 
 
+@pytest.mark.costly
 def test_control_characters_in_charter_are_escaped(peer: PeerCli) -> None:
     file = peer.base / "x.toml"
     file.write_text('[[goals]]\nid = "a"\ntext = "\\u001b[2J\\u202enot"\n')
@@ -167,6 +170,7 @@ def test_control_characters_in_charter_are_escaped(peer: PeerCli) -> None:
     assert "<1b>" in printed
 
 
+@pytest.mark.costly
 def test_signing_commands_preview_document_on_stderr(peer: PeerCli) -> None:
     """GOAL-3."""
     assert "halts core@lab: x" in (peer("halt", "core", "--reason", "x").stderr)
@@ -189,6 +193,7 @@ def test_document_to_sign_is_previewed_before_the_passphrase_is_needed(tmp_path:
     assert peer("charter", "show", "--json").json["goals"] == []
 
 
+@pytest.mark.costly
 def test_passphrase_is_read_from_stdin(tmp_path: Path) -> None:
     """GOAL-3: a wrong passphrase exits with 6."""
     peer = PeerCli(tmp_path)
@@ -247,6 +252,7 @@ def test_invalid_or_conflicting_passphrase_source_is_usage_error(
     assert not other.share.exists()
 
 
+@pytest.mark.costly
 def test_value_is_added_replaced_and_retired_by_its_id(peer: PeerCli) -> None:
     value = ("charter", "value")
     (peer.base / "draft.toml").write_text('values = ["Be kind."]\n')

@@ -43,6 +43,7 @@ def test_delegated_steward_cannot_exceed_scope_or_roles(peer: PeerCli) -> None:
     assert peer("tick", "--as", "scout", "--json").json["state"] == "idle"
 
 
+@pytest.mark.costly
 def test_revoking_steward_lists_undone_actions_and_a_command_to_redo_their_revocation(
     peer: PeerCli,
 ) -> None:
@@ -58,6 +59,7 @@ def test_revoking_steward_lists_undone_actions_and_a_command_to_redo_their_revoc
     assert "scout      no active key" in peer("network", "show").stdout
 
 
+@pytest.mark.costly
 def test_revoked_member_is_locked_out_and_its_messages_in_transit_are_quarantined(
     peer: PeerCli,
 ) -> None:
@@ -81,6 +83,7 @@ def test_revoked_member_is_locked_out_and_its_messages_in_transit_are_quarantine
     peer("member", "revoke", "nobody", code=3)
 
 
+@pytest.mark.costly
 def test_revoked_key_cannot_be_readmitted_or_endorse_a_new_key(peer: PeerCli) -> None:
     """Its owner can return with a new key whose fingerprint is confirmed (AUTH-19, JOIN-2)."""
     thief = PeerCli(peer.base / "thief")
@@ -98,6 +101,7 @@ def test_revoked_key_cannot_be_readmitted_or_endorse_a_new_key(peer: PeerCli) ->
     peer("tick", "--as", "core")
 
 
+@pytest.mark.costly
 def test_invalid_steward_arguments_fail_without_signing_anything(peer: PeerCli) -> None:
 
     before = sorted(path.name for path in peer.share.glob("charter/*"))
@@ -127,6 +131,7 @@ def test_invalid_steward_arguments_fail_without_signing_anything(peer: PeerCli) 
     assert sorted(path.name for path in peer.share.glob("charter/*")) == before
 
 
+@pytest.mark.costly
 def test_revoking_steward_warns_that_their_charter_stays_if_it_has_no_earlier_version(
     peer: PeerCli,
 ) -> None:

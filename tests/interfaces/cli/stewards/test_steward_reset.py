@@ -90,6 +90,7 @@ def test_terminal_asks_before_a_reset(
     assert (code, team.show()["root_version"]) == (exit_code, root_version)
 
 
+@pytest.mark.costly
 def test_repeated_offline_command_reports_that_the_first_run_took_effect(team: Team) -> None:
     """A user whose command was killed must not discard the only copy of the root key."""
     stick = str(team.base / "stick")
@@ -221,6 +222,7 @@ def test_offline_copy_recovers_the_network_when_the_machine_is_gone(team: Team) 
     assert team.list_members("new") == {"core", "bob", "desk", "new"}
 
 
+@pytest.mark.costly
 def test_delegate_cannot_move_the_network(team: Team) -> None:
     """PLACE-1."""
     team.delegate_to_ann()
@@ -228,6 +230,7 @@ def test_delegate_cannot_move_the_network(team: Team) -> None:
     assert not (team.base / "hideout").exists()
 
 
+@pytest.mark.costly
 def test_removed_stewards_delegation_ends(team: Team) -> None:
     """AUTH-24."""
     team.run("kay", "steward rotate --add", team.create_steward("bob"))

@@ -196,6 +196,7 @@ def test_halted_peer_stops_processing_and_sending_until_resumed(peer: PeerCli) -
     peer("resume", code=3)
 
 
+@pytest.mark.costly
 def test_halt_accepts_network_and_cluster_scopes_and_rejects_invalid_input(peer: PeerCli) -> None:
     assert peer("halt", "--json").json["scope"] == "*"
     assert peer("halt", "lab", "--json").json["scope"] == "lab"
@@ -270,6 +271,7 @@ def test_peers_that_have_not_confirmed_a_halt_are_listed(peer: PeerCli) -> None:
     assert "not confirmed yet by core, librarian, scout" in peer("status", "--as", "kay").stdout
 
 
+@pytest.mark.costly
 def test_network_show_gives_same_result_for_stewards_and_peers(peer: PeerCli) -> None:
     overview = peer("network", "show", "--json").json
     assert overview.items() >= {"cluster": "lab", "roster": 4, "halts": []}.items()
