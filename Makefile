@@ -82,9 +82,9 @@ test-latest:  ## Test the integrations with the newest allowed dependencies
 	$(LATEST)/bin/python -m peer knowledge index --download-only
 	$(LATEST)/bin/python -m pytest -n $(TESTERS) --dist worksteal $(EXTRA_TESTS)
 
-coverage: $(DEV)  ## Enforce each package's line coverage by `make test` alone
+coverage: $(DEV)  ## Enforce each package's line coverage by the unit tests and journeys
 	$(BIN)/python -m coverage erase
-	$(BIN)/python -m coverage run -m pytest --dist worksteal -n $(WORKERS) $(FAST)
+	$(BIN)/python -m coverage run -m pytest --dist worksteal -n $(WORKERS) -m '(costly or not integration) and not slow'
 	$(BIN)/python -m coverage combine --quiet
 	$(BIN)/python -m tests.support.harness.coverage_floors
 

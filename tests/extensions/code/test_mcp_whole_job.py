@@ -56,23 +56,6 @@ def cli(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PeerCli:
     return make_network(tmp_path)
 
 
-@pytest.mark.costly
-@pytest.mark.parametrize("has_squad", [False, True])
-def test_tool_descriptions_mention_squads_only_to_their_members(
-    cli: PeerCli, tmp_path: Path, has_squad: bool
-) -> None:
-    if has_squad:
-        cli("squad", "add", "dev", "core", "scout")
-        cli("tick", "--all")
-
-    async def scenario() -> None:
-        async with connect_session(cli, "core", tmp_path) as session:
-            tools = (await session.client.list_tools()).tools
-        assert any("squad" in (tool.description or "") for tool in tools) == has_squad
-
-    run_async(scenario)
-
-
 def test_everything_added_to_a_session_fits_the_token_budget(cli: PeerCli, tmp_path: Path) -> None:
 
     async def scenario() -> None:

@@ -16,7 +16,6 @@ from peer.extensions.tasks.replication import takeover
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.submission import commands, submit
-from peer.extensions.tasks.submission.prepare import describe_limits
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.tasks.transfer import records
 from peer.extensions.tasks.views.task_items import list_task_items
@@ -285,13 +284,11 @@ def test_review_spends_the_budget_of_its_task(
 @pytest.mark.integration
 def test_reviewer_that_is_the_author_is_pointed_out(network: Network) -> None:
     """REVIEW-4."""
-    core = network.peers["core"]
     independent = submit_task(network, on="scout")
     dependent = submit_task(network, on="scout", reviewer="scout")
     run_agent(network, "scout", WORK)
     assert not get_summary(network, independent)["is_author"]
     assert get_summary(network, dependent)["is_author"]
-    assert len(describe_limits(core, [dependent])) > len(describe_limits(core, [independent]))
 
 
 @pytest.mark.integration

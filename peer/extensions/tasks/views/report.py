@@ -117,7 +117,8 @@ class WorkReport(JsonModel):
         yield self._format_summary()
         urgent = [item for item in self.action_items if _is_prominent(item)]
         title = summarize_action_items(self.action_items)
-        yield from _make_item_section(title, urgent, "! ").format_lines(*_INDENTS)
+        unlisted = [item for item in urgent if not self._is_listed_below(item)]
+        yield from _make_item_section(title, unlisted, "! ").format_lines(*_INDENTS)
 
         for section in (*self._list_incident_sections(), *self._list_task_sections()):
             yield ""
@@ -142,6 +143,11 @@ class WorkReport(JsonModel):
             yield from ("", "Next: review with `peer task diff`, then run `peer task merge`")
         elif unmerged:
             yield from ("", f"Next: `peer handoff back {unmerged[0]['id'][:8]}`")
+
+    def _is_listed_below(self, item: ActionItem) -> bool:
+        """Return whether the sections of results have the tasks of an action item."""
+        listed = (*self.not_ready[:MAX_READY_ENTRIES], *self.done[-MAX_SECTION_ENTRIES:])
+        return item.kind == "unaccepted" and set(item.tasks) <= {task["id"] for task in listed}
 
     def _list_incident_sections(self) -> Iterator[Section]:
         entries = []
