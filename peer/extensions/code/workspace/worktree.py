@@ -261,7 +261,9 @@ class _Workspace:
             self._update(source=source)
             self._repair_checkout()
             return PreparedWorkspace(directory)
-        work = self.state.commit if is_latest else code.saved
+        # The saved work may lack the changes of setup, which are no reason for a new checkout.
+        is_saved_here = (self.state.saved, self.state.base) == (code.saved or None, self._base)
+        work = self.state.commit if is_latest or is_saved_here else code.saved
         commit, result = self._apply_work(work)
         previous = self.state
         if has_directory and not previous.has_unsaved_work and self._is_up_to_date(commit):
