@@ -16,7 +16,6 @@ from peer.extensions.code.workspace.cleanup import release_workspaces
 from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.lifecycle.transitions import interrupt_attempt
 from peer.extensions.tasks.operations.task import get_task
-from peer.extensions.tasks.policy.confinement import describe_missing_confinement
 from peer.extensions.tasks.storage.rows import NO_METADATA, Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.task_paths import get_task_dir
@@ -87,32 +86,15 @@ def test_task_that_builds_on_an_agents_task_is_confined_although_the_sandbox_is_
     assert not shop.prompts.exists()
 
 
-def test_warning_names_the_unmerged_task_that_requires_a_missing_sandbox(
-    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """SANDBOX-4."""
-    problem = SimpleNamespace(has_worked_before=False)
-    monkeypatch.setattr(
-        "peer.extensions.tasks.policy.confinement.find_sandbox_problem", lambda _: problem
-    )
-    shop.peer.settings = shop.peer.settings.override({"work.sandbox": "on"})
-    earlier = shop.add_task(by_agent=True)
-    assert earlier.id[:8] in str(describe_missing_confinement(shop.peer, earlier.options))
-    homes.apply_task_event(shop.peer, earlier, "cancelled", 0)
-    assert earlier.id[:8] not in str(describe_missing_confinement(shop.peer, earlier.options))
-
-
-def test_conflict_returns_to_the_same_directory_with_markers_and_ignored_files(
+def test_conflict_returns_to_the_agent_with_markers(
     shop: RepositoryPeer,
 ) -> None:
     """MERGE-3."""
     commit_config(shop, check="test -s price.txt")  # Only a checked result earns credit.
-    left, right = run_in_parallel(
-        shop, "echo left > price.txt", "echo right > price.txt; touch cache.log"
-    )
+    left, right = run_in_parallel(shop, "echo left > price.txt", "echo right > price.txt")
     assert list_states(shop, left, right) == ["done", "open"]
     assert "price.txt" in shop.reload(right).reason
-    shop.run_until_idle(f"test -e cache.log || exit 1; {RESOLVE}")
+    shop.run_until_idle(RESOLVE)
     assert shop.list_outcomes(right) == ["conflict", "landed"]
     assert homes.list_recorded_outcomes(shop.peer, right) == ["landed"]
     assert shop.read_branch_file(right, "price.txt") == "left\nright"

@@ -36,7 +36,7 @@ def test_agents_own_commits_are_replaced_by_one_commit_of_its_files(
     )
     assert shop.reload(task).state == "done"
     branch = "peer/core/main"
-    assert run_git(shop.repo, "log", "--format=%s", f"main..{branch}") == "one"
+    assert run_git(shop.repo, "log", "--format=%s", f"main..{branch}") == task.text
     assert shop.get_metadata(task)["changed"] == ["more", "price.txt", "test.sh"]
     assert run_git(shop.repo, "branch", "--format=%(refname:short)").split() == ["main", branch]
 

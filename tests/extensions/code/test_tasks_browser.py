@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.integration, NEEDS_BROWSER]
 
 REVIEWED_AGENT = """
 case "$1" in
-  *"price.py:2:"*"Charge 12."*) sed -i s/10/12/ price.py; echo "The price is now 12.";;
+  *"Charge 12."*) sed -i s/10/12/ price.py; echo "The price is now 12.";;
   *"Use euros."*) echo EUR > currency.txt; echo "Prices are in euros.";;
   *"Add a price"*) printf 'def get_price():\\n    return 10  # per item\\n' > price.py
      echo "Added get_price.";;
@@ -50,9 +50,8 @@ def request_another_price(browser: Browser) -> None:
     browser.find(".finding summary").click()
     assert "first\nsecond" in browser.read("#decision")
     assert "Added get_price." in browser.read("#result")
-    browser.find("button[aria-label='Comment on added line 2']").send_keys("\n")
-    browser.driver.switch_to.active_element.send_keys("Charge 12.")
-    browser.find(".toolbar a").click()
+    browser.find("#reject summary").click()
+    browser.find("#feedback-text").send_keys("Charge 12.")
     browser.check_layout("review-comment")
     browser.press("Send to the agent")
     assert not browser.count("#decision button")  # The command has only been sent.
