@@ -109,7 +109,8 @@ def record_hang(peer: LocalPeer, text: str) -> None:
         return
     try:  # A connection belongs to the thread that opened it.
         with closing(open_home(os.path.join(peer.folder, DATABASE_FILE))) as home:
-            record_failed_tick(replace(peer, home=home), STALLED, text)
+            if not (peer.is_resident and home.problems.get_outage()):  # A service says it once.
+                record_failed_tick(replace(peer, home=home), STALLED, text)
     except HomeError:
         log = PeerLog(peer.folder, peer.name, peer.clock)
         _log_failure(log, STALLED, text, ShareError.exit_code)
