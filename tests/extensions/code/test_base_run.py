@@ -112,6 +112,12 @@ _HONEST: dict[str, _Case] = {
         "mv tests/a.sh tests/b.sh; echo sh tests/b.sh >run.sh",
     ),
     "product_gains_an_exit": (_PYTHON, _UNITTEST, "echo 'def stop(): os._exit(0)' >>app.py"),
+    "test_is_rewritten_under_a_coverage_threshold": (
+        _SHELL,
+        "sh tests/a.sh && echo 1 passed && ! { grep tax app.sh && ! grep tax tests/a.sh"
+        " && echo coverage is too low; }",
+        "sed -i 's/1/1tax/' app.sh tests/a.sh",
+    ),
 }
 
 

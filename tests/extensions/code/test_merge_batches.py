@@ -39,12 +39,12 @@ def list_verdicts(project: CountingProject, tasks: Sequence[Task]) -> list[str]:
 def test_results_with_tests_share_their_checks(project: CountingProject) -> None:
     shop = project.shop
     tasks = project.enqueue(*map(change_module, range(4)))
-    assert project.count_queue_runs() == 2
+    assert project.count_queue_runs() == 3
     assert list_verdicts(project, tasks) == ["checked"] * 4
     assert shop.get_metadata(tasks[0])["check"]["batch_size"] == 4
     assert list_changed_tests(shop.reload(tasks[2])) == ("tests/test_2.sh",)
     assert len(merge_tasks(shop.peer, ()).merged) == 4
-    assert project.count_runs() == 2
+    assert project.count_runs() == 3
 
 
 @pytest.mark.parametrize(("status", "runs"), [(1, 5), (TIMEOUT_STATUS, 4)])

@@ -71,12 +71,12 @@ def test_tests_of_the_base_decide_the_evidence(shop: RepositoryPeer) -> None:
         (f"{_BREAK}; echo exit 0 >tests/test_a.sh", "tests_changed"),
         (f"{_BREAK}; touch tax; echo test -e tax >>tests/test_price.sh", "tests_changed"),
         ("touch tax; echo true >run.sh", "tests_changed"),
-        ("touch tax; echo test -e tax >tests/test_tax.sh", "checked"),
+        ("touch tax; echo test -e tax >>tests/test_name.sh", "checked"),
         ("echo 2 >price; mv tests/test_price.sh tests/test_cost.sh", "checked"),
     ]
     for script, evidence in shop.try_each(cases):
         assert derive_evidence(_finish_task(shop, task, script)) == evidence
-        only_adds_tests = script.endswith(">tests/test_tax.sh")
+        only_adds_tests = script.endswith(">>tests/test_name.sh")
         assert bool(shop.get_metadata(task)["check"]["check_inputs"]) != only_adds_tests
 
 
@@ -143,12 +143,22 @@ def test_follow_up_is_judged_with_the_earlier_commits_of_its_task(shop: Reposito
         assert derive_evidence(shop.reload(task)) == evidence
 
 
-def test_pass_after_a_failure_in_an_earlier_attempt_is_flaky(
-    shop: RepositoryPeer, tmp_path: Path
+@pytest.mark.parametrize("failures", [1, 2])
+def test_pass_after_a_failure_stays_flaky_after_a_rebase(
+    shop: RepositoryPeer, tmp_path: Path, failures: int
 ) -> None:
     """MERGE-14."""
+    _prepare(shop, _fail_at_first(tmp_path, failures))
+    task = _run_task(shop, "touch new")
+    assert derive_evidence(task) == "flaky"
+    shop.advance_branch({"other": ""})
+    shop.run_merge_queues()
+    assert derive_evidence(shop.reload(task)) == "flaky"
+
+
+def test_unrelated_edit_does_not_hide_a_flaky_failure(shop: RepositoryPeer, tmp_path: Path) -> None:
     _prepare(shop, _fail_at_first(tmp_path, 2))
-    assert derive_evidence(_run_task(shop, "touch new")) == "flaky"
+    assert derive_evidence(_run_task(shop, "echo again >>new")) == "flaky"
 
 
 @pytest.mark.parametrize(("failures", "evidence"), [(0, "checked"), (1, "flaky"), (2, "flaky")])
@@ -181,6 +191,22 @@ def test_weaker_evidence_from_the_recheck_needs_acceptance(
         assert derive_evidence(shop.reload(task)) == evidence
         accept_results(shop.peer, [shop.reload(task)])
         assert merge_tasks(shop.peer, [task.id]).merged == (task.id,)
+
+
+def test_own_failing_test_can_be_corrected_but_not_dropped(shop: RepositoryPeer) -> None:
+    _prepare(shop)
+    task = _open_task(shop)
+    shop.run_agents(f"touch new; echo test -e other >tests/test_new.sh; {_FINISH}")
+    shop.run_merge_queues()
+    cases = [
+        ("rm tests/test_new.sh", "tests_changed"),
+        ("sed -i '1i return 0 # skip' tests/test_new.sh", "tests_changed"),
+        ("echo test -e new >tests/test_new.sh", "checked"),
+        ("touch other; rm tests/test_new.sh", "checked"),
+    ]
+    for repair, evidence in shop.try_each(cases):
+        repaired = _finish_task(shop, task, repair)
+        assert (repaired.attempt, derive_evidence(repaired)) == (2, evidence)
 
 
 def test_merge_names_a_disabled_check_whose_original_still_passes(shop: RepositoryPeer) -> None:

@@ -16,6 +16,11 @@ from peer.extensions.code.queue.batching import BatchPlanner
 from peer.extensions.code.queue.merge_batches import PassedResult, record_batch
 from peer.extensions.code.verification.base_run import BaseRunner, Landing, Log, remove_commits
 from peer.extensions.code.verification.coverage import CoverageProbe, add_omissions, list_gaps
+from peer.extensions.code.verification.fingerprints import (
+    COMMIT_PREFIX,
+    fingerprint_change,
+    list_failed_commits,
+)
 from peer.extensions.code.workspace import checks
 from peer.extensions.code.workspace.checks import CheckResult
 from peer.extensions.engines.omissions import Omission
@@ -23,6 +28,7 @@ from peer.extensions.tasks.git import saved_work
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.user_repository import name_integration_branch
 from peer.extensions.tasks.lifecycle import merge_state
+from peer.extensions.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.extensions.tasks.repository.detection import list_omissions
 from peer.extensions.tasks.repository.repositories import require_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
@@ -67,6 +73,15 @@ class _Run(NamedTuple):
     check: str
     task_check: str
     members: tuple[StackedResult, ...]
+
+
+def track_failures(peer: LocalPeer, task: Task, result: CheckResult, *fingerprints: str) -> bool:
+    """Remember work that has failed, and return whether it has passed only on repeat."""
+    if result.has_failed_check or result.is_flaky:
+        with peer.home.transaction():
+            merge_state.record_failed_work(peer, task, fingerprints)
+    has_failed = result.is_flaky or fingerprints[0] in task.code.failed_work
+    return has_failed and not result.status
 
 
 class BatchCheck:
@@ -120,10 +135,11 @@ class BatchCheck:
                 return
             if result.command:
                 summaries[run] = summary
+        repeated = {member for run in results if results[run].is_flaky for member in run.members}
         skipped = list_omissions(self._mirror.git, self._queue.state.root, self._config)
         passed = []
         for member in self._stack:
-            check = self._derive_evidence(member, summaries)
+            check = self._derive_evidence(member, summaries, is_flaky=member in repeated)
             if check and member.commits and not check.is_setup:
                 check = add_omissions(check, [*self._list_gaps(member, results), *skipped])
             passed.append(PassedResult(member.task, member.commit, self._describe(member, check)))
@@ -228,7 +244,9 @@ class BatchCheck:
         ]
         runner = self._create_runner(run, repeat=repeat)
         base = self._find_base(run.members[0])
-        return runner.verify(check, base, top.head, [*self._list_landings(), *below])
+        check = runner.verify(check, base, top.head, [*self._list_landings(), *below])
+        covered = self._stack[start : self._stack.index(top) + 1]
+        return runner.verify_stack(check, [member.head for member in covered if member.commit])
 
     def _find_base(self, member: StackedResult) -> str:
         return remove_commits(self._mirror, member.parent, member.task.code.landed)
@@ -248,20 +266,46 @@ class BatchCheck:
         return [Landing(owners[commit], commit) for commit in history.split() if commit in owners]
 
     def _derive_evidence(
-        self, member: StackedResult, summaries: dict[_Run, CheckSummary]
+        self, member: StackedResult, summaries: dict[_Run, CheckSummary], *, is_flaky: bool
     ) -> CheckSummary | None:
-        """Return a result's share of the passed runs."""
+        """Return a result's share of the passed runs; `is_flaky` ignores the base's tests."""
         task = member.task
         own = [summary for run, summary in summaries.items() if member in run.members]
         if not own:
             return None
         check = replace(own[0], is_flaky=any(summary.is_flaky for summary in own))
         check = replace(check, tests_passed=max(summary.tests_passed for summary in own))
-        if not self._is_shared:
+        run = _Run(self._config.check, task.options.check, (member,))
+        runner = self._create_runner(run)
+        if self._is_shared:
+            check = replace(check, batch_size=len(self._stack), batch_tree=self._stack[-1].tree)
+        if check.is_setup:
             return check
-        check = replace(check, batch_size=len(self._stack), batch_tree=self._stack[-1].tree)
-        runner = self._create_runner(_Run(self._config.check, task.options.check, (member,)))
-        return check if check.is_setup else runner.attribute_pass(check, member.parent, member.head)
+        if self._is_shared:
+            check = runner.attribute_pass(check, member.parent, member.head)
+        if not member.commits:
+            return check
+        failed = list_failed_commits(self._mirror.git, task.code.failed_work)
+        if failed and task.code.failed_checks and not is_flaky:
+            is_flaky = self._passes_on_repeat(run, failed[-1])
+        if is_flaky or task.code.failed_work:
+            result = CheckResult(is_flaky=is_flaky)
+            is_flaky = track_failures(self._peer, task, result, self._fingerprint(member))
+        for attempt in failed:
+            check = runner.verify_dropped_tests(check, attempt, member.commits[-1])
+        return replace(check, is_flaky=check.is_flaky or is_flaky)
+
+    def _passes_on_repeat(self, run: _Run, failed: str) -> bool:
+        """Return whether a failed commit passes now, so that the later edits were not a fix."""
+        # The check's confinement does not account for tasks that have left the branch.
+        if self._mirror.git.run("rev-list", "-1", f"{self._queue.state.tip}..{failed}^"):
+            return False
+        self._log("--- the failed attempt again, to see whether it needed the fix")
+        return self._execute(run, failed, self._log).is_flaky
+
+    def _fingerprint(self, member: StackedResult) -> str:
+        commands = (self._config.setup, self._config.check, member.task.options.check)
+        return fingerprint_change(self._mirror.git, self._find_base(member), member.tree, commands)
 
     def _needs_withheld_copies(self, member: StackedResult, result: CheckResult) -> bool:
         """Return whether code that has passed with the copied files fails without them."""
@@ -285,6 +329,11 @@ class BatchCheck:
                     reason = _COPIES_NEEDED.format(id=member.task.id[:8])
                     merge_state.fail_task(peer, member.task, reason)
             return
+        if member.commits:
+            # Repeating a timeout would hold up the queue.
+            is_repeatable = member.commit and result.status != TIMEOUT_STATUS and not result.limit
+            marker = f"{COMMIT_PREFIX}{member.commit}" if is_repeatable else ""
+            track_failures(peer, member.task, result, self._fingerprint(member), marker)
         metadata = self._describe(member, project(CheckSummary, result, tree=member.tree))
         reason = result.describe()
         with peer.home.transaction():

@@ -23,11 +23,11 @@ from peer.extensions.code.queue.batch_check import (
     BatchCheck,
     KnownFailures,
     StackedResult,
+    track_failures,
 )
 from peer.extensions.code.queue.batching import BatchPlanner, Placement
 from peer.extensions.code.queue.merge_batches import list_candidates
-from peer.extensions.code.verification.check_inputs import InputChanges
-from peer.extensions.code.verification.file_names import match_path
+from peer.extensions.code.verification.fingerprints import fingerprint_directory
 from peer.extensions.code.workspace import checks
 from peer.extensions.code.workspace.cleanup import delete_merged_files, release_workspaces
 from peer.extensions.code.workspace.worktree import has_state
@@ -37,7 +37,6 @@ from peer.extensions.tasks.git.merge_trees import list_leftover_markers
 from peer.extensions.tasks.git.mirror import TaskMirror, open_staging_repository
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.read_only import ChangeRefusedError, check_read_only_paths
-from peer.extensions.tasks.git.trees import Tree
 from peer.extensions.tasks.lifecycle import baselines, faults, merge_state
 from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.policy.blockers import find_work_blocker
@@ -191,26 +190,6 @@ def _delete_merged_workspaces(peer: LocalPeer, queue: MergeQueue) -> None:
         delete_merged_files(folder)
     if folders:
         open_mirror(peer, queue).compact()
-
-
-def _may_hide_failures(
-    mirror: TaskMirror, queue: MergeQueue, stack: Sequence[StackedResult], tree: str
-) -> bool:
-    """Return whether a result may weaken new tests of the stack, which the base's run lacks."""
-    config = queue.state.config
-    commands = "\n".join([config.setup, config.check, *(each.task.options.check for each in stack)])
-    tip, below, top = (Tree(mirror.git, name) for name in (queue.state.tip, stack[-1].tree, tree))
-    changes = InputChanges(below, top, commands)
-    stacked_inputs = InputChanges(tip, below, commands).originals
-    if not stacked_inputs or not changes.may_weaken_tests():
-        return False
-    # Unlike a helper or a setting, a file of tests concerns only itself.
-    return any(
-        path in stacked_inputs
-        or changes.classify(path) != "test"
-        or not match_path(path, "test_* *_test.* *.{test,spec}.*")
-        for path in changes.influential_paths
-    )
 
 
 class _Batch:
@@ -417,8 +396,6 @@ class _Step:
             # The results below may have the same changes, and do not land if they go to review.
             is_uncertain = parent != queue.state.tip and merge_state.is_review_due(task)
             return None if is_uncertain else StackedResult(task, parent, parent, tree)
-        if stack and _may_hide_failures(mirror, queue, stack, tree):
-            return None
         attempts = peer.home[TaskStore].list_attempts(task)
         author = (attempts[-1].worker if attempts else "") or peer.address
         message = saved_work.propose_message(peer, mirror, task, parent).format(task.id)
@@ -496,10 +473,15 @@ class _Step:
             make_private_folder(directory)
         result = checks.CheckResult()
         if self.task.options.check:
+            fingerprint = fingerprint_directory(directory)
             result = checks.run_directory_check(
                 self._peer, self.task, directory, log=self.log, should_stop=self.should_stop
             )
-            metadata = replace(metadata, check=project(CheckSummary, result))
+            # The next attempt starts with any files that the check has left behind.
+            is_flaky = track_failures(
+                self._peer, self.task, result, fingerprint, fingerprint_directory(directory)
+            )
+            metadata = replace(metadata, check=project(CheckSummary, result, is_flaky=is_flaky))
         peer = self._peer
         with peer.home.transaction():
             if result.status:

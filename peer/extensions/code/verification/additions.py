@@ -30,6 +30,7 @@ _DEFINITION = re.compile(
     r"|^(?:const |let |var )?(\w+) ?=|^([\w-]+):"
 )
 _TEST_CALL = re.compile(r"\s*(it|test|describe|suite)(\.each)?\(")
+_TEST_START = re.compile(r"(?mi)^[ \t]*((async )?(def|func) test|(it|test)\(|@test|#\[test)")
 _SKIP = re.compile(r"(?i)skip|xfail|expectedFailure|[@\[](ignore|disabled)|\btodo: *true")
 _HOOK_NAME = re.compile(r"(?i)_*(set_?up|tear_?down|assert|fail|run$|call__|init__)")
 
@@ -50,6 +51,11 @@ def is_plain_insertion(patch: str) -> bool:
     return bool(has_hunks) and not (
         may_skip or _SKIP.search(lines) or _DISABLES_TESTS.search(lines)
     )
+
+
+def count_active_tests(text: str) -> int:
+    """Estimate the number of tests in a file, less the marks that skip one."""
+    return (len(_TEST_START.findall(text)) or bool(text)) - len(_SKIP.findall(text))
 
 
 def is_extension(old: str, patch: str) -> bool:

@@ -12,6 +12,7 @@ from collections.abc import Collection
 from functools import cached_property
 
 from peer.extensions.code.verification.additions import (
+    count_active_tests,
     is_extension,
     is_isolated_test,
     is_plain_insertion,
@@ -19,6 +20,7 @@ from peer.extensions.code.verification.additions import (
 from peer.extensions.code.verification.escapes import ESCAPE_WORDS, disable_escapes
 from peer.extensions.code.verification.file_names import (
     SCRIPT_SUFFIX,
+    TEST_CASES,
     Role,
     classify_name,
     match_path,
@@ -31,6 +33,7 @@ _MAX_INSPECTED_FILES = 200  # With more new tests, running the check is cheaper 
 _MANIFESTS = "package.json pyproject.toml Cargo.toml go.mod"
 _MODULES = f"*.{{py,{SCRIPT_SUFFIX}}}"
 _CERTAIN_TESTS = "/test/** {tests,__tests__}/** conftest.py *.{test,spec}.*"
+_TEST_SUPPORT = "{conftest,__init__,run,runner,setup,helper,helpers,utils,common,lib}.*"
 _DEFINES_TESTS = r"""^(def test_|class .*TestCase\):|(describe|it|test)\(['"`])"""
 
 
@@ -119,6 +122,17 @@ class InputChanges:
         # A script that is kept may name new tests.
         return [*uncertain, *filter(self.is_extended, self.originals.keys() - existing)]
 
+    def list_dropped_tests(self, paths: Collection[str]) -> list[str]:
+        """Return those of some files that have lost or skipped tests without moving them."""
+        tests = [path for path in self._paths if match_path(path, TEST_CASES)]
+        losses = {
+            path: count_active_tests(self._base.read_text(path) or "")
+            - count_active_tests(self._result.read_text(path) or "")
+            for path in tests[:_MAX_INSPECTED_FILES]
+        }
+        dropped = [path for path in paths if losses.get(path, 0) > 0]
+        return dropped if sum(losses.values()) > 0 else []
+
     def is_extended(self, path: str) -> bool:
         """Return whether an input has only gained tests, helpers or targets."""
         old, new = self._base.read_text(path), self._result.read_text(path)
@@ -129,18 +143,10 @@ class InputChanges:
         patch = self._read_patch(path)
         return not (old or new) or ("\n@@" in patch and is_extension(old, patch))
 
-    def list_harmless_additions(self) -> list[str]:
-        """Return the files that have only gained tests without means of influencing others."""
-        return [
-            path
-            for path in list(self.originals)[:_MAX_INSPECTED_FILES]
-            if self._is_isolated(path)
-            or (
-                path in self._base.entries
-                and self.is_extended(path)
-                and is_isolated_test(path, self._read_patch(path))
-            )
-        ]
+    def has_test_cases(self) -> bool:
+        """Return whether the base has tests that the repository's check can find."""
+        names = f"{TEST_CASES} {{test,tests}}/*.sh"
+        return any(match_path(path, names) for path in self._base.entries)
 
     def list_additions(self, command: str) -> list[str]:
         """Return the changed inputs that a command can use without losing a test of the base."""
@@ -166,6 +172,23 @@ class InputChanges:
             for path in paths
             if path not in self._base.entries and (text := self._result.read_text(path))
         )
+
+    def changes_test_cases(self) -> bool:
+        """Return whether the result adds or edits tests, and not only the way in which they run."""
+        return any(map(self._holds_test_cases, self.originals))
+
+    @cached_property
+    def rewrites_shared_inputs(self) -> bool:
+        """Whether a runner, a helper or a setting is changed in a way that can affect any test."""
+        return bool(self._escapes) or not all(
+            self._holds_test_cases(path) or self.is_extended(path)
+            for path in self.influential_paths
+        )
+
+    def _holds_test_cases(self, path: str) -> bool:
+        if path in self._commands or match_path(path, _TEST_SUPPORT):
+            return False
+        return self.classify(path) == "test" or path.endswith(".rs")
 
     def list_rewritten_paths(self) -> list[str]:
         """Return the influential inputs, except for those that have only gained tests."""

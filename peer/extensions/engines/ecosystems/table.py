@@ -66,7 +66,7 @@ ECOSYSTEMS = (
     Ecosystem(
         name="Poetry",
         language="Python",
-        markers=("poetry.lock", "pyproject.toml"),
+        markers=("poetry.lock",),
         plan=python.plan_poetry,
         manifests=("pyproject.toml", "poetry.toml"),
         locks=("poetry.lock",),

@@ -35,6 +35,7 @@ from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.wire import tasks
 from peer.extensions.tasks.wire.task_messages import CheckSummary
 from peer.extensions.tasks.wire.task_records import (
+    MAX_FAILED_WORK,
     MAX_LANDED_COMMITS,
     MergeQueueState,
     TaskCode,
@@ -547,6 +548,13 @@ def record_failed_check(
     metadata = _drop_verdicts(current) if metadata is None else replace(metadata, accepted=False)
     is_final = current.code.failed_checks >= MAX_FAILED_CHECKS
     return _return_to_agent(peer, current, "refused", reason, note, metadata, is_final)
+
+
+def record_failed_work(peer: LocalPeer, task: Task, fingerprints: Sequence[str]) -> None:
+    """Remember work that has failed a check, so that a later pass counts as a repeat."""
+    if current := _reload_unchanged(peer, None, task):
+        known = dict.fromkeys(filter(None, (*current.code.failed_work, *fingerprints)))
+        _update_code(peer, current, failed_work=tuple(known)[-MAX_FAILED_WORK:])
 
 
 def record_invalid_result(peer: LocalPeer, task: Task, reason: str) -> bool:

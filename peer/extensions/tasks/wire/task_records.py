@@ -12,6 +12,7 @@ from soma_protocol import limits
 from soma_protocol.records import record
 from soma_protocol.wire import AddressText, AtMost, Between, Count, ItemId, Line, Matches, Text
 
+MAX_FAILED_WORK = 6
 MAX_LANDED_COMMITS = 64  # Per task: its first commit and its follow-ups.
 MAX_CONFIG_ENTRIES = 64
 MAX_CHECK_MINUTES = 720
@@ -120,6 +121,7 @@ class TaskCode:
         last_revision: The same for the last commit that was checked together with its own.
         conflicts: The number of conflicts since it last landed or was retried.
         failed_checks: The same for failed checks.
+        failed_work: The fingerprints of the latest versions of its work that have failed a check.
     """
 
     queue: ItemId | None = None
@@ -137,3 +139,4 @@ class TaskCode:
     last_revision: Count = 0
     conflicts: Count = 0
     failed_checks: Count = 0
+    failed_work: Annotated[tuple[Line, ...], AtMost(MAX_FAILED_WORK)] = ()

@@ -56,15 +56,21 @@ def move(directory: str, files: Files) -> Files:
     ("files", "part"),
     [
         ({"pyproject.toml": "[project.optional-dependencies]\ntests = []\ndev = []"}, "'.[tests]'"),
+        ({"setup.cfg": "[options.extras_require]\ndev = a"}, "'.[dev]'"),
+        ({"setup.py": "setup(extras_require={'test': ['a']})"}, "'.[test]'"),
         (GROUPS, "-e . --group=test pytest"),
         ({"requirements/tests.txt": "", "requirements-dev.txt": ""}, "-r requirements/tests.txt &"),
+        ({"tox.ini": "[testenv]\ndeps =\n a>1\n py27: b\n -rgone.txt\n mypy"}, ". 'a>1' pytest"),
+        ({"pyproject.toml": "[tool.poetry.group.dev.dependencies]\na = '^7.2'"}, "a>=7.2,==7.*"),
+        ({"pytest.ini": "[pytest]\naddopts = --cov -n auto"}, "pytest-cov pytest-xdist"),
+        ({"tests/test_b.py": "import hypothesis"}, "hypothesis"),
         ({"src/a.egg-info/PKG-INFO": ""}, "git checkout -q -- src/a.egg-info"),
         ({"PKG-INFO": "Version: 1.2", "setup.py": "setuptools_scm"}, "PRETEND_VERSION=1.2 "),
         (GROUPS | {"uv.lock": ""}, "uv sync --frozen --group=test"),
         ({"poetry.lock": ""}, "poetry install"),
         (
             {"poetry.lock": "", "pyproject.toml": "tool.poetry.group.test.optional = true"},
-            "--with=test",
+            "main,test",
         ),
     ],
 )
@@ -82,8 +88,18 @@ def test_python_setup_installs_the_test_dependencies(files: Files, part: str) ->
         (UNITTEST | {"tests/test_b.py": "def test_b(): pass"}, "python -m pytest"),
         (UNITTEST | move("tests", UNITTEST), "python -m pytest"),
         (build_package(posttest="npm audit"), "npm run test --ignore-scripts"),
+        (
+            build_package(pretest="tsc", posttest="xo"),
+            "npm run pretest && npm run test --ignore-scripts",
+        ),
+        (build_package("npm run lint && jest", lint="xo"), "npx --no -- jest"),
         (build_package("xo && jest") | {"package-lock.json": ""}, "npm test"),
         (build_package("xo && cd a && jest"), "npm test"),
+        (build_package("jest --watchAll"), "npx --no -- jest"),
+        (
+            build_package(build="tsc") | {"src/a": "", "dist/a": "", "test.js": "import './dist'"},
+            "npm run build && npm test",
+        ),
         (build_package("vitest"), "export CI=true && npm test"),
         (build_package(fields={"main": "dist/a.js"}, build="tsc"), "npm run build && npm test"),
         (build_package(fields={"packageManager": "pnpm@9.1.0"}) | {"yarn.lock": ""}, "pnpm test"),
@@ -135,6 +151,8 @@ def test_cmake_enables_its_tests_and_fails_without_any() -> None:
         ),
         {"CMakeLists.txt": "enable_testing()"} | move("binding", PYTHON),
         build_package('echo "Error: no test specified" && exit 1'),
+        build_package("npm run lint", lint="eslint ."),
+        build_package("npm test"),
         {"Gemfile": "", "test/a_test.rb": ""},
         {"package.json": "[" * 5_000, "pyproject.toml": "tool = 1", "tox.ini": "["},
         move("a\nb", GO),
@@ -153,6 +171,7 @@ def test_project_without_usable_tests_gets_no_commands(files: Files) -> None:
         (PYTHON | {"poetry.lock": ""}, "poetry", "venv .poetry-venv"),
         (PYTHON, "python3-venv", "uv venv"),
         (PYTHON, "python3-venv uv virtualenv", "--without-pip"),
+        (build_package() | {"pnpm-lock.yaml": "lockfileVersion: '6.0'"}, "pnpm", "pnpm@8 install"),
     ],
 )
 def test_missing_tool_is_replaced(files: Files, missing: str, part: str) -> None:
@@ -180,10 +199,7 @@ def test_python_without_ensurepip_lacks_venv(
 
 
 def test_requirement_stays_one_argument() -> None:
-    files = {
-        "pyproject.toml": """[project]\ndependencies = ["a; touch 'b'"]""",
-        "test_a.py": "def test",
-    }
+    files = PYTHON | {"tox.ini": "[testenv]\ndeps = a; touch 'b'"}
     assert "a; touch 'b'" in shlex.split(detect_commands(open_project(files)).setup)
 
 

@@ -57,7 +57,7 @@ def test_ci_steps_that_the_commands_lack_are_listed(
         ({"package.json": '{"packageManager": "bun@1"}'}, ["bun@1", "package.json"]),
         ({"packages/web/package-lock.json": ""}, ["packages/web/package-lock.json"]),
         ({"server/go.mod": ""}, ["server/go.mod"]),
-        ({"package.json": '{"scripts": {"pretest": "xo", "test": "node test.js"}}'}, ["xo"]),
+        ({"package.json": '{"scripts": {"test": "xo && node test.js"}}'}, ["xo"]),
     ],
 )
 def test_detection_returns_its_omissions(files: dict[str, str], subjects: list[str]) -> None:
