@@ -182,6 +182,8 @@ def _describe_stewards(body: Root | Delegation) -> Iterator[str]:
     if isinstance(body, Delegation):
         yield f"at most {body.members_max} active members per cluster"
         return
+    for kept in body.keep or ():
+        yield f"document {kept.hash[:16]} of a former key stays valid"
     if body.generation:
         yield f"reset {body.generation}, which voids all earlier documents"
     for location in body.locations or ():

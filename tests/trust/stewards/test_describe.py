@@ -16,6 +16,7 @@ from soma_protocol.governance.documents import (
     Budget,
     ClusterKey,
     Goal,
+    KeptDocument,
     KeyBox,
     LinkedCluster,
     Location,
@@ -103,6 +104,7 @@ ALTERNATIVE_VALUES: dict[str, Any] = {
             pool=PoolTerms(size=2, lease_ms=600_000),
         ),
     ),
+    "keep": (KeptDocument(hash=HASH, keys=(LIBRARIAN.key,)),),
     "revoked": (LIBRARIAN.key,),
     "locations": (Location(cluster="lab", share="/mnt/new"),),
 }
