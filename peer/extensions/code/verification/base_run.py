@@ -98,6 +98,7 @@ class BaseRunner:
         run_check: Callable[[str, Log], CheckResult],
         log: Log = lambda line: None,
     ) -> None:
+        self._mirror = mirror
         self._git = mirror.git
         self._commands = "\n".join(commands)
         self._task_check = commands[-1]
