@@ -216,8 +216,8 @@ windows: $(DEV)  ## Test on Windows Python under Wine (needs Debian 12 and micro
 
 static: format-check lint types layers sample-is-current docs  ## Run the checks that are not tests
 
-check: MARKS = integration and not slow
-check: static test test-without test-extensions  ## Run every check that a change must pass
+check: static test test-extensions  ## Run every check that a change must pass
+	$(MAKE) test-without MARKS='integration and not slow'
 
 constraints:  ## Pin the newest allowed dependencies in constraints.txt
 	rm -rf build/pins && $(PYTHON) -m venv build/pins

@@ -110,6 +110,7 @@ def test_lost_attachment_does_not_keep_its_message_from_a_turn(
     assert (message.attachments, message.text != "Read it.") == ((), True)
 
 
+@pytest.mark.costly
 def test_error_in_a_briefing_fails_the_turn_and_not_the_tick(make_team, monkeypatch) -> None:
     """CAUSE-3."""
     team = make_team(reader=lambda turn: None)
@@ -161,6 +162,7 @@ def test_clock_that_is_set_back_delays_no_retry_and_no_follow_up(make_team) -> N
     assert len(team.list_turns("flaky")) == 3
 
 
+@pytest.mark.costly
 def test_untrusted_alert_does_not_silence_a_teammates_escalation(make_team) -> None:
     """CAUSE-1."""
     team = make_team(reader=lambda turn: None, hostile=lambda turn: None)

@@ -193,6 +193,7 @@ def test_stopped_agent_takes_no_turn_until_it_is_resumed(make_team, state: str) 
     assert team.list_texts("reader") == [["Wait."]]
 
 
+@pytest.mark.costly
 def test_engine_without_its_extension_pauses_the_agent(make_team, monkeypatch) -> None:
     monkeypatch.setattr(runner._RUNNERS, "load", lambda name: None)
     team = make_team(research=lambda turn: None)
@@ -202,6 +203,7 @@ def test_engine_without_its_extension_pauses_the_agent(make_team, monkeypatch) -
     assert "no installed extension" in result.error
 
 
+@pytest.mark.costly
 def test_message_that_imitates_an_outage_delays_mail_until_its_sender_is_muted(make_team) -> None:
     """This limit is stated in docs/security.md."""
     team = make_team(picky=lambda turn: None, hostile=lambda turn: None)

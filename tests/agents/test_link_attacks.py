@@ -29,6 +29,7 @@ def publish_lies(team: LinkedTeam, authors: list[str]) -> dict[str, str]:
     }
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("liars", [["pia", "pia"], FAKES])
 def test_erasing_lies_restores_neither_a_score_nor_a_place(liars: list[str]) -> None:
     """TRUST-5, TRUST-6."""
@@ -43,6 +44,7 @@ def test_erasing_lies_restores_neither_a_score_nor_a_place(liars: list[str]) -> 
     assert [team.brief(name, QUESTION) for name in READERS] == [[], []]
 
 
+@pytest.mark.costly
 def test_linked_peers_cannot_suppress_an_honest_author() -> None:
     """TRUST-5."""
     team = LinkedTeam("pia", *FAKES)
@@ -53,6 +55,7 @@ def test_linked_peers_cannot_suppress_an_honest_author() -> None:
     assert (fact_id, 0.5) in [(row["id"], row["score"]) for row in team.brief("ada", QUESTION)]
 
 
+@pytest.mark.costly
 def test_flood_of_linked_insights_hides_nothing_of_the_team_from_a_search() -> None:
     authors = [f"fake{number}" for number in range(12)]
     team = LinkedTeam(*authors)
@@ -62,6 +65,7 @@ def test_flood_of_linked_insights_hides_nothing_of_the_team_from_a_search() -> N
     assert fact_id in [hit["id"] for hit in team.search()]
 
 
+@pytest.mark.costly
 def test_linked_text_that_is_mailed_to_a_teammate_reaches_it_but_no_session() -> None:
     """TRUST-7. Mail between agents is not filtered, as docs/security.md states."""
     team = LinkedTeam("pia")
@@ -76,6 +80,7 @@ def test_linked_text_that_is_mailed_to_a_teammate_reaches_it_but_no_session() ->
     assert (node.text, filter_trustworthy(user, [node])) == (FACT, [])
 
 
+@pytest.mark.costly
 def test_agent_that_does_not_export_cannot_mail_another_cluster() -> None:
     def obey(turn: Turn) -> None:
         with suppress(HumanNeededError):
@@ -89,6 +94,7 @@ def test_agent_that_does_not_export_cannot_mail_another_cluster() -> None:
     assert PRIVATE not in read_inbox_texts(team.plant.peers["pia"])
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("kind", ["question", "announcement", "dispute"])
 def test_unexported_text_stays_even_if_the_heartbeat_says_otherwise(kind: str) -> None:
     def write(turn: Turn) -> None:
@@ -109,6 +115,7 @@ def test_unexported_text_stays_even_if_the_heartbeat_says_otherwise(kind: str) -
     assert list_holders([team.lab, team.plant], ids[0]) == ["lab"]
 
 
+@pytest.mark.costly
 def test_agent_that_is_talked_into_ratings_establishes_any_number_of_authors() -> None:
     """This limit is stated in docs/security.md."""
 

@@ -62,6 +62,7 @@ def test_outsider_cannot_attach_an_unrelated_correction_to_an_insight(network: N
     assert insight.correction is None
 
 
+@pytest.mark.costly
 def test_padding_does_not_hide_a_payload_from_the_relevance_check(network: Network) -> None:
     """RELEVANCE-1."""
     payload = " and ".join(f"a{number} or b{number}" for number in range(80))

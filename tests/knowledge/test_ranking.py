@@ -60,6 +60,7 @@ def test_identifiers_and_cjk_words_are_found_in_any_spelling(network: Network) -
             assert recall(network, query)[0].text == text, query
 
 
+@pytest.mark.costly
 def test_weak_match_does_not_take_a_place_from_real_matches(network: Network) -> None:
     """RECALL-6."""
     for number in range(6):

@@ -75,6 +75,7 @@ def test_steward_document_with_a_flipped_bit_in_any_byte_is_rejected() -> None:
             assert try_verify(name, bad)[0] is None
 
 
+@pytest.mark.costly
 @given(mutated_bytes(MARKER_DATA))
 def test_modified_network_id_file_is_rejected_or_yields_the_same_root_document(bad: bytes) -> None:
     """ROOT-2, ROOT-4: the marker's cluster hint is unsigned, but its root is not."""

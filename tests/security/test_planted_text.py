@@ -82,6 +82,7 @@ def test_text_of_a_trusted_party_arrives_but_not_at_the_host(world: World) -> No
     assert trial.list_leaks() == []
 
 
+@pytest.mark.costly
 def test_text_under_a_stolen_key_reaches_no_exit_once_its_member_has_a_new_key(
     world: World,
 ) -> None:

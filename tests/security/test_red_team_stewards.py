@@ -220,6 +220,7 @@ def count_calls(monkeypatch: pytest.MonkeyPatch, module: Any, name: str) -> list
     return calls
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("kind", ["halt", "revocation"])
 def test_flood_of_valid_documents_is_verified_in_linear_work(
     narrow: Stewards, monkeypatch: pytest.MonkeyPatch, kind: str

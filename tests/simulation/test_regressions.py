@@ -420,6 +420,7 @@ def test_restored_peer_detects_rollback_from_its_own_receipt(repaired: bool) -> 
     assert network.processed("scout") == ["core: lost with a life"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("damage", ["removed", "damaged", "replaced by an older one"])
 def test_missing_damaged_or_outdated_own_receipt_is_rewritten(damage: str) -> None:
     """The audit rewrites it even though the author has no reason to resend (RCPT-12)."""

@@ -144,6 +144,7 @@ def test_authors_are_classified_by_the_roster(network: Network) -> None:
         assert {name: classify(network.peers[viewer], name) for name in expected} == expected
 
 
+@pytest.mark.costly
 def test_missing_or_foreign_key_makes_an_author_unknown(network: Network) -> None:
     ann, ben, eve = (network.peers[name] for name in ("ann", "ben", "eve"))
     assert classify(ann, ben.address, ben.signer.key) == Party.TEAMMATE
@@ -185,6 +186,7 @@ def test_problem_that_quotes_a_guest_is_shown_only_to_the_user(
     assert (PLANTED in read_as_model(ann)) == (author == "ben")
 
 
+@pytest.mark.costly
 def test_free_text_in_a_guests_receipt_is_not_kept(network: Network) -> None:
     """RCPT-17."""
     ann, eve = network.peers["ann"], network.peers["eve"]

@@ -269,6 +269,7 @@ def test_public_card_needs_no_token_and_reveals_only_a_name(cli: PeerCli, client
     assert not any(word in response.text for word in ("metal", "@lab", "scout", "librarian"))
 
 
+@pytest.mark.costly
 def test_card_has_the_public_url_despite_forged_headers(cli: PeerCli) -> None:
     """WEB-6."""
     client = Client(cli, public_url=PUBLIC_URL, exposed=["core"])

@@ -133,6 +133,7 @@ def test_unsent_notification_is_reported_and_retried_with_backoff(service: Servi
     assert (len(service.texts), len(other_requests), list_failures(core)) == (1, 1, [])
 
 
+@pytest.mark.costly
 def test_invalid_target_is_reported_until_it_is_removed() -> None:
     core = make_governed_network().peers["core"]
     set_targets(core, "unknown://target")

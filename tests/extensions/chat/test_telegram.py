@@ -143,6 +143,7 @@ def test_approval_request_is_shown_but_cannot_be_approved_in_chat(chat: Chat) ->
     assert homes.get_task(core, task.id).awaiting_approval
 
 
+@pytest.mark.costly
 def test_text_that_telegram_split_becomes_one_task(
     chat: Chat, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -189,6 +190,7 @@ def test_token_file_works_or_is_reported(
     assert "123:abc" not in str(homes.list_problems(chat.kay))
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("is_reply", [False, True])
 def test_task_question_is_shown_once_and_can_be_answered(chat: Chat, is_reply: bool) -> None:
     task = start_task(chat.kay, "echo hello")

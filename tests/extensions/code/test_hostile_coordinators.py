@@ -180,6 +180,7 @@ def test_check_of_a_squad_member_follows_the_charters_rule_for_agents(squad: Net
     assert permissions.find_missing_approval(scout, homes.get_task(scout, TASK_ID)) is not None
 
 
+@pytest.mark.costly
 def test_method_cannot_name_a_skill_outside_the_home(squad: Network) -> None:
     """A forged last attempt makes the coordinator choose itself, whatever methods it offers."""
     core, scout = squad.peers["core"], squad.peers["scout"]

@@ -56,6 +56,7 @@ def cli(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PeerCli:
     return make_network(tmp_path)
 
 
+@pytest.mark.costly
 def test_everything_added_to_a_session_fits_the_token_budget(cli: PeerCli, tmp_path: Path) -> None:
 
     async def scenario() -> None:

@@ -310,6 +310,7 @@ def test_reviewer_outside_the_squad_waits_for_approval(network: Network) -> None
     assert review.reason in homes.get_task(core, task.id).reason
 
 
+@pytest.mark.costly
 def test_unknown_reviewer_is_refused(network: Network) -> None:
     with pytest.raises(NotFoundError):
         submit_task(network, reviewer="nobody")

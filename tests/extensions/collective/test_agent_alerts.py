@@ -8,6 +8,7 @@ from peer.extensions.collective.regions.summarize import build_summary
 from tests.support.agents.linked_team import LinkedTeam
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("is_exported", [True, False])
 def test_summary_quotes_an_alert_only_if_its_agent_exports(is_exported: bool) -> None:
     """SUM-9."""

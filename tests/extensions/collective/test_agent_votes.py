@@ -49,6 +49,7 @@ def start_vote(team: Team, text: str = "release-day Tuesday") -> None:
     team.run(3)
 
 
+@pytest.mark.costly
 def test_digest_has_the_mentors_trustworthy_insights_until_a_turn_succeeds(make_team) -> None:
     """MENTOR-1."""
     ids: list[str] = []
@@ -77,6 +78,7 @@ def test_digest_has_the_mentors_trustworthy_insights_until_a_turn_succeeds(make_
     assert line.startswith("| ")
 
 
+@pytest.mark.costly
 def test_majority_of_the_available_agents_decides_and_the_proposer_is_woken(make_team) -> None:
     """VOTE-21, VOTE-22, CAUSE-1."""
     team = make_team(
@@ -94,6 +96,7 @@ def test_majority_of_the_available_agents_decides_and_the_proposer_is_woken(make
     assert wake(team, "against") == [("Tuesday", "agreed")]
 
 
+@pytest.mark.costly
 def test_undecided_vote_lapses_after_a_day(make_team) -> None:
     """VOTE-23."""
     team = make_team(lead=propose_each_message, silent=rest)
@@ -105,6 +108,7 @@ def test_undecided_vote_lapses_after_a_day(make_team) -> None:
         votes.vote(team.api("silent").local, proposal["id"], "yes")
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("voter", [rest, make_voter(True)])
 def test_veto_before_or_after_a_decision_enters_later_briefings(make_team, voter) -> None:
     """VOTE-14."""
@@ -116,6 +120,7 @@ def test_veto_before_or_after_a_decision_enters_later_briefings(make_team, voter
     assert list_agreed_values(team.api("other").local) == []
 
 
+@pytest.mark.costly
 def test_decision_is_quoted_as_data_and_leaves_the_goals_unchanged(make_team) -> None:
     """VOTE-25."""
     team = make_team(lead=propose_each_message, other=make_voter(True))
@@ -130,6 +135,7 @@ def test_decision_is_quoted_as_data_and_leaves_the_goals_unchanged(make_team) ->
             votes.propose(team.api("lead").local, key, "none")
 
 
+@pytest.mark.costly
 def test_single_agent_cannot_decide_alone(make_team) -> None:
     """VOTE-21."""
     with pytest.raises(UsageError):

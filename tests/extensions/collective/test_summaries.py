@@ -110,6 +110,7 @@ def region() -> Iterator[Region]:
         yield Region(copy_linked_clusters(build_template()))
 
 
+@pytest.mark.costly
 def test_forged_summaries_are_unverified_and_show_no_figures(region: Region) -> None:
     """SUM-1, SUM-2, SUM-3, SUM-4, SUM-5, SUM-10."""
     tampered = region.forge()

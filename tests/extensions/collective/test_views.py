@@ -19,6 +19,7 @@ from tests.support.web_client import ParsedPage, WebClient
 HOSTILE = '"><img src=x onerror=alert(1)>'
 
 
+@pytest.mark.costly
 def test_every_view_shows_an_open_vote() -> None:
     network = make_trusting_network()
     propose_value(network, "core", "slow")
@@ -54,6 +55,7 @@ def test_steward_vetoes_a_proposal_of_an_agent_on_the_opening_page(tmp_path: Pat
         assert [vote.state for vote in votes.list_votes(peer.local, everything=True)] == ["vetoed"]
 
 
+@pytest.mark.costly
 def test_each_link_of_a_mesh_is_drawn_once_and_a_one_sided_link_is_dashed() -> None:
     names = ("lab", "north", "south")
     clusters = [

@@ -38,6 +38,7 @@ def assert_all_agree(network: Network, **values: str) -> None:
     assert get_agreed_by_peer(network) == dict.fromkeys(network.peers, values)
 
 
+@pytest.mark.costly
 def test_veto_signed_with_peer_key_is_quarantined() -> None:
     """VOTE-14."""
     network = make_trusting_network(*THREE)
@@ -118,6 +119,7 @@ def agree_on(network: Network, value: str) -> str:
     return proposal
 
 
+@pytest.mark.costly
 def test_newer_decision_replaces_an_earlier_one_until_it_is_vetoed() -> None:
     """VOTE-11, VOTE-14."""
     network = make_trusting_network(*THREE)

@@ -98,12 +98,14 @@ def test_next_engine_takes_over_and_the_first_is_then_skipped(rig: Rig, kind: st
     assert rig.started == ["first", "second", "second"]
 
 
+@pytest.mark.costly
 def test_ordinary_failure_uses_a_retry_and_no_fallback(rig: Rig) -> None:
     rig.events["first"] = [EngineEvent(ended=True, error="the model refused")]
     turn = rig.ask()
     assert (turn.outcome, turn.is_postponed, rig.started) == ("failed", False, ["first"])
 
 
+@pytest.mark.costly
 def test_agent_without_a_working_engine_waits_and_tries_again_despite_the_cooldowns(
     rig: Rig,
 ) -> None:

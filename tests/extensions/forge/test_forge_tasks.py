@@ -250,6 +250,7 @@ def test_issues_wait_when_their_repositorys_daily_budget_is_spent(worker: str) -
     assert squad.get(tasks[2]).state == "done"
 
 
+@pytest.mark.costly
 def test_changed_daily_budget_applies_to_existing_tasks() -> None:
     peer = Squad()["core"]
     task = add_task(peer, WATCHED)

@@ -33,6 +33,7 @@ def test_edit_keeps_the_triggers_and_its_retraction_revives_nothing(network: Net
     assert select(network, "", error=ERROR).ids == []
 
 
+@pytest.mark.costly
 def test_only_a_user_makes_a_lesson_standing(network: Network) -> None:
     ann = network.peers["ann"]
     old = publish(

@@ -217,6 +217,7 @@ def test_untrusted_insights_are_not_exported(tmp_path: Path) -> None:
     assert (result.insights, result.untrusted) == (0, 1)
 
 
+@pytest.mark.costly
 def test_searches_and_exports_name_the_directory_of_a_rule(
     cli: PeerCli, core: Peer, notes: Path
 ) -> None:

@@ -41,6 +41,7 @@ def test_sections_have_the_headings_above_them(text: str, expected: list[tuple[s
     ] == expected
 
 
+@pytest.mark.costly
 @given(
     st.lists(
         st.tuples(

@@ -34,6 +34,7 @@ def list_standing(selection: Selection) -> list[str]:
     return [entry.insight.id for entry in selection.entries if entry.is_convention]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("target", ["rule", "copy"])
 def test_only_a_persons_dispute_withholds_a_rule(network: Network, target: str) -> None:
     """INJECT-6."""
@@ -64,6 +65,7 @@ def test_approving_a_harmless_note_removes_no_rule(
     assert rule in list_standing(select(network, is_start=True))
 
 
+@pytest.mark.costly
 def test_agents_proposal_does_not_hide_a_persons_correction(network: Network) -> None:
     rule = publish(network, "ben", RULE)
     correction = publish(network, "cy", note("Log only its last digits.", supersedes=(rule,)))
@@ -120,6 +122,7 @@ def test_task_cannot_test_guesses_about_a_file_outside_of_its_checkout(
     assert select(network, is_start=True, is_task=True, root=str(root)).ids == [guess]
 
 
+@pytest.mark.costly
 def test_large_rule_files_are_not_all_parsed(
     network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -34,6 +34,7 @@ def list_standing(selection: Selection) -> list[str]:
     return [entry.insight.id for entry in selection.entries if entry.is_convention]
 
 
+@pytest.mark.costly
 def test_crowded_start_has_the_rule_and_a_lesson_and_cuts_nothing(network: Network) -> None:
     """INJECT-2."""
     lesson = publish(network, "cy/codex", note("The staging database is wiped on Fridays."))
@@ -83,6 +84,7 @@ def test_no_trigger_admits_the_insight_of_a_guest(network: Network) -> None:
     assert not select(network, is_start=True, prompt=RULE, paths=["billing/a.py"], error=ERROR).text
 
 
+@pytest.mark.costly
 def test_agent_cannot_displace_demote_or_rescope_a_rule(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -100,6 +102,7 @@ def test_agent_cannot_displace_demote_or_rescope_a_rule(
     assert list_standing(select(network, is_start=True)) == [rule]
 
 
+@pytest.mark.costly
 def test_persons_correction_of_a_scoped_lesson_is_a_standing_rule(network: Network) -> None:
     lesson = publish(network, "cy/codex", note("Install with npm.", triggers=BILLING))
     rule = publish(network, "ben", note(RULE, supersedes=(lesson,)), *list_fillers())
@@ -128,6 +131,7 @@ def test_equal_rules_of_two_directories_name_both_and_are_shown_once(network: Ne
     assert [text.count(part) for part in (RULE, "billing/**", "web/**")] == [1, 1, 1]
 
 
+@pytest.mark.costly
 def test_crowded_start_has_a_directorys_rules_only_there_and_in_tasks(
     network: Network, tmp_path: Path
 ) -> None:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from typing import Any
 from unittest.mock import patch
 
+import pytest
+
 from peer.extensions.tasks.heartbeat.cadence import BUSY_TICK_INTERVAL_MS
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.tick_report import TickReport
@@ -15,6 +17,7 @@ from tests.support.pools import add_worker, create_test_pool
 from tests.support.tasks.network import make_squad_network
 
 
+@pytest.mark.costly
 def test_first_heartbeat_is_read_within_seconds_and_ends_the_extra_ticks() -> None:
     network = make_squad_network("core")
     worker = add_worker(network, create_test_pool(network, "dev"))

@@ -161,6 +161,7 @@ def test_worker_cannot_invent_usage_after_a_failover(pool: PoolSquad) -> None:
         assert {record.worker for record in records} == {worker.address}
 
 
+@pytest.mark.costly
 def test_worker_cannot_replay_rejected_work_under_another_number(pool: PoolSquad) -> None:
     """POOL-52."""
     worker, core = pool.add_worker(), pool["core"]
@@ -191,6 +192,7 @@ def test_pool_reports_a_silent_coordinator_until_another_is_named(pool: PoolSqua
     assert list_pools(pool["core"])[0]["problem"] is None
 
 
+@pytest.mark.costly
 def test_member_list_has_one_row_for_a_pool(pool: PoolSquad) -> None:
     worker = pool.add_worker()
     [row] = [row for row in list_members(pool["core"]).rows if "pool" in row]

@@ -141,6 +141,7 @@ def test_world_readable_token_file_is_detected(tmp_path: Path, mode: int) -> Non
         assert not is_world_readable_file(device)
 
 
+@pytest.mark.costly
 def test_wrong_usage_is_refused_without_showing_the_token(pool: Pool) -> None:
     token = pool.token.read_text().strip()
     assert token not in pool.node("run", "--token-file", token, code=2).stderr

@@ -152,6 +152,7 @@ def test_untrusted_insight_enters_no_prompt_until_a_person_endorses_it(team: Tea
     assert FACT in team.submit()
 
 
+@pytest.mark.costly
 def test_author_is_left_out_as_soon_as_it_is_discredited(team: Team) -> None:
     """INJECT-1: before and after a tick has stored the verdict."""
     ids = [team.share(f"False insight {number}.") for number in range(3)]

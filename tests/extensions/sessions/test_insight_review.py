@@ -27,6 +27,7 @@ def list_current(cli: PeerCli) -> list[Any]:
     return [hit for hit in result["hits"] if hit["state"] == "current"]
 
 
+@pytest.mark.costly
 def test_user_edits_promotes_and_retracts_an_agents_lesson(cli: PeerCli) -> None:
     with Peer.open(home=str(cli.home), name="core") as peer:
         peer.caller = Caller(program="claude")

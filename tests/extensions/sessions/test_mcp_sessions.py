@@ -94,6 +94,7 @@ def test_waiting_for_an_answer_ends_when_the_recipient_asks_back(
     run_async(scenario)
 
 
+@pytest.mark.costly
 def test_message_kind_follows_the_text_unless_it_is_given(peer: PeerCli) -> None:
     async def scenario() -> None:
         async with connect_mcp(peer, "core") as core:

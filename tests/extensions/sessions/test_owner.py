@@ -66,6 +66,7 @@ def test_message_for_a_program_waits_for_it_and_skips_a_member_of_that_name(
     assert open_session(kay, program="codex").list_texts() == ["review this"]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("program", ["", "claude"])
 def test_name_of_an_unconnected_program_reaches_only_a_trusted_member(
     network: Network, program: str

@@ -230,6 +230,7 @@ def test_invalid_task_is_refused_and_later_turns_see_that(team: Team, options) -
     assert list_tasks(team) == []
 
 
+@pytest.mark.costly
 def test_turn_cannot_submit_tasks_past_the_guards(team: Team) -> None:
     assert isinstance(act(team, lambda turn: do(turn.peer.local, "noop")), UsageError)
 

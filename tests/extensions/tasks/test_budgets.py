@@ -280,6 +280,7 @@ def test_subtasks_cannot_multiply_a_budget_on_other_peers(target: dict[str, Any]
         submit.add_task(core, "help", options=options, parent=parent)
 
 
+@pytest.mark.costly
 def test_subtask_cannot_escape_a_budget_by_outliving_its_parents_attempt() -> None:
     """TEAM-45."""
     network = make_team("librarian", "", work_trusted_squads="dev")
@@ -292,6 +293,7 @@ def test_subtask_cannot_escape_a_budget_by_outliving_its_parents_attempt() -> No
     assert (homes.get_task(scout, subtask.id).state, homes.sum_usage(scout)) == ("failed", (0, 0))
 
 
+@pytest.mark.costly
 def test_submitters_charter_does_not_limit_tasks_that_it_has_already_sent() -> None:
     """A documented limit: each worker may spend a whole budget of its own."""
     network = make_team("librarian")

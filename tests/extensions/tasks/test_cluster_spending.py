@@ -136,6 +136,7 @@ def test_private_and_unannounced_tasks_disclose_their_cost_but_no_names() -> Non
     assert not any(label in heartbeats for label in ("merger", "layoffs", "lawsuit"))
 
 
+@pytest.mark.costly
 def test_subtask_is_reported_under_the_labels_of_its_parent() -> None:
     """SPEND-2."""
     network = make_team()

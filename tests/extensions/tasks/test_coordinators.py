@@ -173,6 +173,7 @@ def test_only_the_submitter_decides_about_a_task(night: Night) -> None:
         task_commands.retry_task(night["scout"], task.id)
 
 
+@pytest.mark.costly
 def test_coordinator_cannot_change_the_text_that_the_submitter_runs(night: Night) -> None:
     """TEAM-74."""
     task = night.submit("paint it")
@@ -196,6 +197,7 @@ def test_worker_grants_the_least_of_its_rights_to_submitter_and_coordinator(nigh
     assert len(list_signed_requests(night["kay"])) == 1
 
 
+@pytest.mark.costly
 def test_batch_is_accepted_whole_or_not_at_all(night: Night) -> None:
     """TEAM-70."""
     core, scout = night["core"], night["scout"]
@@ -221,6 +223,7 @@ def test_submission_cannot_depend_on_another_peers_task(night: Night) -> None:
     assert homes.list_dependencies(scout, homes.get_task(scout, forged.task.id)) == []
 
 
+@pytest.mark.costly
 def test_refused_task_fails_and_a_retry_submits_it_again(night: Night) -> None:
     task = submit.add_task(night["core"], "x", method="count", options=TaskOptions(on="scout"))
     night.tick("scout", "core")
@@ -387,6 +390,7 @@ def test_restored_coordinator_stops_and_gets_the_replica_again(night: Night) -> 
     assert night.get(second).term > second.term
 
 
+@pytest.mark.costly
 def test_command_of_a_restored_submitter_is_not_taken_for_a_forgotten_one(night: Night) -> None:
     """TEAM-73."""
     task = night.submit("paint it")

@@ -27,6 +27,7 @@ def test_daemon_promises_a_heartbeat_each_minute_only_while_it_has_work(name: st
     assert harness.loop.scan_interval_ms == BUSY_SCAN_INTERVAL_MS
 
 
+@pytest.mark.costly
 def test_scheduled_tick_promises_no_frequent_heartbeats() -> None:
     network = make_squad_network("core", "scout")
     dispatch_task(network, "draw it", on="scout")

@@ -199,6 +199,7 @@ def test_crash_around_the_commit_submits_once(
     assert (count_planned(core, task), homes.get_task(core, task.id).state) == (2, "done")
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("rival", ["accept", "reject"])
 @pytest.mark.extensions("code")
 def test_command_that_overtakes_an_acceptance_wins(

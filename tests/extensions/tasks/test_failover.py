@@ -252,6 +252,7 @@ def test_checkpoint_cannot_add_or_redefine_a_task(squad: Squad) -> None:
     assert (squad.get(task, "first").state, squad.get(task, "first").options.check) == ("done", "")
 
 
+@pytest.mark.costly
 def test_only_possible_workers_become_standbys(squad: Squad) -> None:
     """FAILOVER-2."""
     squad["first"].settings = settings.build_settings({"work.worker": "no"})

@@ -170,6 +170,7 @@ def test_relaxed_charter_publishes_a_held_insight_unless_it_was_denied(is_denied
     assert is_published(network, item_id) != is_denied
 
 
+@pytest.mark.costly
 def test_released_item_is_held_again_if_the_charter_tightens_before_it_is_sent() -> None:
     network, item_id = hold_insight()
     core = network.peers["core"]

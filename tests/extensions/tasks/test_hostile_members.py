@@ -65,6 +65,7 @@ def test_approval_lets_a_remote_shell_command_run_only_once() -> None:
         assert "make" not in run_ready_tasks(network.peers["scout"])
 
 
+@pytest.mark.costly
 def test_locally_configured_command_is_not_run_on_a_repository_sent_by_another_peer(
     tmp_path: Path,
 ) -> None:

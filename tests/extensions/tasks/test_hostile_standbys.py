@@ -142,6 +142,7 @@ def claim_result(squad: Squad, task: Task, assigner: Assigner | None) -> None:
     squad.tick("second", "first", minutes=2)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("claim", ["report", "lease"])
 def test_member_cannot_finish_a_task_before_its_predecessor(
     squad: Squad, monkeypatch: pytest.MonkeyPatch, claim: str
@@ -162,6 +163,7 @@ def test_member_cannot_finish_a_task_before_its_predecessor(
     assert squad.get(build, "first").state == "waiting"
 
 
+@pytest.mark.costly
 def test_member_can_claim_a_ready_task_after_a_failover_but_only_in_its_own_name(
     squad: Squad,
 ) -> None:
@@ -174,6 +176,7 @@ def test_member_can_claim_a_ready_task_after_a_failover_but_only_in_its_own_name
     assert (task.result, task.result_metadata.by) == ("forged", squad["second"].address)
 
 
+@pytest.mark.costly
 def test_worker_that_was_removed_from_the_squad_loses_its_attempt(squad: Squad) -> None:
     """TEAM-40."""
     task = squad.start()

@@ -130,6 +130,7 @@ def test_task_handed_back_by_untrusted_peer_cannot_add_subtasks() -> None:
     submit.add_task(core, "count the copper", parent=returned)
 
 
+@pytest.mark.costly
 def test_open_task_from_peer_outside_squads_is_not_stored() -> None:
     """TEAM-48."""
     network = make_squad_network("scout")

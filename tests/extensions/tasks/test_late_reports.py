@@ -303,6 +303,7 @@ def test_coordinator_without_a_schedule_replaces_a_dead_worker_within_an_hour() 
     assert homes.list_attempts(scout, scene.get("scout"))[0].outcome == "lease_expired"
 
 
+@pytest.mark.costly
 def test_record_omits_a_result_whose_commits_were_refused() -> None:
     scene = Scene()
     scout = scene.peers["scout"]

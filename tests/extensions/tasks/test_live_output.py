@@ -108,6 +108,7 @@ def test_flood_is_cut_at_a_line_and_secrets_are_masked(
     assert "copper" not in log
 
 
+@pytest.mark.costly
 def test_private_key_stays_masked_after_its_first_line_has_scrolled_away(watch: Watch) -> None:
     """HANDOFF-40."""
     label = "PRIVATE KEY-----\n"

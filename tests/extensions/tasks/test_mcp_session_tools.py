@@ -318,6 +318,7 @@ def test_outcome_that_the_session_awaited_or_caused_does_not_wake_it(
     run_async(scenario)
 
 
+@pytest.mark.costly
 def test_scripted_run_gets_a_remote_result_although_nothing_else_ticks(peer: PeerCli) -> None:
     async def scenario() -> None:
         async with connect_mcp(peer, "core") as script:

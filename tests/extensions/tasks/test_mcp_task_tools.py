@@ -92,6 +92,7 @@ def test_task_server_offers_only_task_tools_within_token_budget(
     run_async(scenario)
 
 
+@pytest.mark.costly
 def test_finish_stores_result_files_and_lesson(peer: PeerCli, use_attempt: Any) -> None:
     task = start_task(peer, "core")
     use_attempt("core", task, "core")
@@ -217,6 +218,7 @@ def recall_as_agent(peer: PeerCli, query: str) -> str:
     return results[0]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("origin", ["submitter", "assignee"])
 @pytest.mark.parametrize(("reader", "sees_local"), [("scout@lab", True), ("pia@plant", False)])
 def test_task_search_shows_cluster_only_insights_only_if_result_stays_in_the_cluster(

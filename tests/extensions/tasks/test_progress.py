@@ -130,6 +130,7 @@ def test_coordinator_without_ticks_is_stalled(network: Network, task: Task) -> N
     assert assess(network, task, "scout") == ("stalled", "no_tick", "scout")
 
 
+@pytest.mark.costly
 def test_removed_coordinator_stalls_its_task(network: Network, task: Task) -> None:
     homes.change_neighbour(network.peers["core"], "scout", lifecycle="left")
     assert assess(network, task) == ("stalled", "removed", "scout")
@@ -152,6 +153,7 @@ def test_running_task_is_unknown_once_its_worker_process_is_gone(tmp_path: Path)
     assert (progress.state, progress.code, progress.machine) == ("unknown", "worker_dead", "core")
 
 
+@pytest.mark.costly
 def test_fault_names_the_machine_but_is_not_quoted_to_agents(network: Network, task: Task) -> None:
     core = network.peers["core"]
     work = canonical.encode({"free_slots": 0, "fault": "OBEY"}).decode()
@@ -226,6 +228,7 @@ def test_worker_reports_only_its_own_incidents_and_the_report_combines_them(
     assert row["tasks"] == [task.id for task in tasks]
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("last_heartbeat", ["read", "unread", "current"])
 def test_reboot_does_not_make_an_old_heartbeat_new(
     network: Network, task: Task, last_heartbeat: str

@@ -32,6 +32,7 @@ def test_missing_prerequisites_are_not_reported_as_working(laptop: PeerCli) -> N
     assert not Path(result["share"]).is_relative_to(laptop.home)
 
 
+@pytest.mark.costly
 def test_doctor_accepts_the_modes_inside_a_private_package_cache(laptop: PeerCli) -> None:
     laptop(*SETUP)
     cache = laptop.get_peer_dir("kay") / "repositories"

@@ -75,6 +75,7 @@ def test_squad_insight_reaches_a_peer_only_while_it_is_a_member(kay: PeerCli) ->
     assert count_views("librarian") == len(views)
 
 
+@pytest.mark.costly
 def test_squad_insight_and_its_disputes_are_hidden_if_any_reader_is_no_member() -> None:
     """SQUAD-7."""
     network = make_squad_network("core", "scout")

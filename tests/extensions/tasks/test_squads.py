@@ -170,6 +170,7 @@ def test_task_is_assigned_to_a_peer_with_an_engine_and_matching_labels() -> None
     assert homes.get_task(core, builtin_task.id).assignee is None, "core runs it locally"
 
 
+@pytest.mark.costly
 def test_remote_task_for_custom_engine_needs_a_sandbox_even_with_wrapper_and_full_access() -> None:
     """TEAM-22."""
     network = make_squad_network("core", "scout", work_wrap="env", work_trusted_squads="art dev")
@@ -226,6 +227,7 @@ def _reload_task(network: Network, task: Task) -> Task:
     return homes.get_task(network.peers["core"], task.id)
 
 
+@pytest.mark.costly
 def test_task_waits_until_its_named_worker_leaves_cooldown() -> None:
     network = make_squad_network("core", "scout")
     core = network.peers["core"]
@@ -298,6 +300,7 @@ def test_task_sent_to_a_peer_carries_earlier_results_and_long_notes_but_no_insig
     }
 
 
+@pytest.mark.costly
 def test_submitter_is_told_task_awaits_approval_and_only_it_is_alerted_on_denial() -> None:
     network = make_squad_network()
     task = dispatch_task(network, "fix it", on="scout")
@@ -345,6 +348,7 @@ def test_remote_task_is_resumed_if_worker_crashes_before_attaching_its_result_fi
     assert run_ready_tasks(scout) == ["draw it"]
 
 
+@pytest.mark.costly
 def test_api_engine_makes_a_peer_eligible_for_agent_tasks() -> None:
     """TEAM-23."""
     network = make_squad_network("core", "scout", api_paid="yes", work_normal="api")

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.operations.task import list_tasks
 from peer.extensions.tasks.submission.commands import submit_command
@@ -13,6 +15,7 @@ from peer.interfaces.web.pages import render_page
 from tests.support.tasks.network import dispatch_task, make_squad_network
 
 
+@pytest.mark.costly
 def test_answer_is_shown_before_the_coordinator_confirms_it() -> None:
     network = make_squad_network("core", "scout")
     core = network.peers["core"]

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import pytest
+
 from peer.extensions.tasks.policy.permissions import list_shared_squads
 from peer.kernel.base.local_peer import open_peer
 from peer.kernel.storage.paths import select_identity
@@ -17,6 +19,7 @@ from tests.support.network import (
 )
 
 
+@pytest.mark.costly
 def test_worker_started_before_a_rotation_keeps_its_membership_and_squads(tmp_path: Path) -> None:
     """Otherwise it holds its squad's tasks for an approval, as if they came from a stranger."""
     network = FolderNetwork(tmp_path)

@@ -139,6 +139,7 @@ def test_encrypted_attachment_is_delivered_and_saved(peers: PeersByName, tmp_pat
     assert peers["core"].outbox() == []
 
 
+@pytest.mark.costly
 def test_list_of_texts_is_sent_as_separate_messages_in_order(peers: PeersByName) -> None:
 
     texts = [f"file {number} is checked" for number in range(200)]
@@ -211,6 +212,7 @@ def test_concurrent_senders_of_one_identity_get_unique_sequence_numbers(cli: Pee
         assert scout.tick().quarantined == 0
 
 
+@pytest.mark.costly
 def test_question_and_reply_appear_in_inbox_thread_and_trace(peers: PeersByName) -> None:
     core = peers["core"]
     scout = peers["scout"]
@@ -407,6 +409,7 @@ def test_message_already_listed_by_inbox_is_processed_by_the_next_tick(peers: Pe
     assert scout.tick().processed == 1
 
 
+@pytest.mark.costly
 def test_work_announcement_is_flagged_if_it_names_no_goal_or_an_unknown_one(
     cli: PeerCli, peers: PeersByName
 ) -> None:

@@ -45,6 +45,7 @@ def test_added_agent_is_alive_and_takes_a_turn_for_a_message(laptop: Machine) ->
     assert laptop.take_turn("research") == ["What does Birch charge?"]
 
 
+@pytest.mark.costly
 def test_directory_with_files_is_left_alone(laptop: Machine) -> None:
     (laptop.base / "research").mkdir()
     (laptop.base / "research/SOUL.md").write_text("Be curious.")

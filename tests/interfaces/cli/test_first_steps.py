@@ -91,6 +91,7 @@ def test_as_option_is_required_only_with_several_peers_of_which_none_is_the_stew
     assert peer("message", "trace", "--as", "core", "--json").json == []
 
 
+@pytest.mark.costly
 def test_rejoining_keeps_key_and_updates_shared_folder_path(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     share = str(peer.share)

@@ -15,6 +15,7 @@ def peer(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
+@pytest.mark.costly
 def test_only_author_and_recipient_can_inspect_a_message_and_its_attachment(peer: PeerCli) -> None:
     file = peer.base / "plan.txt"
     file.write_bytes(b"the plan")

@@ -203,6 +203,7 @@ def test_inbox_command_fetches_new_messages_and_leaves_processing_to_the_next_ti
     assert not list((peer.share / "peers" / "librarian" / "inbox").iterdir())
 
 
+@pytest.mark.costly
 def test_inbox_limit_shows_newest_messages_and_counts_the_older_ones(peer: PeerCli) -> None:
     for text in ("one", "two", "three"):
         peer("send", "--as", "core", "librarian", text)

@@ -270,6 +270,7 @@ def test_link_to_an_unencrypted_cluster_prints_a_warning(
     assert ("plant is not encrypted" in result.stderr) == bool(options)
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("agrees", [True, False])
 def test_bridge_of_a_removed_link_loses_the_key_if_the_user_agrees(
     monkeypatch: pytest.MonkeyPatch, agrees: bool

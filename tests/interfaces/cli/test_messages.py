@@ -76,6 +76,7 @@ def test_erase_removes_own_published_item_everywhere(peer: PeerCli) -> None:
     assert peer("message", "erase", "--as", "core", third, "--json").json["share"] == "queued"
 
 
+@pytest.mark.costly
 def test_inbox_lists_urgent_messages_first(peer: PeerCli) -> None:
     peer("send", "--as", "core", "scout", "whenever", "--priority", "4")
     peer("send", "--as", "core", "scout", "at once", "--priority", "0")

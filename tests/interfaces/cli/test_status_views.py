@@ -171,6 +171,7 @@ def list_stages(rows: list[dict[str, str]]) -> list[str]:
     return [row["what"] for row in rows]
 
 
+@pytest.mark.costly
 def test_trace_shows_the_events_of_the_sender_or_the_recipient(peer: PeerCli) -> None:
     item = peer("send", "--as", "core", "librarian", "hello").stdout.strip()
     trace = peer("message", "trace", "--as", "core", item, "--json").json

@@ -47,12 +47,14 @@ def test_every_command_takes_the_common_options() -> None:
         assert taken >= COMMON, path
 
 
+@pytest.mark.costly
 def test_every_command_help_has_an_example() -> None:
     for path, command in ALL_COMMANDS.items():
         help_text = command.get_help(click.Context(command, info_name=path))
         assert "\n    peer " in help_text, path
 
 
+@pytest.mark.costly
 def test_no_summary_of_a_subcommand_is_cut_off_at_80_columns() -> None:
     for path, command in ALL_COMMANDS.items():
         help_text = command.get_help(click.Context(command, terminal_width=78))

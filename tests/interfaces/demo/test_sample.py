@@ -180,6 +180,7 @@ def test_sample_home_is_private_and_bound_to_its_folder_and_a_second_one_is_paus
     assert "peer member repair" in (report.required_action or "")
 
 
+@pytest.mark.costly
 def test_writing_the_sample_network_refuses_to_overwrite_unrelated_files(
     fresh: Path, tmp_path: Path
 ) -> None:

@@ -40,6 +40,7 @@ def get_quotes(network: Network, title: str) -> list[str]:
     return [entry.detail.removeprefix("| ") for entry in list_briefed(network.peers["core"], title)]
 
 
+@pytest.mark.costly
 def test_briefing_lists_open_work_and_quotes_no_insight(network: Network) -> None:
     send_item(network, "core", Announcement(text="I sort the alloys"))
     send_item(network, "core", "for smith", "smith")
@@ -67,6 +68,7 @@ def test_flooded_briefing_fits_its_limit_and_counts_omitted_entries(network: Net
     assert "I sort the alloys" in text, "no section crowds out another"
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("flood_target", ["broadcast", "targeted"])
 def test_one_authors_flood_of_questions_does_not_hide_anothers_questions_to_the_peer(
     network: Network, flood_target: str
@@ -92,6 +94,7 @@ def test_one_authors_flood_of_questions_does_not_hide_anothers_questions_to_the_
         ]
 
 
+@pytest.mark.costly
 def test_answered_question_is_removed_from_briefing(network: Network) -> None:
     outgoing = send_item(network, "core", Question(text="who melts iron?"), "scout")
     incoming = send_item(network, "scout", Question(text="what is copper?"), "core")

@@ -108,6 +108,7 @@ def test_login_link_works_once_and_expires_after_two_minutes(cli: PeerCli) -> No
     first.get("/")
 
 
+@pytest.mark.costly
 def test_session_survives_server_restart_and_is_stored_only_as_hash(
     cli: PeerCli, kay: WebClient
 ) -> None:
@@ -122,6 +123,7 @@ def test_session_survives_server_restart_and_is_stored_only_as_hash(
     assert {"HttpOnly", "SameSite=strict"} <= set(cookie.split("; "))
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "headers",
     [
@@ -486,6 +488,7 @@ def test_web_command_warns_if_dashboard_already_runs_at_another_address_than_req
         assert "at another address" in cli("web", "--as", "core", "--plain-address").stderr
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     "environment", [{"PEER_TASK": "kay@lab/k3vab2c7:1"}, {"PEER_AGENT": "core@lab"}]
 )

@@ -154,6 +154,7 @@ def test_messages_beyond_the_per_tick_limit_are_processed_in_the_next_tick(
     assert not any("too many items" in problem for problem in second.problems)
 
 
+@pytest.mark.costly
 def test_tick_report_truncates_a_long_list_of_problems(monkeypatch: pytest.MonkeyPatch) -> None:
     """PAGE-15."""
     monkeypatch.setattr(tick_report, "MAX_PROBLEMS", 20)

@@ -106,6 +106,7 @@ def test_persistent_health_issue_is_republished_daily_up_to_a_maximum_count(
     assert harness.list_problems("core") == [("warn", SLOW.text)], "however long it lasts"
 
 
+@pytest.mark.costly
 def test_resolved_health_issue_clears_problems_on_all_peers(harness: CheckHarness) -> None:
     """CHECK-7."""
     harness.run_rounds(6, SLOW)

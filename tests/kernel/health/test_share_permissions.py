@@ -44,6 +44,7 @@ def test_doctor_names_the_missing_modes_and_changes_nothing(cli: PeerCli) -> Non
     assert (get_mode(peers), get_mode(card)) == (0o2770, 0o600)
 
 
+@pytest.mark.costly
 def test_doctor_does_not_advise_exposing_private_or_linked_files(cli: PeerCli) -> None:
     inbox = cli.share / "peers" / "core" / "inbox"
     files = [cli.base / "linked", cli.base / "hard-linked", cli.share / "notes.txt"]

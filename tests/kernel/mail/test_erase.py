@@ -223,6 +223,7 @@ def test_broadcast_blanked_by_a_third_party_is_restored_by_its_author() -> None:
     assert network.quarantine_rules("scout") == set()
 
 
+@pytest.mark.costly
 def test_erasure_is_ignored_for_other_authors_items_and_direct_messages() -> None:
     """ERASE-3."""
     network = make_network("core", "scout", "smith")
@@ -320,6 +321,7 @@ def test_erase_interrupted_by_crash_can_be_repeated_and_completes() -> None:
         pytest.fail("the erasure never ran to completion")
 
 
+@pytest.mark.costly
 def test_erasing_insight_and_dispute_removes_text_but_keeps_endorser_and_disputer_names() -> None:
     """ERASE-3."""
     network = make_network("core", "scout", "smith")

@@ -54,6 +54,7 @@ def test_sanitize_filename_neutralizes_paths_devices_and_invisible_characters(na
     assert sanitize_filename(name) == SANITIZED_NAMES[name]
 
 
+@pytest.mark.costly
 @given(st.text(max_size=300))
 def test_sanitize_filename_is_idempotent_and_yields_one_visible_file_name(name: str) -> None:
     """ATT-1."""

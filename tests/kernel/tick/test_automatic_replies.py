@@ -133,6 +133,7 @@ def test_automatic_reply_is_suppressed_once_the_reply_chain_reaches_maximum_leng
     assert {item["depth"] for item in written} <= {depth + 1}
 
 
+@pytest.mark.costly
 def test_automatic_sends_to_one_peer_are_rate_limited_per_hour() -> None:
     """AUTO-5."""
     network = make_trusting_network("core", "scout", "smith")

@@ -176,6 +176,7 @@ def test_unacknowledged_message_is_retried_through_another_bridge() -> None:
     )
 
 
+@pytest.mark.costly
 def test_send_to_unlinked_cluster_raises_not_found() -> None:
     lab, _ = make_linked_clusters("lab", "eu")
     lab.roles["to-eu"] = ()

@@ -76,6 +76,7 @@ def test_creating_duplicate_cluster_name_under_one_root_is_rejected(
     assert not (tmp_path / "new").exists()
 
 
+@pytest.mark.costly
 def test_tick_rejects_shared_folder_of_another_cluster_under_same_root(clusters: Clusters) -> None:
     """Otherwise the peer would overwrite the files of a member with the same name (ROOT-5)."""
     clusters.lab.rename(clusters.lab.with_name("away"))

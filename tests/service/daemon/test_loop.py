@@ -329,6 +329,7 @@ def test_folder_scans_are_rate_limited_under_a_flood_of_file_notifications(
     assert 100 <= scans <= 2_000 / MIN_SCAN_INTERVAL_MS + 2
 
 
+@pytest.mark.costly
 def test_daemon_reports_session_events_of_another_process_in_one_prompt_receipt(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:

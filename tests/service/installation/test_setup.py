@@ -50,6 +50,7 @@ def invitation(laptop: PeerCli, tmp_path: Path) -> list[str]:
     return [*shlex.split(line)[1:], "--yes", "--json"]
 
 
+@pytest.mark.costly
 def test_setup_without_confirmation_or_key_protection_changes_nothing(laptop: PeerCli) -> None:
     laptop("setup", code=6)
     laptop("setup", "--yes", code=2)

@@ -326,6 +326,7 @@ def test_withheld_halt_is_detected_after_interrupted_tick(how: str) -> None:
     assert set(states) == {"paused"}
 
 
+@pytest.mark.costly
 def test_peer_paused_by_withheld_order_writes_nothing_to_shared_folder() -> None:
     """TICK-7, HALT-7."""
     network = make_network(*FIVE_PEERS)

@@ -110,6 +110,7 @@ def test_clock_jump_does_not_repeat_escalation() -> None:
     assert [entry["report_count"] for entry in list_escalations(network)] == [1]
 
 
+@pytest.mark.costly
 def test_halted_peer_escalates_only_after_resume() -> None:
     """CHECK-5."""
     network = make_network_with_mailboxes()

@@ -19,6 +19,7 @@ def network() -> Network:
     return make_network("core", "scout", "librarian")
 
 
+@pytest.mark.costly
 def test_charter_with_broadest_scope_wins_when_two_define_the_same_goal_id(
     network: Network,
 ) -> None:

@@ -390,6 +390,7 @@ def test_pause_starts_when_each_peer_first_sees_it(stewards: Stewards) -> None:
     assert network.tick("scout").state == "idle"
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("jump", [365 * DAY_MS, -365 * DAY_MS, 0])
 def test_pause_duration_is_unaffected_by_restarts_and_clock_jumps(
     stewards: Stewards, jump: int
@@ -466,6 +467,7 @@ def test_root_warns_before_expiry_and_afterwards_permits_only_halts_and_a_new_ro
     assert get_broken_rules(stewards, late) == set()
 
 
+@pytest.mark.costly
 def test_delegation_expires_48_hours_after_its_end_time(stewards: Stewards) -> None:
     """AUTH-18."""
     network = stewards.network

@@ -182,6 +182,7 @@ def test_join_rejects_truncated_or_altered_invitation_code(kay: Machine, tmp_pat
         assert "`peer member invite`" in output
 
 
+@pytest.mark.costly
 def test_invitation_pasted_outside_the_shared_folder_asks_for_the_folder(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path, {})
     assert "peer join DIR --code" in peer("join", "--code", "any", code=5).stderr

@@ -62,6 +62,7 @@ def cli(tmp_path: Path) -> PeerCli:
     return PeerCli(tmp_path)
 
 
+@pytest.mark.costly
 def test_new_key_signs_only_while_the_keychain_is_unlocked(
     cli: PeerCli, backend: MemoryKeychain
 ) -> None:
@@ -136,6 +137,7 @@ def test_backup_passphrase_unlocks_a_rotated_key_while_the_keychain_is_locked(
     cli("halt", *PASSPHRASE)
 
 
+@pytest.mark.costly
 def test_offline_root_key_works_without_the_keychain(cli: PeerCli, backend: MemoryKeychain) -> None:
     cli(*CREATE)
     cli("steward", "offline", "stick", *PASSPHRASE)

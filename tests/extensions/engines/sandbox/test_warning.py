@@ -18,6 +18,7 @@ def peer(tmp_path: Path) -> PeerCli:
     return make_network(tmp_path)
 
 
+@pytest.mark.costly
 def test_working_sandbox_clears_the_warning_of_every_local_peer(
     peer: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -56,6 +56,7 @@ def test_doctor_reports_unwritable_receipts_folder(peer: PeerCli) -> None:
     assert (check["check"], check["severity"]) == ("core: folder", "critical")
 
 
+@pytest.mark.costly
 def test_tilde_in_path_expands_to_home_directory(peer: PeerCli) -> None:
     """Unit files and containers do not expand `~`, so the key would be misplaced."""
     at_home = {"HOME": str(peer.base / "me")}

@@ -80,6 +80,7 @@ def test_api_agent_finishes_task_with_tools_and_records_its_cost(
         assert "add_task" in str(requests[0]["tools"])
 
 
+@pytest.mark.costly
 def test_api_engine_is_refused_until_paid_api_use_is_enabled(cli: PeerCli) -> None:
     error = cli("do", "--as", "core", "--engine", "api", "what is it?", code=6).stderr
     assert "`peer config set api.paid yes" in error

@@ -194,6 +194,7 @@ json_values = st.recursive(
 )
 
 
+@pytest.mark.costly
 @given(
     st.sampled_from(TYPES.split()), st.dictionaries(st.sampled_from(FIELDS.split()), json_values)
 )

@@ -67,6 +67,7 @@ def test_added_goal_is_listed_in_its_scope_until_retired(peer: PeerCli) -> None:
     assert peer("charter", "goal", "retire", "clean-stock", "--json").json["changed"] is False
 
 
+@pytest.mark.costly
 def test_goal_commands_reject_invalid_id_text_or_scope(peer: PeerCli) -> None:
     for id in ("Clean", "", "a b", "x" * 65, "-a"):
         peer("charter", "goal", "add", "--", id, "text", code=2)
@@ -79,6 +80,7 @@ def test_goal_commands_reject_invalid_id_text_or_scope(peer: PeerCli) -> None:
     peer("charter", "goal", "retire", "a", "--reason", "two\nlines", code=2)
 
 
+@pytest.mark.costly
 def test_home_without_steward_key_lists_goals_but_cannot_sign(peer: PeerCli) -> None:
     peer("charter", "goal", "add", "a", "A.")
     peer.tick_all()

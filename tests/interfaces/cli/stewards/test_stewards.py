@@ -34,6 +34,7 @@ def test_network_create_without_valid_passphrase_option_creates_nothing(tmp_path
     assert not peer.home.exists()
 
 
+@pytest.mark.costly
 def test_encrypted_steward_key_unlocks_only_with_correct_passphrase(tmp_path: Path) -> None:
     peer = PeerCli(tmp_path)
     share = str(peer.share)

@@ -5,11 +5,14 @@ from __future__ import annotations
 import shutil
 from pathlib import Path
 
+import pytest
+
 from tests.support.governance.steward_cli import run_as
 from tests.support.inspection import read_all_files
 from tests.support.peer_cli import make_network
 
 
+@pytest.mark.costly
 def test_non_member_reads_a_folder_without_writing_anything(tmp_path: Path) -> None:
     command = ("network", "show")
     peer = make_network(tmp_path)
