@@ -206,9 +206,7 @@ class _Session:
 
     def call_tool(self, tool: str, **arguments: str) -> str:
         time.sleep(MODEL_DELAY_S)
-        self.run_hook(
-            "PreToolUse", tool_name=f"mcp__plugin_peer_peer__{tool}", tool_input=arguments
-        )
+        self.run_hook("PreToolUse", tool_name=f"mcp__peer__{tool}", tool_input=arguments)
         self.last_call_s = time.monotonic()
         result = self._request("tools/call", name=tool, arguments=arguments)
         assert not result.get("isError"), result

@@ -93,7 +93,7 @@ def _compare_searches(path: str, rounds: int) -> None:
         def measure_hybrid() -> float:
             text = next(queries)
             vector = load_embedder().embed([text])[0]
-            with patch.object(SemanticIndex, "embed_text", return_value=vector):
+            with patch.object(load_embedder(), "embed", return_value=[vector]):
                 return measure(lambda: _search(home, text, semantic=True))
 
         trials[HYBRID] = measure_hybrid
