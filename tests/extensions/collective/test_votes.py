@@ -17,6 +17,7 @@ from soma_protocol.governance import verify
 from soma_protocol.governance.documents import Decision
 from soma_protocol.messages import Note, Question
 from soma_registry import layout
+from tests.support import homes
 from tests.support.governance.stewards import Stewards, reset_stewards
 from tests.support.governance.votes import (
     KEY,
@@ -199,3 +200,22 @@ def test_veto_outlasts_a_reset_unless_the_user_resumes(resume: bool) -> None:
     reset_stewards(Stewards(network).signing("kay"), resume=resume)
     network.run_rounds()
     assert_all_agree(network, **({"pace": "fast"} if resume else {}))
+
+
+def test_peer_with_lost_database_cannot_cast_conflicting_vote() -> None:
+    """It recovers its earlier ballot from its own feed (VOTE-12)."""
+    network = make_trusting_network(*THREE)
+    slow = propose_value(network, "core", "slow")
+    network.tick("scout")
+    cast_votes(network, ["scout"], slow)
+    fresh = homes.make_home(
+        network.peers["scout"].entropy.random_bytes,
+        network.root,
+        network.marker,
+        network.clock.wall_ms(),
+    )
+    network.restart("scout", fresh)
+    network.repair("scout")
+    network.run_rounds(2)
+    with pytest.raises(SomaError, match="final"):
+        cast_votes(network, ["scout"], slow, yes=False)

@@ -13,6 +13,8 @@ from peer.kernel.mail.erase import erase_item
 from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.mail.save_attachments import save_attachments
 from peer.kernel.storage import Home
+from peer.kernel.storage.database import Database
+from peer.kernel.storage.hooks import StorageHooks
 from peer.kernel.storage.mail.blobs import MemoryBlobStore
 from peer.simulation.drive import Killed
 from peer.trust.stewards.halts import sign_halt
@@ -515,3 +517,27 @@ def test_erasure_records_are_capped_for_remote_authors_but_not_for_own(
             erasures.erase("scout@lab.eu", hashes, 1, is_local=True)
     assert len(erasures.get_erased_hashes("core@lab.eu")) == 10
     assert len(erasures.get_erased_hashes("scout@lab.eu")) == 40
+
+
+def test_erasure_during_the_absence_of_an_extension_applies_on_its_return(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """ERASE-1."""
+    erased_ids: list[str] = []
+
+    class ReturnedHooks(StorageHooks):
+        def erase_item(self, db: Database, item_id: str) -> None:
+            erased_ids.append(item_id)
+
+    network = make_network()
+    secret = publish_secret(network)
+    network.run_rounds(2)
+    erase_item(network.peers["core"], secret)
+    network.run_rounds(2)
+    monkeypatch.setattr("peer.kernel.storage.mail.erasures.list_hooks", lambda _: [ReturnedHooks()])
+    db = network.peers["scout"].home.db
+    with db.transaction():
+        db.write("UPDATE key_value SET value = 0 WHERE name = 'extension_tables'")
+    db._ensure_extension_tables()
+    network.run_rounds(2)
+    assert erased_ids == [secret]

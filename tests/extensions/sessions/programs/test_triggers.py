@@ -86,11 +86,11 @@ def test_session_has_each_note_once_before_its_next_step(
 
 
 @for_each_agent
-def test_task_has_each_note_once_before_it_ends(account: AgentAccount, agent: str) -> None:
+def test_task_gets_each_note_once_if_it_has_hooks(account: AgentAccount, agent: str) -> None:
     """TRIGGER-1."""
     calls = [shell_call(agent, "echo 2 > ledger.py"), shell_call(agent, FAILING_SCRIPT)]
     steps = Steps(account, "core", *calls)
     with open_core_peer(account, steps) as peer:
         assert run_task(peer, PROMPT, engine=agent).state == "done"
-    expected = [(1, 0), (1, 1)] if agent == "claude" else [(0, 0), (0, 0), (1, 1)]
+    expected = [(1, 0), (1, 1)] if agent == "claude" else [(0, 0), (0, 0)]
     assert steps.counts == [(0, 0), *expected]

@@ -368,3 +368,29 @@ def test_budget_warns_about_an_engine_that_reports_no_cost(
 
         expected = count_warnings() + added_warnings
         assert count_warnings(budget=1) == count_warnings(plan_budget=1) == expected
+
+
+@pytest.mark.integration
+def test_interrupting_do_wait_leaves_task_running(peer: PeerCli) -> None:
+    started_file = peer.base / "begun"
+    may_end = peer.base / "may-end"
+    add_script_engine(
+        peer,
+        "clerk",
+        f"touch {started_file}; until [ -e {may_end} ]; do sleep 0.1; done; echo done",
+    )
+    waiting = subprocess.Popen(
+        peer.build_argv("do", "--wait", "count the copper"),
+        env=peer.environment,
+        cwd=peer.base,
+        stderr=subprocess.PIPE,
+        text=True,
+    )
+    wait_until(started_file.exists)
+    waiting.send_signal(signal.SIGINT)
+    _, stderr = waiting.communicate(timeout=TIMEOUT_S)
+    (task,) = peer("task", "list", "--json").json
+    may_end.touch()
+    assert waiting.returncode == 130
+    assert f"peer task log --follow {task['id'][:8]}" in stderr
+    wait_until(lambda: get_state(peer, task["id"]) == "done")

@@ -199,3 +199,10 @@ def kill_worker(task_id: str) -> list[psutil.Process]:
     worker.kill()
     wait_until(lambda: not is_process_running(worker.pid))
     return processes
+
+
+def test_gemini_gets_no_web_tool_that_the_owner_has_removed(account: PeerCli) -> None:
+    write_user_files(account, {})
+    account("config", "set", "work.tools", "Bash Edit Write")
+    settings, _ = run_probe(account, "gemini", 'cat "$GEMINI_CLI_HOME/.gemini/settings.json"')
+    assert json.loads(settings)["tools"]["exclude"] == ["google_web_search"]
