@@ -121,7 +121,8 @@ class _Saver:
         self.total_bytes += status.st_size
         if self.total_bytes > MAX_TOTAL_BYTES:
             raise CopyError(f"setup left more than {MAX_TOTAL_BYTES >> 30} GiB of files")
-        if status.st_size > 512 * status.st_blocks * MAX_EXPANSION + 4_096:
+        blocks = getattr(status, "st_blocks", status.st_size // 512)  # Windows has no such field.
+        if status.st_size > 512 * blocks * MAX_EXPANSION + 4_096:
             raise CopyError("setup left a sparse file, whose copies could fill the disk")
         self.unseen_links[status.st_ino] = self.unseen_links.get(status.st_ino, status.st_nlink) - 1
         with open(target, "xb") as copy:
