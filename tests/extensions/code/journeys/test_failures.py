@@ -9,7 +9,7 @@ from peer.kernel.platform.processes import is_process_running
 from tests.journeys.team import Account
 from tests.support.polling import wait_until
 
-pytestmark = [pytest.mark.journey, pytest.mark.posix]
+pytestmark = [pytest.mark.integration, pytest.mark.posix]
 
 HANG_ONCE = """
 [ -e "$ACCOUNT/pid" ] && exec echo finished

@@ -34,7 +34,7 @@ def commit_file(laptop: Account, name: str, text: str) -> None:
     run_git(laptop.base, "commit", "-qam", "Change a file")
 
 
-@pytest.mark.journey
+@pytest.mark.integration
 def test_skipped_wait_promises_nothing_and_a_full_wait_permits_sleep(
     laptop: Account, server: Account
 ) -> None:
