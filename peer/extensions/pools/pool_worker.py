@@ -35,7 +35,7 @@ from soma_registry.batch import get_batching
 LeaseState = Literal["admitted", "waiting", "full"]
 COORDINATOR_REMEDY = (
     "a standby neither admits nor renews workers, so check that the pool's coordinator is running,"
-    " or name another with `peer squad add SQUAD NAME --coordinator`"
+    " or name another with `peer squad coordinator SQUAD NAME`"
 )
 
 

@@ -65,5 +65,5 @@ def describe_pool(pool: Row) -> list[str]:
     return [
         summary,
         f"admits and renews no workers: {pool['problem']}",
-        f"name a running one: `peer squad add {pool['squad']} NAME --coordinator`",
+        f"name a running one: `peer squad coordinator {pool['squad']} NAME`",
     ]

@@ -13,31 +13,26 @@ from peer.trust.stewards.squads import (
     load_draft_roster,
     update_squad,
 )
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import NotFoundError
 
 
-@operation(
-    "squad add",
-    signs=True,
-    examples=["peer squad add dev core scout", "peer squad add dev scout --coordinator"],
-)
-def add_members(
-    signing: SigningSession, squad: str, names: Sequence[str], *, coordinator: bool = False
-) -> Result[Row]:
-    """Add members to a new or existing squad.
+@operation("squad add", signs=True, examples=["peer squad add dev core scout"])
+def add_members(signing: SigningSession, squad: str, names: Sequence[str]) -> Result[Row]:
+    """Add members to a new or existing squad."""
+    changed, _ = signing.retry_on_conflict(lambda: update_squad(signing, squad, names, add=True))
+    return _report(signing, squad, changed)
 
-    Args:
-        signing: The steward's session.
-        squad: The squad's name.
-        names: The members to add.
-        coordinator: Let this member coordinate new tasks; it should stay on.
-    """
-    if coordinator and len(names) != 1:
-        raise UsageError("a squad has one coordinator", "name only that member")
-    changed, _ = signing.retry_on_conflict(
-        lambda: update_squad(
-            signing, squad, names, add=True, coordinator=names[0] if coordinator else ""
+
+@operation("squad coordinator", signs=True, examples=["peer squad coordinator dev scout"])
+def name_coordinator(signing: SigningSession, squad: str, name: str) -> Result[Row]:
+    """Let a member of SQUAD that stays on coordinate its new tasks."""
+    member = include_invited(load_draft_roster(signing)).get_member(name)
+    if member is None or squad not in member.squads:
+        raise NotFoundError(
+            f"{name} is not in the squad {squad}", f"add it with `peer squad add {squad} {name}`"
         )
+    changed, _ = signing.retry_on_conflict(
+        lambda: update_squad(signing, squad, [name], add=True, coordinator=name)
     )
     return _report(signing, squad, changed)
 
@@ -57,7 +52,7 @@ def _report(signing: SigningSession, squad: str, changed: list[str]) -> Result[R
     if row["coordinator"]:
         lines.append(f"{row['coordinator']} coordinates its new tasks")
     elif row["members"]:
-        command = f"`peer squad add {squad} NAME --coordinator`"
+        command = f"`peer squad coordinator {squad} NAME`"
         lines.append(f"to let its tasks continue while you are offline: {command}")
     lines.append("peers see the change at their next tick" if changed else "nothing has changed")
     return Result({"squad": squad, "changed": changed, **row}, lines)

@@ -61,12 +61,12 @@ def test_roster_counts_only_first_active_squad_member_with_the_role() -> None:
 def test_naming_coordinator_replaces_the_previous_one(kay: PeerCli) -> None:
     """SQUAD-1."""
     assert find_coordinator_as_core(kay) == ""
-    kay("squad", "add", "--coordinator", "dev", "core")
-    changed = kay("squad", "add", "--coordinator", "dev", "scout", "--json").json["changed"]
+    kay("squad", "coordinator", "dev", "core")
+    changed = kay("squad", "coordinator", "dev", "scout", "--json").json["changed"]
     assert changed == ["core", "scout"]
     assert get_squad(kay) == {"members": ["core", "scout"], "coordinator": "scout"}
     assert find_coordinator_as_core(kay) == "scout@lab"
-    assert kay("squad", "add", "--coordinator", "dev", "scout", "--json").json["changed"] == []
+    assert kay("squad", "coordinator", "dev", "scout", "--json").json["changed"] == []
 
 
 @pytest.mark.integration
@@ -74,14 +74,14 @@ def test_coordinator_must_be_an_active_member(kay: PeerCli) -> None:
     """SQUAD-1."""
     kay("member", "revoke", "scout")
     for name in ("nobody", "scout"):
-        kay("squad", "add", "--coordinator", "dev", name, code=3)
+        kay("squad", "coordinator", "dev", name, code=3)
     assert get_squad(kay) == {"members": ["core"], "coordinator": None}
 
 
 @pytest.mark.costly
 def test_removed_coordinator_does_not_regain_role_when_added_again(kay: PeerCli) -> None:
     """SQUAD-1."""
-    kay("squad", "add", "--coordinator", "dev", "scout")
+    kay("squad", "coordinator", "dev", "scout")
     kay("squad", "remove", "dev", "scout")
     kay("squad", "add", "dev", "scout")
     assert get_squad(kay) == {"members": ["core", "scout"], "coordinator": None}
@@ -90,7 +90,7 @@ def test_removed_coordinator_does_not_regain_role_when_added_again(kay: PeerCli)
 @pytest.mark.integration
 def test_revoked_coordinator_loses_role_even_if_admitted_again(kay: PeerCli) -> None:
     """SQUAD-1."""
-    kay("squad", "add", "--coordinator", "dev", "scout")
+    kay("squad", "coordinator", "dev", "scout")
     kay("member", "revoke", "scout")
     assert find_coordinator_as_core(kay) == ""
     kay("join", "--rekey", "--as", "scout")

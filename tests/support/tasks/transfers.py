@@ -170,7 +170,7 @@ def squad(shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch) -> Iterator[Rem
     run_git(shop.repo, "config", "user.name", "Me")
     run_git(shop.repo, "config", "user.email", "me@example.org")
     shop.cli("squad", "add", "dev", "core", "scout", "librarian")
-    shop.cli("squad", "add", "--coordinator", "dev", "scout")
+    shop.cli("squad", "coordinator", "dev", "scout")
     shop.script.write_text(
         'echo ready; eval "$(printf %s "$1" | sed -n "s/.*RUN \\(.*\\) END.*/\\1/p")"\n'
     )

@@ -173,9 +173,7 @@ def describe_empty_pool(peer: LocalPeer, options: TaskOptions) -> Progress | Non
     remedy = "start one with `peer run --token-file FILE`; the task stays queued"
     if problem := find_admission_problem(peer, options.squad):
         reason += f" and admits none, because {problem}"
-        remedy = (
-            f"name a running coordinator with `peer squad add {options.squad} NAME --coordinator`"
-        )
+        remedy = f"name a running coordinator with `peer squad coordinator {options.squad} NAME`"
     return Progress("stalled", "pool_empty", "", reason, remedy)
 
 

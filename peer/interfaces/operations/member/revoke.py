@@ -102,7 +102,7 @@ def revoke(
         lines.append(f"it had admitted or removed these, and they have access: {', '.join(names)}")
         lines.append("  check their keys, and remove a wrong one with `peer member revoke NAME`")
     lines += (
-        f"{squad} needs a new coordinator: `peer squad add {squad} NAME --coordinator`"
+        f"{squad} needs a new coordinator: `peer squad coordinator {squad} NAME`"
         for squad in squads
     )
     lines.append("its holder keeps:")

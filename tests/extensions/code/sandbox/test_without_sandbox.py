@@ -72,7 +72,7 @@ def test_squad_task_warns_only_if_it_may_run_here_without_a_sandbox(user: PeerCl
     user("halt")
     submit = ("do", "--no-repo", "--squad", "night")
     assert "full permissions" in user(*submit, "Paint it.").stderr
-    user("squad", "add", "--coordinator", "night", "scout")
+    user("squad", "coordinator", "night", "scout")
     assert "full permissions" not in user(*submit, "Count the stock.").stderr
 
 

@@ -14,6 +14,6 @@ group = PackageGroup(
     __doc__,
     examples=[
         "peer squad add dev core scout",
-        "peer squad add dev scout --coordinator",
+        "peer squad coordinator dev scout",
     ],
 )
