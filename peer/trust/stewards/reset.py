@@ -43,6 +43,7 @@ from soma_protocol.governance.documents import (
     Steward,
 )
 from soma_protocol.governance.texts import is_unreadable
+from soma_protocol.governance.tickets import Admission
 from soma_protocol.governance.trust import ROLES, Trust, build_root_trust
 from soma_protocol.peer_documents import verify_card
 from soma_protocol.records import record, replace
@@ -150,7 +151,10 @@ def _draft_rosters(
         unknown.difference_update(names, roster.unlinked or ())
         members = [member for member in roster.members if not dropped & {member.name, member.host}]
         if cluster in clusters and (session := clusters[cluster].signing).has_read_share:
-            members = [_confirm_encryption_key(session.share, roster, each) for each in members]
+            admissions = catalog.admissions.list_for(document.body)
+            members = [
+                _confirm_encryption_key(session.share, roster, each, admissions) for each in members
+            ]
         roster = replace(roster, members=tuple(members), tickets=None)
         yield draft_successor(roster, document, signing.clock.wall_ms())
     if unknown:
@@ -180,12 +184,15 @@ def _remove_links(roster: Roster, names: Collection[str]) -> Roster:
     )
 
 
-def _confirm_encryption_key(share: Share, roster: Roster, member: Member) -> Member:
-    """Return a member whose active keys have only an encryption key that they signed in its card.
+def _confirm_encryption_key(
+    share: Share, roster: Roster, member: Member, admissions: Collection[Admission]
+) -> Member:
+    """Return a member whose active keys have only an encryption key that they have signed.
 
-    Users compare signing keys, so they would not notice a thief's encryption key beside one.
+    Users compare signing keys, so they would not notice a thief's encryption key beside one. The
+    proof is the member's card or, before its first tick, its request to join.
     """
-    signed = {}
+    signed: dict[str, str | None] = {each.joiner.key: each.joiner.encryption for each in admissions}
     with suppress(RuleError, ShareError):
         card = verify_card(
             fetch_card(share, member.name), roster.network, member.name, roster.cluster

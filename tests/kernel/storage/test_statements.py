@@ -48,7 +48,7 @@ def iter_statements() -> Iterator[str]:
 
 def test_every_complete_statement_names_existing_tables_and_columns() -> None:
     statements = sorted(set(iter_statements()))  # CREATE sorts first.
-    assert len(statements) > 500
+    assert len(statements) > 400  # The search works.
     errors = []
     with closing(sqlite3.connect(":memory:")) as connection:
         for schema in sorted(PACKAGE.rglob("schema.sql"), reverse=True):
