@@ -49,7 +49,6 @@ def open_pull_request(forge: Forge) -> PullRequest:
     return forge.create_pull_request(title="Fix", body="", base_branch="main", head_branch=BRANCH)
 
 
-@pytest.mark.costly
 def test_account_and_permissions_are_reported(forge: Forge) -> None:
     assert forge.get_account() == BOT
     assert forge.get_repository() == Repository(
