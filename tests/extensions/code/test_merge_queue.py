@@ -86,15 +86,17 @@ def test_task_that_builds_on_an_agents_task_is_confined_although_the_sandbox_is_
     assert not shop.prompts.exists()
 
 
-def test_conflict_returns_to_the_agent_with_markers(
+def test_conflict_returns_to_the_same_directory_with_markers_and_ignored_files(
     shop: RepositoryPeer,
 ) -> None:
     """MERGE-3."""
     commit_config(shop, check="test -s price.txt")  # Only a checked result earns credit.
-    left, right = run_in_parallel(shop, "echo left > price.txt", "echo right > price.txt")
+    left, right = run_in_parallel(
+        shop, "echo left > price.txt", "echo right > price.txt; touch cache.log"
+    )
     assert list_states(shop, left, right) == ["done", "open"]
     assert "price.txt" in shop.reload(right).reason
-    shop.run_until_idle(RESOLVE)
+    shop.run_until_idle(f"test -e cache.log || exit 1; {RESOLVE}")
     assert shop.list_outcomes(right) == ["conflict", "landed"]
     assert homes.list_recorded_outcomes(shop.peer, right) == ["landed"]
     assert shop.read_branch_file(right, "price.txt") == "left\nright"

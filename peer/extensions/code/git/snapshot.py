@@ -1,4 +1,4 @@
-"""Turn an agent's working directory into a git tree.
+"""Turn an agent's working directory into a git tree, or bring it to another one.
 
 Only `ConfinedReader` runs git on paths that an agent can write, always as a confined process. That
 process uses the peer's git directory and index, never the agent's. For a snapshot it can write only
@@ -127,6 +127,12 @@ printf '\000'
 git ls-files -z --others --ignored --exclude-standard --directory --no-empty-directory
 printf '\000%s\n' "$tree"
 printf '%s\n^%s\n' "$tree" "$SNAPSHOT_PARENT" | git pack-objects -q --revs --window=0 --stdout
+"""
+# A two-way merge touches only the files that differ, and fails if one of them has been modified.
+_MOVE_SCRIPT = r"""
+git read-tree "$SNAPSHOT_PARENT"
+git update-index -q --ignore-submodules --refresh >/dev/null || :
+git read-tree -m -u "$SNAPSHOT_PARENT" "$SNAPSHOT_TARGET"
 """
 _CHUNK_BYTES = 1 << 20
 
@@ -283,6 +289,38 @@ def take_snapshot(
         if path not in snapshot.ignored_paths and not path.startswith(ignored_directories)
     ]
     return replace(snapshot, reserved_paths=(*snapshot.reserved_paths, *unignored))
+
+
+def move_working_directory(
+    directory: str,
+    current: str,
+    target: str,
+    mirror: TaskMirror,
+    staging: StagingRepository,
+    confine: Confine,
+) -> None:
+    """Change the files of an agent's working directory from one commit's to another's.
+
+    Ignored files stay, unless the target has a file in their place.
+
+    Args:
+        directory: The working directory.
+        current: The commit whose files it has.
+        target: The commit whose files it gets.
+        mirror: The peer's private repository, which has both.
+        staging: A repository with the user's rules for line endings and ignored files.
+        confine: Provides the sandbox for the process that writes `directory`.
+
+    Raises:
+        SomaError: Git or the sandbox failed, and the directory may be partly changed.
+    """
+
+    def confine_writer(readable: Sequence[str], writable: Sequence[str]) -> Sequence[str]:
+        return confine(readable, [*writable, directory])
+
+    with open_reader(directory, mirror, staging, confine_writer) as writer:
+        variables = {"SNAPSHOT_PARENT": current, "SNAPSHOT_TARGET": target}
+        writer.run(_MOVE_SCRIPT, directory, "index", **variables)
 
 
 def _format_exclusion(path: str) -> str:

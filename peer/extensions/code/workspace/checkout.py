@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 from peer.extensions.code.git.snapshot import PLACEHOLDERS
 from peer.extensions.engines.git.command import Git
@@ -94,6 +94,12 @@ def replace_git_directory(
     git = _open_builder(peer, queue, mirror, commit).create_repository(empty.directory, commit)
     git.run("read-tree", "HEAD")
     hide_lfs_files(git, list_external_content(git, commit).lfs_files)
+    if is_real_directory(checkout.git_directory):
+        # A setup command may have stored the repositories of further submodules here.
+        for name in ("lfs", "modules"):
+            with suppress(OSError):
+                source = os.path.join(checkout.git_directory, name)
+                os.rename(source, os.path.join(empty.git_directory, name))
     delete_tree(checkout.git_directory)
     os.rename(empty.git_directory, checkout.git_directory)
     delete_tree(empty.directory)

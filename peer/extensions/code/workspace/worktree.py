@@ -1,7 +1,7 @@
 """Give a task's agent a private checkout, and save the files that it leaves there.
 
 1. `prepare_workspace` brings the checkout to the attempt's base, with the task's saved work applied
-   as uncommitted changes. An existing checkout is kept only if it has that base and those files.
+   as uncommitted changes. An existing checkout is moved in place, so it keeps its ignored files.
 2. `save_setup_changes` and `mark_unsaved` follow once setup has run, just before the agent starts.
 3. `save_workspace` snapshots the working directory as one commit on that base. The agent's own
    commits are ignored, but the places with work that the snapshot lacks are recorded.
@@ -24,7 +24,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from peer.extensions.code.git.snapshot import Confine, take_snapshot
+from peer.extensions.code.git.snapshot import Confine, move_working_directory, take_snapshot
 from peer.extensions.code.git.stray_work import find_stray_work
 from peer.extensions.code.workspace.checkout import (
     attach_git_directory,
@@ -39,6 +39,7 @@ from peer.extensions.code.workspace.setup import (
     refuse_copied_content,
 )
 from peer.extensions.tasks.git.clone.manifest import format_refs
+from peer.extensions.tasks.git.external_content import list_external_content
 from peer.extensions.tasks.git.merge_trees import MergeResult, list_leftover_markers
 from peer.extensions.tasks.git.mirror import open_staging_repository
 from peer.extensions.tasks.git.path_text import format_paths
@@ -60,7 +61,7 @@ from peer.extensions.tasks.workspace.in_use import register_workspace
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.deletion import delete_tree, is_real_directory, make_accessible
 from peer.kernel.storage.paths import make_private_folder, write_private
-from soma_protocol.errors import UsageError
+from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import field_names, record, replace
 
 _STATE_FILE = "workspace.json"
@@ -81,6 +82,7 @@ class WorkspaceState:
             that stays the same, no other attempt has superseded the work that was done here.
         base: The commit that is checked out.
         clone: The queue's `clone` when the git directory was created.
+        content: The `content_fingerprint` of the submodules and LFS files that were filled in.
         commit: A child of `base` with the files as they were last prepared or saved, or "".
         has_directory: Whether the working directory is complete.
         has_unsaved_work: Whether an agent may have changed files since `commit`.
@@ -99,6 +101,7 @@ class WorkspaceState:
     source: str = ""
     base: str = ""
     clone: str | None = None
+    content: str = ""
     commit: str = ""
     has_directory: bool = False
     has_unsaved_work: bool = False
@@ -261,12 +264,10 @@ class _Workspace:
             self._update(source=source)
             self._repair_checkout()
             return PreparedWorkspace(directory)
-        # The saved work may lack the changes of setup, which are no reason for a new checkout.
-        is_saved_here = (self.state.saved, self.state.base) == (code.saved or None, self._base)
-        work = self.state.commit if is_latest or is_saved_here else code.saved
+        work = self.state.commit if is_latest else code.saved
         commit, result = self._apply_work(work)
         previous = self.state
-        if has_directory and not previous.has_unsaved_work and self._is_up_to_date(commit):
+        if has_directory and not previous.has_unsaved_work and self._move_checkout(commit):
             self._repair_checkout()
         else:
             self._create_checkout(commit)
@@ -277,6 +278,7 @@ class _Workspace:
             commit=commit,
             has_directory=True,
             clone=self._queue.state.clone,
+            content=load_clone(self._peer, self._queue).content_fingerprint,
         )
         return PreparedWorkspace(
             directory,
@@ -428,12 +430,34 @@ class _Workspace:
         if has_work:  # Nothing has run in the new checkout yet.
             git.run("reset", "--quiet", self._base)
 
-    def _is_up_to_date(self, commit: str) -> bool:
-        """Return whether the existing checkout has the attempt's base and a commit's files."""
-        state, git = self.state, self._mirror.git
-        if (state.base, state.clone) != (self._base, self._queue.state.clone):
+    def _move_checkout(self, commit: str) -> bool:
+        """Change the files of the existing checkout to a commit's; return False if that fails."""
+        state = self.state
+        mirror = self._mirror
+        trees = mirror.git.query("rev-parse", f"{state.commit}^{{tree}}", f"{commit}^{{tree}}")
+        if not trees:
             return False
-        return git.query("rev-parse", f"{state.commit}^{{tree}}") == git.resolve_tree(commit)
+        has_same_files = len(set(trees.split())) == 1
+        if has_same_files and (state.base, state.clone) == (self._base, self._queue.state.clone):
+            return True
+        if state.content != load_clone(self._peer, self._queue).content_fingerprint:
+            return False
+        content = list_external_content(mirror.git, commit)
+        if content != list_external_content(mirror.git, state.commit):
+            return False  # Submodules and LFS files can be expanded only in a new checkout.
+        self._update(has_directory=False)
+        if not has_same_files:
+            rules = mirror.read_rules()
+            directory = self._checkout.directory
+            with open_staging_repository(self._folder, rules, mirror) as staging:
+                try:
+                    move_working_directory(
+                        directory, state.commit, commit, mirror, staging, self._confine
+                    )
+                except SomaError:
+                    return False
+        replace_git_directory(self._peer, self._queue, mirror, self._base, self._checkout)
+        return True
 
     def _repair_checkout(self) -> None:
         """Restore a git directory that is gone, and delete the locks of a killed git."""

@@ -102,14 +102,14 @@ def test_changed_tag_reaches_the_workspace_and_voids_earlier_passes(shop: Reposi
     shop.run_until_idle("touch new; echo ok")
     accept_done_tasks(shop.peer)
     running = shop.add_task()
-    run_attempt(shop, running, "touch work.txt")
+    run_attempt(shop, running, "touch build.log")
     run_git(shop.repo, "tag", "v1")
     with pytest.raises(SomaError):
         merge_tasks(shop.peer, [task.id])
     rebase_queues(shop.peer, task.id, print)
     queue = shop.get_queue(task)
     assert run_checks(shop.peer, queue, queue.state.root).has_failed_check
-    run_script(shop, running, "git describe --tags; test -e work.txt")
+    run_script(shop, running, "git describe --tags; test -e build.log")
 
 
 def test_lost_mirror_gets_the_current_tags(shop: RepositoryPeer) -> None:

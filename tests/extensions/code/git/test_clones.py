@@ -95,19 +95,22 @@ def test_concurrent_tasks_share_a_git_mirror_despite_stale_locks(shop: Repositor
     assert run_attempt(shop, tasks[0], "touch more").changed_files == ("id", "more")
 
 
-def test_work_survives_when_the_clone_moves_to_a_newer_commit(
+def test_git_ignored_files_survive_when_the_clone_moves_to_a_newer_commit(
     shop: RepositoryPeer,
 ) -> None:
     """MERGE-3."""
     task = shop.add_task()
-    run_script(shop, task, "echo right > price.txt")
+    directory = run_script(shop, task, "echo right > price.txt; touch build.log")
     save_work(shop, task)
+    os.utime(directory / ".gitignore", (1, 1))
     run_git(shop.repo, "rm", "-q", "test.sh")
     shop.advance_branch({"docs/new": "1"})
     script = (
-        "test -e docs/new; test ! -e test.sh; test \"$(git status --porcelain)\" = ' M price.txt'"
+        "test -e build.log; test -e docs/new; test ! -e test.sh;"
+        " test \"$(git status --porcelain)\" = ' M price.txt'"
     )
     assert run_attempt(shop, task, script).changed_files == ("price.txt",)
+    assert (directory / ".gitignore").stat().st_mtime == 1, "builds stay incremental"
 
 
 def test_users_git_excludes_and_line_ending_settings_apply_to_the_task(

@@ -85,13 +85,19 @@ class CloneManifest(NamedTuple):
         return self.repositories.get("", RepositoryManifest())
 
     @property
-    def fingerprint(self) -> str:
-        """A hash of the submodules, LFS files and tags. A new commit alone does not change it."""
+    def content_fingerprint(self) -> str:
+        """A hash of the available submodules, their tags and the Git LFS files."""
         content = [
-            (path, path and entry.commit, entry.tags, entry.shallow, sorted(entry.lfs))
+            (path, entry.commit, entry.tags, entry.shallow, sorted(entry.lfs))
             for path, entry in sorted(self.repositories.items())
+            if path
         ]
-        return hashlib.sha256(ascii(content).encode()).hexdigest()
+        return _hash_values(content, sorted(self.top.lfs))
+
+    @property
+    def fingerprint(self) -> str:
+        """A hash of that content and of the tags. A new commit alone does not change it."""
+        return _hash_values(self.content_fingerprint, self.top.tags, self.top.shallow)
 
 
 def store_manifest(mirror: TaskMirror, manifest: CloneManifest) -> str:
@@ -191,3 +197,7 @@ def _format_commits(manifest: CloneManifest, groups: list[list[str]]) -> Iterato
     yield _COMMIT.format(1)
     yield from (f"merge :{mark}\n" for mark in marks)
     yield f"M 100644 inline {_FILE_NAME}\ndata {len(text)}\n{text}\n{_RESET}\nget-mark :1\n"
+
+
+def _hash_values(*values: object) -> str:
+    return hashlib.sha256(ascii(values).encode()).hexdigest()
