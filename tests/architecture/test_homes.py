@@ -39,6 +39,7 @@ EXEMPT = (
     "knowledge/test_beliefs.py::test_pruning_keeps_insights_and_recently_endorsed_items",
     "knowledge/test_beliefs.py::test_pruning_to_size_limit_deletes_oldest_insights_of_most_prolific",
     "kernel/mail/test_erase.py::test_erasure_records_are_capped_for_remote_authors_but_not_for_own",
+    "kernel/mail/test_erase.py::test_erasure_during_the_absence_of_an_extension_applies_on_its_return",
     "property/test_knowledge.py::test_knowledge_topics_are_ranked_by_number_of_authors_not_number_of_messages",
     "extensions/tasks/test_machine_faults.py::test_full_database_in_a_savepoint_is_not_called_damaged",
     "kernel/tick/test_retention.py::test_records_of_bogus_message_streams_and_damaged_pages_are_eventually_deleted",
