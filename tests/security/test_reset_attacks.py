@@ -174,12 +174,28 @@ def test_printed_commands_replace_every_key_that_was_stolen_with_the_home(team: 
 
 @pytest.mark.integration
 def test_member_whose_card_the_thief_deleted_is_reported_and_can_return(team: Team) -> None:
+    """AUTH-30: once a roster has absorbed its ticket, only the card proves a member's key."""
     team.join_newcomer()
     team.run("new", "tick")
+    team.admit("kay", "later")
     Path(team.net, layout.card_path("new")).unlink()
     assert team.reset().json["unconfirmed_members"] == ["new@lab"]
     team.run("new", "join", team.net, "--name", "new")
     team.run("kay", "member admit new")
+    team.run("kay", "send new hello --as core")
+    team.run("new", "tick")
+    assert [row["text"] for row in team.run("new", "inbox --json").json] == ["hello"]
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("card", ["unpublished", "deleted"])
+def test_newcomer_without_a_card_still_receives_mail_after_a_reset(team: Team, card: str) -> None:
+    """AUTH-30: its signed request to join proves its encryption key."""
+    team.join_newcomer()
+    if card == "deleted":
+        team.run("new", "tick")
+        Path(team.net, layout.card_path("new")).unlink()
+    assert team.reset().json["unconfirmed_members"] == []
     team.run("kay", "send new hello --as core")
     team.run("new", "tick")
     assert [row["text"] for row in team.run("new", "inbox --json").json] == ["hello"]

@@ -190,7 +190,7 @@ def _confirm_encryption_key(
     """Return a member whose active keys have only an encryption key that they have signed.
 
     Users compare signing keys, so they would not notice a thief's encryption key beside one. The
-    proof is the member's card or, before its first tick, its request to join.
+    proof is the member's card or, while the roster still lists its ticket, its request to join.
     """
     signed: dict[str, str | None] = {each.joiner.key: each.joiner.encryption for each in admissions}
     with suppress(RuleError, ShareError):

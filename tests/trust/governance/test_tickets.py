@@ -217,13 +217,16 @@ def test_joiner_cannot_take_the_key_of_another_ticket(invitation: Invitation) ->
     assert not invitation.is_member()
 
 
-@pytest.mark.parametrize("defect", ["no code", "other member", "claimed key", "late", "malformed"])
+@pytest.mark.parametrize(
+    "defect", ["no code", "no key", "other member", "claimed key", "late", "malformed"]
+)
 def test_forged_admission_is_quarantined(invitation: Invitation, defect: str) -> None:
     """TICKET-2, TICKET-3."""
     joiner, request = invitation.build_request()
     core_key = invitation.network.peers["core"].signer.key
     forgeries: dict[str, dict[str, Any]] = {
         "no code": {"request": sign_again(request, STRANGER, joiner.signer)},
+        "no key": {"request": sign_again(request, invitation.code.signer, STRANGER)},
         "other member": {"signer": "scout"},
         "claimed key": {"signer": "scout", "key": core_key},
         "late": {"at": invitation.code.expires_ms},
