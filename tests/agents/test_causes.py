@@ -131,6 +131,24 @@ def test_silence_of_an_asked_agent_starts_one_turn(make_team, fate: str) -> None
 
 
 @pytest.mark.costly
+def test_insight_that_arrives_does_not_hide_the_silence_of_an_asked_agent(make_team) -> None:
+    def write(turn: Turn) -> None:
+        if any(message.text == "Start." for message in turn.messages):
+            turn.ask("research", "Why do the valves fail?")
+
+    team = make_team(writing=write, research=idle)
+    del team.functions["research"]
+    team.api().send("writing", "Start.")
+    team.run(2)
+    team.api().share("The valves fail when it is damp.")
+    team.run(2)
+    team.run(12, step_ms=6 * HOUR_MS)
+    _, second_turn = list_kinds(team, "writing")
+    assert "silence" in second_turn
+    assert "damp" in team.list_texts("writing")[1][0]
+
+
+@pytest.mark.costly
 def test_checklist_keeps_the_interval_and_missed_slots_become_one(
     make_team, tmp_path: Path
 ) -> None:

@@ -200,7 +200,7 @@ def _collect_item(peer: LocalPeer, message: StoredMessage) -> None:
         return
     cause = Cause("message", message.id, "passive", peer.clock.wall_ms())
     cause = cause._replace(depth=head.wake_depth or 0)
-    if awaited := store.find_cause("silence", head.re or ""):
+    if awaited := _find_awaited_cause(peer, message, head.re or ""):
         # An automatic answer does not carry the depth of its question.
         depth = max(cause.depth, awaited.depth) if head.auto else cause.depth
         activate_cause(peer, cause._replace(depth=depth, parent_turn=awaited.parent_turn))
@@ -218,6 +218,13 @@ def _collect_item(peer: LocalPeer, message: StoredMessage) -> None:
         _collect_alert(peer, message, cause._replace(kind="alert"), head.re)
     elif message.kind == "note" and not head.auto:
         store.add_cause(cause)
+
+
+def _find_awaited_cause(peer: LocalPeer, reply: StoredMessage, question_id: str) -> Cause | None:
+    """Return the agent's wait for an answer that a reply ends, if any."""
+    awaited = peer.home.turns.find_cause("silence", question_id)
+    question = find_message(peer, question_id) if awaited and reply.is_internal else None
+    return None if question and question.is_for_other_peer else awaited
 
 
 def _is_for_predecessor(peer: LocalPeer, sent_at_ms: int) -> bool:

@@ -198,7 +198,7 @@ class Mailbox:
 
     def _is_internal_reply(self, stored: StoredMessage, reply: StoredMessage) -> bool:
         """Return whether a reply comes from this home, but not from the sender of `stored`."""
-        if not reply.is_internal:
+        if not reply.is_internal or stored.is_for_other_peer:
             return False
         if reply.auto or reply.agent != stored.agent:
             return True  # The home's own knowledge answered the question, or another program did.

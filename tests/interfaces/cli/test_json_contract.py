@@ -165,6 +165,7 @@ def test_each_error_class_has_its_documented_exit_code(peer: PeerCli) -> None:
 @pytest.mark.integration
 def test_send_wait_answer_returns_when_answer_arrives(peer: PeerCli) -> None:
     peer("knowledge", "add", "--as", "librarian", "copper conducts", "--topic", "metal")
+    peer.tick_all(2)  # If the insight arrived after the question, core would quote it as well.
     question = ("send", "--as", "core", "librarian", "what conducts?", "--kind", "question")
     with subprocess.Popen(
         peer.build_argv(*question, "--topic", "metal", "--wait", "answer"),

@@ -307,6 +307,19 @@ def test_trace_and_wait_report_a_message_that_the_recipient_rejected(peer: PeerC
     core.home.close()
 
 
+def test_insight_that_arrives_does_not_end_the_wait_for_an_answer(peer: PeerCli) -> None:
+    peer("knowledge", "add", "--as", "scout", "copper conducts", "--topic", "metal")
+    peer("tick", "--as", "scout")
+    question = ("send", "--as", "core", "librarian", "what conducts?", "--topic", "metal")
+    result = peer(*question, "--wait", "answer", "--timeout", "0.2", "--json", code=4)
+    assert result.json["answers"] == []
+    peer("tick", "--as", "core")
+    (quotation,) = peer("inbox", "--as", "core", "--json").json
+    assert quotation["from"] == "core"
+    events = peer("message", "trace", "--as", "core", quotation["re"], "--json").json["events"]
+    assert "answered" not in [event["what"] for event in events]
+
+
 @pytest.mark.integration
 def test_concurrent_sends_are_all_delivered(peer: PeerCli) -> None:
     commands = [

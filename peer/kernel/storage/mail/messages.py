@@ -91,6 +91,14 @@ class StoredMessage:
         """Whether a session or the user of this home sent it to another of them."""
         return self.state == INTERNAL
 
+    @property
+    def is_for_other_peer(self) -> bool:
+        """Whether it is addressed to one peer that is not its author.
+
+        The author's home may quote an insight in its thread, but that is not the awaited reply.
+        """
+        return self.audience not in ("all", self.author)
+
 
 _MESSAGE_COLUMNS = (
     "item.row_id, item.id, item.is_local, item.author, item.audience, item.kind, item.thread,"
