@@ -19,7 +19,7 @@ class EffectsChecker(Checker):
       target. An alert opens a problem, or resolves one if it is the author's all-clear.
     - A question gets at most one answer from a peer, and only if that peer has an insight on its
       subject. If all peers were asked, only the insight's author answers. The author must answer,
-      unless the insight was withdrawn or disputed.
+      unless the insight was withdrawn or disputed, or the asker was revoked.
 
     After 20 automatic messages to one recipient, or 20 questions from one author, a missing reply
     is tolerated because the hourly rate limit may apply. Replies from peers with custom handlers
@@ -101,8 +101,10 @@ class EffectsChecker(Checker):
             self._count_automatic_items(instance, "audience", author),
             self._count_recent_questions(instance, author),
         )
-        must_answer = list(matches.values()) == [own_address] and self._is_unchallenged(
-            instance, next(iter(matches))
+        must_answer = (
+            list(matches.values()) == [own_address]
+            and self._is_unchallenged(instance, next(iter(matches)))
+            and any(member.identity.address == author for member in self.world.list_members())
         )
         if must_answer and not answers and rate_usage < HOURLY_REPLY_LIMIT:
             self.fail(
