@@ -223,8 +223,8 @@ def _collect_item(peer: LocalPeer, message: StoredMessage) -> None:
 def _find_awaited_cause(peer: LocalPeer, reply: StoredMessage, question_id: str) -> Cause | None:
     """Return the agent's wait for an answer that a reply ends, if any."""
     awaited = peer.home.turns.find_cause("silence", question_id)
-    question = find_message(peer, question_id) if awaited and reply.is_internal else None
-    return None if question and question.is_for_other_peer else awaited
+    question = find_message(peer, question_id) if awaited else None
+    return awaited if question is None or question.is_addressed_to(reply.author) else None
 
 
 def _is_for_predecessor(peer: LocalPeer, sent_at_ms: int) -> bool:

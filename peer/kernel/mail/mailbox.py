@@ -181,12 +181,13 @@ class Mailbox:
         return self.to_message(message).sender_label if "@" in name or message.agent else name
 
     def list_replies(self, stored: StoredMessage) -> list[tuple[StoredMessage, Message]]:
-        """Return other peers' direct replies to a message, as (stored, display) pairs."""
+        """Return the audience's direct replies to a message, as (stored, display) pairs."""
         thread = self.home.messages.list_thread(stored.thread)
         received = [
             reply
             for reply in thread
             if reply.audience != ALL
+            and stored.is_addressed_to(reply.author)
             and (reply.author != stored.author or self._is_internal_reply(stored, reply))
         ]
         pairs = zip(received, self.to_messages(received), strict=True)
@@ -198,7 +199,7 @@ class Mailbox:
 
     def _is_internal_reply(self, stored: StoredMessage, reply: StoredMessage) -> bool:
         """Return whether a reply comes from this home, but not from the sender of `stored`."""
-        if not reply.is_internal or stored.is_for_other_peer:
+        if not reply.is_internal:
             return False
         if reply.auto or reply.agent != stored.agent:
             return True  # The home's own knowledge answered the question, or another program did.

@@ -11,9 +11,11 @@ import pytest
 
 from peer.kernel.base.local_peer import open_peer
 from peer.kernel.mail import mailbox, replies
+from peer.kernel.mail.send import send_items
 from peer.kernel.storage import open_home_in
 from peer.kernel.storage.paths import select_identity
-from soma_protocol.errors import SomaError
+from soma_protocol.errors import SomaError, TimedOutError
+from soma_protocol.messages import Note
 from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network
 
@@ -304,6 +306,21 @@ def test_trace_and_wait_report_a_message_that_the_recipient_rejected(peer: PeerC
     assert "PAGE-3" in events[-1]["where"]
     with pytest.raises(SomaError, match="PAGE-3"):
         replies.wait_for_stage(core, [item], "received", 1, lambda seconds: None)
+    core.home.close()
+
+
+def test_reply_of_a_third_member_is_not_the_answer(peer: PeerCli) -> None:
+    question = peer(
+        "send", "--as", "core", "librarian", "ship?", "--kind", "question"
+    ).stdout.strip()
+    scout = open_peer(*select_identity(str(peer.home), "peers", "scout", None))
+    send_items(scout, ["core"], [Note(text="yes")], re=question, thread=question)
+    scout.home.close()
+    peer("tick", "--as", "core")
+    assert [row["from"] for row in peer("inbox", "--as", "core", "--json").json] == ["scout"]
+    core = open_peer(*select_identity(str(peer.home), "peers", "core", None))
+    with pytest.raises(TimedOutError):
+        replies.wait_for_stage(core, [question], "answer", 0, lambda seconds: None)
     core.home.close()
 
 

@@ -91,13 +91,12 @@ class StoredMessage:
         """Whether a session or the user of this home sent it to another of them."""
         return self.state == INTERNAL
 
-    @property
-    def is_for_other_peer(self) -> bool:
-        """Whether it is addressed to one peer that is not its author.
+    def is_addressed_to(self, address: str) -> bool:
+        """Return whether the audience includes a peer, given by its full address.
 
-        The author's home may quote an insight in its thread, but that is not the awaited reply.
+        Any peer that knows the id can reply, but only a reply from the audience answers it.
         """
-        return self.audience not in ("all", self.author)
+        return self.audience in ("all", "restricted", address)
 
 
 _MESSAGE_COLUMNS = (
