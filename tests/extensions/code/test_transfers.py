@@ -32,9 +32,11 @@ from peer.service.ticks.runner import run_monitored_tick
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Attachment
 from tests.support.homes import tasks as homes
-from tests.support.repositories import read_objects, run_git
-from tests.support.tasks.git_repositories import accept_done_tasks
-from tests.support.tasks.transfers import RemoteSquad
+from tests.support.repositories import global_config, read_objects, run_git
+from tests.support.tasks.git_repositories import accept_done_tasks, shop
+from tests.support.tasks.transfers import RemoteSquad, squad
+
+__all__ = ["global_config", "shop", "squad"]
 
 pytestmark = pytest.mark.slow
 

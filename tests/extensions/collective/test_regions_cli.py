@@ -110,7 +110,8 @@ def test_clusters_shows_alerts_topics_and_totals_four_links_away(world: Hierarch
     assert (lab["alerts"], lab["topics"]) == ([{"author": "ada", "text": text}], ["valves"])
     region = rows["eu"]["region"]
     assert (region["clusters"], region["alive"], region["critical"]) == (3, 9, 1)
-    assert max(map(len, ada("network", "show").stdout.splitlines())) <= 80
+    _folder, *lines = ada("network", "show").stdout.splitlines()  # A path is never wrapped.
+    assert max(map(len, lines)) <= 80
     # The steward's mailbox has never ticked.
     dashboard = WebClient(world.steward, "kay@world").log_in()
     page = ParsedPage(dashboard.get("/network"))
