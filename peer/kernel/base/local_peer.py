@@ -325,11 +325,11 @@ def _load_peer_settings(folder: str, host_settings: Settings | None) -> Settings
     )
 
 
-def load_announced_interval_ms(home: Home) -> int:
-    """Return the tick interval that the last heartbeat announced.
+def load_announced_interval_ms(home: Home, default_ms: int = 6 * HOUR_MS) -> int:
+    """Return the tick interval that the last heartbeat announced, or the default without one.
 
     Heartbeats written outside a tick repeat it, so sending a message next to a running daemon or
     with different settings does not change the announced interval.
     """
     data = home.state.get(state_keys.HEARTBEAT)
-    return 6 * HOUR_MS if data is None else int(canonical.decode(data)["signed"]["next_tick_ms"])
+    return default_ms if data is None else int(canonical.decode(data)["signed"]["next_tick_ms"])

@@ -251,6 +251,18 @@ def test_cancellation_stops_an_attempt_of_the_earlier_term() -> None:
     assert scene.attempt.check_interrupt() is not None
 
 
+@pytest.mark.costly
+def test_repair_does_not_extend_the_lease_of_a_worker_that_is_cut_off() -> None:
+    scene = Scene()
+    scene.network.repair("librarian")
+    outcomes = []
+    for _ in range(scene.attempt.task.lease_ms // 60_000):
+        scene.network.clock.advance(60_000)
+        outcomes.append(scene.attempt.check_interrupt())
+    assert outcomes[0] is None
+    assert outcomes[-1] is not None
+
+
 def forge_report(scene: Scene, author: str, assigner: str, action: str, attempt: int) -> None:
     event = TaskEvent(
         task=scene.task.id,

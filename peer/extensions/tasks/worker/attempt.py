@@ -278,8 +278,10 @@ class Attempt:
             self._heartbeat_seq = heartbeat_seq
             self._lease_age_ms = 0
         # The lease grows if this peer has promised rarer heartbeats since the assignment.
-        promised_ms = HEARTBEATS_PER_LEASE * load_announced_interval_ms(self.peer.home)
-        lease_ms = self.task.lease_ms and max(self.task.lease_ms, promised_ms)
+        interval_ms = load_announced_interval_ms(self.peer.home, default_ms=0)
+        lease_ms = self.task.lease_ms and max(
+            self.task.lease_ms, HEARTBEATS_PER_LEASE * interval_ms
+        )
         return (
             "no heartbeat could be written to renew the task's lease, so the task may be reassigned"
             if 4 * self._lease_age_ms > 3 * lease_ms > 0
