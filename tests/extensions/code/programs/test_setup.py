@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from peer.extensions.tasks.operations.do import do
-from peer.extensions.tasks.operations.task import get_task
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.waiting import wait_for_task
 from peer.trust.approvals.decisions import decide, list_pending
@@ -35,7 +34,7 @@ def test_agent_uses_the_setup_and_reaches_only_the_approved_port(
     with serve_tcp() as port, serve_tcp() as other_port, open_core_peer(account, script) as peer:
         write_config(shop, setup="echo package >~/installed", ports=[port])
         task = do(peer.local, "Work.", options=TaskOptions(engine=agent, repo=str(shop)))
-        wait_until(lambda: get_task(peer.local, task.id).reason)
+        wait_until(lambda: list_pending(peer.local))
         [request] = list_pending(peer.local)
         decide(peer.local, request, approve=True)
         task = wait_for_task(peer.local, task.id, HANG_TIMEOUT_S)

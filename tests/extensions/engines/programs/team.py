@@ -146,6 +146,11 @@ class OpenAgent:
         self.terminal.wait_for_text(f"Finished turn {count}.")
 
 
+def is_quoted_once(text: str, prompt: str) -> bool:
+    """Return whether a prompt has a text once, and marks it as a quotation (SESS-8)."""
+    return prompt.count(text) == prompt.count(f"| {text}") == 1
+
+
 @contextmanager
 def open_agent(
     program: str, account: AgentAccount, project: Path, *arguments: str, **options: Any

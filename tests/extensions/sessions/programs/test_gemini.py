@@ -20,6 +20,7 @@ from tests.extensions.engines.programs.programs.terminal import create_project
 from tests.extensions.engines.programs.team import (
     OpenAgent,
     ask,
+    is_quoted_once,
     list_inbox_texts,
     list_sessions,
     open_agent,
@@ -73,7 +74,7 @@ def test_session_is_listed_and_answers_at_the_end_of_a_turn_without_a_permission
         ask_during_a_turn(shop, team, "meanwhile?")
         shop.wait_for_turns(2)
         assert "a peer of lab" in shop.script.prompts[0], "the briefing"
-        assert "meanwhile" not in shop.script.prompts[1]
+        assert is_quoted_once("meanwhile?", shop.script.prompts[1])
         assert list_inbox_texts(laptop) == ["shop answers: meanwhile"]
         wait_until_idle(shop, desktop)
 

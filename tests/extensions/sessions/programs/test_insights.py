@@ -87,6 +87,8 @@ def test_insight_from_claude_reaches_codex_only_in_the_same_repository(team: Tea
         claude.script.calls_by_prompt["Fix the refunds."] = ("share_insight", {"text": FACT})
         assert "share_insight" in run_turn(claude, "Fix the refunds."), "the instructions"
         assert claude.script.has_read("example.org/team/shop")
+    # The desktop belongs to a colleague, who reads a session's insights only with this consent.
+    AgentAccount(shop, laptop.environment)("knowledge", "share", "--squad", "dev")
     share_rules(laptop, desktop)
 
     clone = create_clone(desktop, "checkout", "https://example.org/team/shop")

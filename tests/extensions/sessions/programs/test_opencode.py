@@ -26,6 +26,7 @@ from tests.extensions.engines.programs.team import (
     OpenAgent,
     ask,
     assert_no_wake,
+    is_quoted_once,
     list_inbox_texts,
     list_sessions,
     open_agent,
@@ -89,7 +90,7 @@ def test_fresh_session_answers_questions_and_keeps_a_half_typed_prompt(
             shop.wait_for_turns(number)
         assert list_inbox_texts(laptop) == [f"shop answers: question {n}" for n in (1, 2, 3)]
         assert "half typed" in shop.terminal.read_screen()
-        assert not any("question 1" in prompt for prompt in shop.script.prompts)
+        assert is_quoted_once("question 1?", "\n".join(shop.script.prompts))
         shop.terminal.wait_until(
             lambda: (
                 [(session["program"], session["state"]) for session in list_sessions(laptop)]

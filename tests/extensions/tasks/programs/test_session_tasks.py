@@ -21,6 +21,7 @@ from tests.extensions.engines.programs.team import (
     QUIET_PERIOD_S,
     OpenAgent,
     Responder,
+    is_quoted_once,
     open_agent,
     wait_for_sessions,
 )
@@ -34,10 +35,6 @@ def read_context(agent: OpenAgent, prompt: str) -> str:
     """Return all the text of the model's latest request for a prompt."""
     requests = [entry for entry in agent.model.requests if entry.tools and prompt in entry.user]
     return requests[-1].system + requests[-1].history + requests[-1].user
-
-
-def wait_for_tool_result(agent: OpenAgent, text: str) -> None:
-    agent.terminal.wait_until(lambda: agent.script.has_read(text), f"a tool result with {text!r}")
 
 
 @pytest.mark.parametrize(
@@ -55,8 +52,8 @@ def test_end_of_a_submitted_task_wakes_the_idle_session(
         wait_for_sessions(agent.terminal, desktop, "desktop/shop")
         agent.script.calls_by_prompt["delegate it"] = (tool, arguments)
         agent.submit("delegate it")
-        wait_for_tool_result(agent, "  | slept")
-    assert sum("slept" in result for result in agent.script.tool_results) == 1
+        agent.wait_for_turns(2)
+    assert is_quoted_once("slept", "\n".join(agent.script.prompts + agent.script.tool_results))
 
 
 def test_session_waits_for_the_answer_of_codex_within_one_turn(team: Machines) -> None:

@@ -12,6 +12,7 @@ from tests.extensions.engines.programs.programs.terminal import create_project
 from tests.extensions.engines.programs.support import for_each_agent
 from tests.extensions.engines.programs.team import (
     ask,
+    is_quoted_once,
     list_inbox_texts,
     open_agent,
     wait_for_sessions,
@@ -34,7 +35,8 @@ def test_fresh_session_answers_twenty_questions_and_keeps_a_half_typed_prompt(
         answers = [f"shop answers: question {number:02}" for number in range(1, 21)]
         shop.terminal.wait_until(lambda: list_inbox_texts(laptop) == answers, "all answers")
         assert len(shop.script.prompts) == 20
-        assert not any("question 0" in prompt for prompt in shop.script.prompts)
+        for number, prompt in enumerate(shop.script.prompts, 1):
+            assert is_quoted_once(f"question {number:02}?", prompt)
         assert not any("half-typed" in prompt for prompt in shop.script.prompts)
         screen = shop.terminal.read_screen().lower()
         assert not any(word in screen for word in ("error", "failed", "blocked", "problem"))
@@ -91,7 +93,7 @@ def test_session_asks_another_program_and_continues_when_the_answer_arrives(
 
         app.wait_for_turns(2)
         assert app.script.has_read("| api answers: which port")
-        assert "which port" not in app.script.prompts[-1]
+        assert is_quoted_once("api answers: which port", app.script.prompts[-1])
         assert len(api.script.prompts) == 1
 
 
@@ -109,4 +111,4 @@ def test_finished_task_wakes_the_session_that_submitted_it(team: Team, agent: st
         shop.wait_for_turns(2)
         [task] = desktop("task", "list", "--all", "--json").json
         assert task["state"] == "done"
-        assert task["id"][:8] in shop.script.tool_results[-1]
+        assert task["id"][:8] in shop.script.prompts[-1]
