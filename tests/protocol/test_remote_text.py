@@ -25,6 +25,7 @@ MISUSES = (
 
 @pytest.mark.integration
 def test_type_checker_rejects_each_way_of_formatting(tmp_path: Path) -> None:
+    pytest.importorskip("mypy")  # The Windows lab has no development tools.
     header = ["from remote_text import RemoteText", 'text = RemoteText("a", "eve@lab")']
     lines = [*header, 'f"allowed: {text.reveal()}"', *MISUSES]
     (tmp_path / "remote_text.py").write_bytes(Path(remote_text.__file__).read_bytes())
