@@ -76,8 +76,6 @@ PLACEHOLDERS = (
     ".zprofile",
     ".zshrc",
 )
-# These stay empty, so no snapshot has them. `git stash -u` fails unless the agent's git skips them.
-MOUNTED_DIRECTORIES = (".agents", ".aws", ".codex")
 MAX_SNAPSHOT_BYTES = 1 << 30  # The new and changed files of one attempt, compressed.
 
 _SCRATCH = "snapshot"  # In a task's folder.

@@ -12,7 +12,8 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from peer.extensions.code.git.snapshot import MOUNTED_DIRECTORIES, PLACEHOLDERS
+from peer.extensions.code.git.snapshot import PLACEHOLDERS
+from peer.extensions.engines.catalog import list_programs
 from peer.extensions.engines.git.command import Git
 from peer.extensions.tasks.git.clone.restore import CloneBuilder, hide_lfs_files
 from peer.extensions.tasks.git.external_content import list_external_content
@@ -162,7 +163,9 @@ def _open_builder(
     peer: LocalPeer, queue: MergeQueue, mirror: TaskMirror, commit: str
 ) -> CloneBuilder:
     rules = read_workspace_rules(mirror, commit, queue.state.config.check)
-    placeholders = "".join(f"/{name}\n" for name in (*PLACEHOLDERS, *MOUNTED_DIRECTORIES))
+    # `git stash -u` fails on a mount point that git does not ignore.
+    mounted = (name for program in list_programs() for name in program.mounted_directories)
+    placeholders = "".join(f"/{name}\n" for name in (*PLACEHOLDERS, *mounted))
     identity = (("user.name", peer.address), ("user.email", peer.address))
     rules = replace(
         rules, excludes=rules.excludes + placeholders, settings=rules.settings + identity

@@ -59,6 +59,7 @@ class AgentProgram:
     personal_directory = ("", "")  # With the entry of `login_path_variables` that moves it.
 
     note_directories: Sequence[str] = ()  # Those in its own directory that only agents write.
+    mounted_directories: Sequence[str] = ()  # Those that its own sandbox adds to a checkout.
 
     # The rules that its sessions load by themselves, from the working directory upwards.
     session_rules: Sequence[str] = ()

@@ -33,6 +33,7 @@ class Program(AgentProgram):
         "skills": ("skills",),
     }
     note_directories = ("memories",)
+    mounted_directories = (".agents", ".aws", ".codex")
 
     max_rule_bytes = 32 * 1024
     session_rules = ("AGENTS.override.md",)
