@@ -41,6 +41,14 @@ def test_agent_cannot_send_a_secret_with_or_without_its_prefix(cli: PeerCli, com
         assert_refused(cli, *command.split(), f"It says {text}")
 
 
+def test_agent_cannot_send_a_key_inside_a_binary_file(cli: PeerCli) -> None:
+    """SECRET-2."""
+    seed = json.loads(next(cli.home.glob("stewards/*/key")).read_text())["seed"]
+    file = cli.base / "dump.bin"
+    file.write_bytes(b"\0\xff\xe2" + seed[-43:].encode() + b"\xe9\0")
+    assert_refused(cli, "send", "scout", "text", "--attach", str(file))
+
+
 @pytest.mark.costly
 def test_user_can_send_an_invitation_code_only_encrypted(cli: PeerCli) -> None:
     code = cli("member", "invite", "guest", "--json").json["code"]

@@ -94,8 +94,10 @@ def screen_attachment(
             return
         overlap = b""
         for chunk in source.read():
-            text = (overlap + chunk).decode(errors="replace")
-            is_text = b"\0" not in chunk or KEY_PREFIX in text
+            data = overlap + chunk
+            is_text = b"\0" not in chunk or KEY_PREFIX.encode() in data
+            # Replacing invalid UTF-8 is slow, and this software's own secrets are ASCII.
+            text = data.decode("utf-8" if is_text else "latin-1", errors="replace")
             refuse_secrets(peer, text, label, is_public=is_public and is_text, detector=detector)
             overlap = chunk[-_OVERLAP_BYTES:]
             yield chunk

@@ -760,7 +760,7 @@ def _write_batch(
             if peer.caller.session_id and batching.has_deferred_writes():
                 from peer.kernel.delivery.write_heartbeat import publish_current_heartbeat
 
-                publish_current_heartbeat(peer, halted=False)  # It announces the session's edits.
+                publish_current_heartbeat(peer, halted=False)  # It announces the session's state.
     except ShareError as error:
         errors.append(error)
         # `peer status` only reads, so it would not notice that pushes are refused.
