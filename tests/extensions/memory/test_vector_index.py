@@ -14,6 +14,7 @@ from peer.extensions.memory import embedding
 from peer.extensions.memory.embedding import search as model_search
 from peer.extensions.memory.embedding import vector_source
 from peer.extensions.memory.embedding.full_index import build_full_index
+from peer.extensions.memory.embedding.model import DIMENSIONS, compute_cosines
 from peer.extensions.memory.embedding.postgres import open_shared_index
 from peer.extensions.memory.embedding.search import ModelSearch
 from peer.extensions.memory.embedding.semantic import SemanticIndex
@@ -160,3 +161,13 @@ def test_indexing_resumes_where_its_budget_ended(team: Team) -> None:
     with closing(SemanticIndex(team.reader.home, shared=team.reader_index)) as index:
         assert [index.embed_pending(1, ignore_progress) for _ in range(4)] == [2, 1, 0, 0]
         assert index.source.computed + index.source.copied == 3
+
+
+@pytest.mark.parametrize("count", [0, 1, 600])
+def test_each_of_many_vectors_gets_its_own_cosine(count: int) -> None:
+    np = pytest.importorskip("numpy")
+    axes = np.eye(DIMENSIONS, dtype="<f2")
+    query = np.arange(DIMENSIONS, dtype=np.float32)
+    query /= np.linalg.norm(query)
+    stored = {key: axes[key % DIMENSIONS].tobytes() for key in range(count, 0, -1)}
+    assert compute_cosines(query, stored) == {key: query[key % DIMENSIONS] for key in stored}

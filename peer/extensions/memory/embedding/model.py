@@ -25,6 +25,7 @@ _LAYERS = 6
 _HEADS = 12
 _EPSILON = 1e-12
 _BATCH_TOKENS = 2_048  # Includes padding; larger batches overflow the CPU cache.
+_VECTORS_PER_BLOCK = 256  # Compared at once; 384 KiB fit into the CPU cache.
 _TABLE_STEPS = 4_096  # Entries per unit in the GELU lookup table.
 _TABLE_END = 6  # The table covers inputs from -6 to 6.
 
@@ -92,7 +93,13 @@ def decode_vector(stored: bytes) -> Array:
 
 def compute_cosines(vector: Array, stored: Mapping[int, bytes]) -> dict[int, float]:
     """Return the cosine similarity of a unit vector to each stored one, by its key."""
-    return {key: float(decode_vector(data) @ vector) for key, data in stored.items()}
+    rows = list(stored.values())
+    cosines: list[float] = []
+    for start in range(0, len(rows), _VECTORS_PER_BLOCK):
+        block = decode_vector(b"".join(rows[start : start + _VECTORS_PER_BLOCK]))
+        # Unlike a matrix product, this rounds equal rows equally, so ties stay ties.
+        cosines += (block.reshape(-1, len(vector)) * vector).sum(axis=1).tolist()
+    return dict(zip(stored, cosines, strict=True))
 
 
 def _load_tokenizer(path: str) -> Any:
