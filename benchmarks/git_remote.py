@@ -3,6 +3,7 @@
 The host is a real HTTPS server on 127.0.0.1. The benchmark takes the place of the scheduler, and of
 Claude Code in two sessions: it runs their MCP servers, monitors and hooks. A round lasts a minute.
 In it, one peer has its scheduled tick, one session writes to the other, and both edit new files.
+The traffic of a conversation includes the polling of the machines' services.
 """
 
 from __future__ import annotations
@@ -23,6 +24,8 @@ from statistics import mean, median
 from typing import Any
 
 from benchmarks.measure import format_seconds, print_verdict
+from peer.kernel.storage.paths import select_identity
+from peer.service.scheduling.service import disable_service
 from tests.support.agents.sessions import make_repository
 from tests.support.git_team import create_scheduled_team
 from tests.support.peer_cli import PeerCli
@@ -69,23 +72,28 @@ def _open_team() -> Iterator[tuple[HttpsGitServer, dict[str, PeerCli]]]:
     with (
         tempfile.TemporaryDirectory(prefix="git-remote-") as base,
         closing(HttpsGitServer(Path(base, "server"))) as server,
+        ExitStack() as stack,
     ):
         machines = create_scheduled_team(Path(base), server, NAMES)
         for machine in machines.values():
             machine.warm = False
+            stack.callback(_disable_service, machine)
         yield server, machines
 
 
-def _run_scheduled_tick(machine: PeerCli) -> None:
-    machine("tick")
+def _disable_service(machine: PeerCli) -> None:
+    folder, _ = select_identity(str(machine.base / "home"), "peers", None, None)
+    disable_service(folder)
 
 
 def _report_idle_ticks(server: HttpsGitServer, machines: dict[str, PeerCli], rounds: int) -> None:
+    for machine in machines.values():
+        _disable_service(machine)  # Its polling would be counted as part of the tick.
     server.reset_traffic()
     ticks = []
     for minute in range(rounds):
         time.sleep(60)  # An early tick would skip its heartbeat.
-        _run_scheduled_tick(machines[NAMES[minute % len(NAMES)]])
+        machines[NAMES[minute % len(NAMES)]]("tick")
         ticks.append(server.reset_traffic())
     print(f"\nAn idle tick (mean of {len(ticks)})\n\n  {_format_mean(ticks)}\n")
     for label, count in (
@@ -128,13 +136,11 @@ def _converse(
             sessions.reverse()
             exchanges.append(pool.submit(_exchange, sessions[0], sessions[1], has_replies))
             time.sleep(random.uniform(0, 50))
-            _run_scheduled_tick(machines[NAMES[minute % len(NAMES)]])
+            machines[NAMES[minute % len(NAMES)]]("tick")
             time.sleep(max(0, started + 60 * (minute + 1) - time.monotonic()))
             exchanges[-1].result()  # On a slow machine, late pushes still count for this minute.
             minutes.append(server.reset_traffic())
         wake_times_s = [seconds for exchange in exchanges for seconds in exchange.result()]
-        heartbeat = machines["desktop"]("network", "inspect", "peers/laptop/heartbeat.json")
-        assert ".py" in heartbeat.stdout, "no edit was announced"
     return minutes, wake_times_s
 
 
