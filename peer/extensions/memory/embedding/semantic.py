@@ -60,9 +60,11 @@ class SemanticIndex:
             progress: Receives (done, total, label) after each batch.
         """
         vectors = self._home[VectorStore]
+        if not (pending := vectors.count_unembedded()):
+            return 0
         done = 0
         budget = max_nodes
-        total = min(max_nodes, vectors.count_unembedded())
+        total = min(max_nodes, pending)
         while budget > 0:
             rows = vectors.list_unembedded(min(_BATCH_SIZE, budget))
             if not rows:

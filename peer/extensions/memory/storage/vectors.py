@@ -106,7 +106,9 @@ class VectorStore(Store):
     def load_matching(self, node_filter: NodeFilter) -> dict[int, bytes]:
         """Return the embeddings of all nodes that pass a filter, by row id."""
         sql = "SELECT node.row_id, embedding FROM vector, node WHERE node.row_id = vector.row_id"
-        return dict(self._db.read(sql + node_filter.sql, *node_filter.values))
+        # In the order of an index, SQLite would read each page of vectors several times.
+        sql += f"{node_filter.sql} ORDER BY node.row_id"
+        return dict(self._db.read(sql, *node_filter.values))
 
     def _is_sharing(self) -> bool:
         return self._db.read_one(_SHARING_TABLES_EXIST) is not None
