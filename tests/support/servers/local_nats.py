@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+import secrets
 import socket
 import subprocess
 import sys
@@ -19,6 +20,9 @@ from soma_protocol.errors import UsageError
 _PROGRAM = "nats-server"
 _MAX_CONNECT_ATTEMPTS = 400
 _CONNECT_RETRY_S = 0.05
+# These ports, and the monitoring ports 4,000 above them, are not ephemeral. The system therefore
+# does not give them to another process while a server is down.
+_PORTS = range(20_000, 24_000)
 
 
 class LocalNatsServers:
@@ -96,11 +100,14 @@ def _find_server_executable() -> str:
 
 def _find_free_ports(count: int) -> list[int]:
     """Return local TCP ports that were unused a moment ago."""
-    with ExitStack() as stack:
-        sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
-        for listener in sockets:
-            listener.bind(("127.0.0.1", 0))
-        return [listener.getsockname()[1] for listener in sockets]
+    ports = []
+    for port in secrets.SystemRandom().sample(_PORTS, len(_PORTS)):
+        with suppress(OSError), socket.socket() as listener:
+            listener.bind(("127.0.0.1", port))
+            ports.append(port)
+        if len(ports) == count:
+            return ports
+    raise OSError(f"fewer than {count} ports are free in {_PORTS}")
 
 
 def _wait_for_port(port: int) -> None:
