@@ -55,9 +55,10 @@ def begin_turn(peer: LocalPeer) -> TurnRecord | None:
             1 if is_new_chain else max(depths) + 1,
             canonical.encode([describe_cause(peer, cause) for cause in selected]).decode(),
             statistics.get_last_item_row_id(peer.home.db),
+            selected[0].journal_id,
         )
         for cause in selected:
-            store.save_cause(cause._replace(turn_id=turn.id))
+            store.save_cause(cause._replace(turn_id=turn.id, journal_id=turn.journal_id))
     return turn
 
 

@@ -22,6 +22,25 @@ HOST_FILE = "host"  # In an agent's identity directory: the name of its host's i
 
 
 @record(kw_only=True)
+class Routine:
+    """Standing work of an agent. Without `every` and `watch`, it runs only by hand.
+
+    Attributes:
+        name: Its name, which is unique for the agent.
+        text: The request for each of its turns.
+        every: An interval such as `6h` or a cron expression, or "".
+        when: A shell command that runs at those times. A turn follows only if it prints something.
+        watch: The absolute path of a folder whose new and changed files start a turn, or "".
+    """
+
+    name: str
+    text: str = ""
+    every: str = ""
+    when: str = ""
+    watch: str = ""
+
+
+@record(kw_only=True)
 class AgentConfig:
     """The options of `peer agent add`. Exactly one of `engines`, `command` and `function` is set.
 
@@ -32,6 +51,7 @@ class AgentConfig:
         command: A shell command.
         function: A Python function as `FILE:NAME`. A relative path starts at `directory`.
         every: An interval such as `6h`, a cron expression, or `never`.
+        routines: The routines that its owner has defined.
         budget_micro_usd: The limit on the cost of any 24 hours, in millionths of a dollar.
         max_turns: The limit on the turns of any 24 hours.
         timeout_ms: The limit on the duration of one turn.
@@ -51,6 +71,7 @@ class AgentConfig:
     command: str = ""
     function: str = ""
     every: str = "6h"
+    routines: tuple[Routine, ...] = ()
     budget_micro_usd: int = 5_000_000
     max_turns: int = 100
     timeout_ms: int = 30 * 60_000
@@ -81,6 +102,7 @@ def load_agent_config(home: Home) -> AgentConfig:
     if data is None:
         raise ValueError("the peer is not an agent")
     fields = canonical.decode(data)
+    fields["routines"] = [Routine(**routine) for routine in fields.get("routines", ())]
     fields |= {name: tuple(value) for name, value in fields.items() if isinstance(value, list)}
     return AgentConfig(**fields)
 
@@ -92,8 +114,16 @@ def exports_insights(home: Home) -> bool:
 
 def save_agent_config(home: Home, config: AgentConfig) -> None:
     """Store an agent's configuration. Requires a transaction."""
-    fields = {name: getattr(config, name) for name in field_names(config)}
-    home.state.put(state_keys.AGENT_CONFIG, canonical.encode(fields))
+    home.state.put(state_keys.AGENT_CONFIG, canonical.encode(dump_agent_config(config)))
+
+
+def dump_agent_config(config: AgentConfig) -> dict[str, object]:
+    """Return the fields of a configuration as values that JSON can represent."""
+    routines = [
+        {name: getattr(routine, name) for name in field_names(routine)}
+        for routine in config.routines
+    ]
+    return {name: getattr(config, name) for name in field_names(config)} | {"routines": routines}
 
 
 def find_host_folder(folder: str | None) -> str | None:

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from peer.kernel.storage.governance.escalations import EscalationStore
     from peer.kernel.storage.governance.misbehaviour import MisbehaviourStore
     from peer.kernel.storage.governance.outgoing import OutgoingStore
+    from peer.kernel.storage.journal import JournalStore
     from peer.kernel.storage.key_value import KeyValueStore
     from peer.kernel.storage.knowledge.graph import KnowledgeStore
     from peer.kernel.storage.knowledge.index import KnowledgeIndex
@@ -91,6 +92,7 @@ class Home:
         ".governance.escalations", "EscalationStore"
     )
     expiry: _LazyStore[ExpiryStore] = _LazyStore(".mail.expiry", "ExpiryStore")
+    journal: _LazyStore[JournalStore] = _LazyStore(".journal", "JournalStore")
     knowledge: _LazyStore[KnowledgeStore] = _LazyStore(".knowledge.graph", "KnowledgeStore")
     knowledge_index: _LazyStore[KnowledgeIndex] = _LazyStore(".knowledge.index", "KnowledgeIndex")
     message_events: _LazyStore[MessageEventStore] = _LazyStore(

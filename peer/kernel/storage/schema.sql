@@ -521,6 +521,8 @@ CREATE TABLE turn (
     depth        INTEGER NOT NULL,
     causes       TEXT NOT NULL,
     after_row_id INTEGER NOT NULL,
+    journal_id   INTEGER NOT NULL,
+    is_continuation INTEGER NOT NULL,
     is_started   INTEGER NOT NULL DEFAULT 0,
     outcome      TEXT NOT NULL DEFAULT 'running',
     is_postponed INTEGER NOT NULL DEFAULT 0,
@@ -546,6 +548,21 @@ CREATE TABLE turn_cause (
     turn_id     INTEGER,
     failures    INTEGER NOT NULL,
     is_isolated INTEGER NOT NULL,
+    journal_id  INTEGER,
+    is_reported INTEGER NOT NULL,
     UNIQUE (kind, subject)
 );
 CREATE INDEX turn_cause_unhandled ON turn_cause (row_id) WHERE state <> 'handled';
+
+-- The actions of turns. `peer.kernel.storage.journal` describes the columns.
+CREATE TABLE journal_entry (
+    id           INTEGER PRIMARY KEY,
+    journal_id   INTEGER NOT NULL,
+    turn_id      INTEGER NOT NULL,
+    last_turn_id INTEGER NOT NULL,
+    kind         TEXT NOT NULL,
+    digest       TEXT NOT NULL,
+    text         TEXT NOT NULL,
+    result       TEXT
+);
+CREATE INDEX journal_entry_journal ON journal_entry (journal_id);

@@ -36,6 +36,8 @@ class Cause(NamedTuple):
         turn_id: The latest turn that it was given to.
         failures: The number of failed turns that it was given to.
         is_isolated: Whether it must be the only cause of its next turn.
+        journal_id: The journal of the turns that serve it, or None before the first.
+        is_reported: Whether the owner gets the final text of its turn, although it is no message.
     """
 
     kind: str
@@ -49,6 +51,8 @@ class Cause(NamedTuple):
     turn_id: int | None = None
     failures: int = 0
     is_isolated: bool = False
+    journal_id: int | None = None
+    is_reported: bool = False
 
 
 class TurnRecord(NamedTuple):
@@ -59,6 +63,8 @@ class TurnRecord(NamedTuple):
         depth: Its position in a chain of turns that cause each other, from 1.
         causes: A JSON array that describes its causes.
         after_row_id: The newest item when it began. The items that it sent come after that.
+        journal_id: The id of the first turn that served its causes. Their turns share a journal.
+        is_continuation: Whether it gets the outcomes that an earlier turn has waited for.
         is_started: Whether its process has taken the turn lock.
         is_postponed: Whether it failed through no fault of its causes, so that no limit counts it.
         summary: The runner's summary, or else its final text.
@@ -72,6 +78,8 @@ class TurnRecord(NamedTuple):
     depth: int
     causes: str
     after_row_id: int
+    journal_id: int = 0
+    is_continuation: bool = False
     is_started: bool = False
     outcome: TurnOutcome = "running"
     is_postponed: bool = False
@@ -122,16 +130,41 @@ class TurnStore(Store):
         """Return whether there is a cause of a kind, in any state."""
         return bool(self._db.read_cached("SELECT 1 FROM turn_cause WHERE kind = ? LIMIT 1", kind))
 
-    def add_turn(self, now_ms: int, depth: int, causes: str, after_row_id: int) -> TurnRecord:
-        """Store and return a running turn. `TurnRecord` describes the arguments."""
-        turn_id = self._db.insert(
-            "INSERT INTO turn (started_at, depth, causes, after_row_id) VALUES (?, ?, ?, ?)",
-            now_ms,
-            depth,
-            causes,
-            after_row_id,
+    def has_awaited(self, subjects: Sequence[str]) -> bool:
+        """Return whether a turn has ever waited for the outcome of one of some items or tasks."""
+        sql = "SELECT 1 FROM turn_cause WHERE parent_turn IS NOT NULL AND subject IN (:batch)"
+        return bool(self._db.read_batched(sql, subjects))
+
+    def add_turn(
+        self,
+        now_ms: int,
+        depth: int,
+        causes: str,
+        after_row_id: int,
+        journal_id: int | None = None,
+        *,
+        is_continuation: bool = False,
+    ) -> TurnRecord:
+        """Store and return a running turn. Without a `journal_id`, it begins a new journal."""
+        turn_id = self._db.read_int("SELECT max(id) FROM turn") + 1
+        turn = TurnRecord(
+            turn_id, now_ms, depth, causes, after_row_id, journal_id or turn_id, is_continuation
         )
-        return TurnRecord(turn_id, now_ms, depth, causes, after_row_id)
+        self._db.write(
+            f"INSERT INTO turn ({', '.join(turn._fields)}) VALUES ({make_placeholders(turn)})",
+            *turn,
+        )
+        return turn
+
+    def find_turn(self, turn_id: int) -> TurnRecord | None:
+        """Return the turn with an id, or None."""
+        row = self._db.read_one(f"{_SELECT_TURN} WHERE id = ?", turn_id)
+        return None if row is None else TurnRecord(*row)
+
+    def list_journal_turns(self, journal_id: int) -> list[TurnRecord]:
+        """Return the attempts and continuations that share a journal, oldest first."""
+        sql = f"{_SELECT_TURN} WHERE id >= ?1 AND journal_id = ?1 ORDER BY id"
+        return [TurnRecord(*row) for row in self._db.read(sql, journal_id)]
 
     def update_turn(self, turn_id: int, **columns: object) -> None:
         """Set columns of a turn, which are named like the fields of `TurnRecord`."""
