@@ -11,6 +11,7 @@ from peer.kernel.platform.untrusted_files import open_untrusted_file
 from soma_protocol.errors import UsageError
 
 CHECKLIST_FILE = "HEARTBEAT.md"
+DEFINITION_FILE = "agent.toml"
 NOTES_FILE = "NOTES.md"
 MAX_CHECKLIST_BYTES = 8_000
 SCRIPT_SUFFIXES = (".py", ".js", ".mjs", ".cjs", ".ts", ".sh")  # Other arguments may be data.

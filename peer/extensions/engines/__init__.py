@@ -14,6 +14,7 @@ class Extension(Manifest):
         "acp": "settings:ACP_AGENTS",
     }
     hooks = {
+        "DefinitionHooks": "turns.definition:EngineDefinitionHooks",
         "TurnHooks": "turn_hooks:EngineTurnHooks",
         "ServiceHooks": "service_hooks:EngineServiceHooks",
     }

@@ -47,6 +47,7 @@ class Extension(Manifest):
         "urgent": ("work",),
     }
     hooks = {
+        "DefinitionHooks": "turns.definition:TaskDefinitionHooks",
         "SessionHooks": "session_hooks:TaskSessionHooks",
         "DeliveryHooks": "delivery_hooks:TaskDeliveryHooks",
         "TurnHooks": "turn_hooks:TaskTurnHooks",

@@ -17,6 +17,7 @@ import re
 import shlex
 import sys
 from collections.abc import Iterable
+from contextlib import suppress
 
 from peer.kernel.platform.programs import find_program, get_system_directory
 
@@ -101,6 +102,17 @@ def split_command(command_line: str) -> list[str]:
     if HAS_WINDOWS_SHELLS:
         lexer.escape = ""
     return list(lexer)
+
+
+def split_script(script: str) -> list[str]:
+    """Return the words and operators of a shell script, up to a quote that is not closed."""
+    lexer = shlex.shlex(script, posix=True, punctuation_chars=True)
+    lexer.whitespace_split = True
+    lexer.commenters = ""
+    words: list[str] = []
+    with suppress(ValueError):
+        words.extend(lexer)
+    return words
 
 
 def find_git_shell(name: str) -> str | None:

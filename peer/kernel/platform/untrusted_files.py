@@ -16,7 +16,7 @@ from contextlib import suppress
 from pathlib import PurePath
 from typing import IO
 
-from peer.kernel.platform.files import O_BINARY, O_DIRECTORY, O_NOFOLLOW, SAFE_OPEN_FLAGS
+from peer.kernel.platform.files import O_BINARY, O_DIRECTORY, O_NOFOLLOW, SAFE_OPEN_FLAGS, sync_file
 from soma_protocol.errors import UsageError
 
 _COPY_CHUNK_BYTES = 1 << 20
@@ -100,6 +100,39 @@ def write_untrusted_file(root: str, path: str, content: bytes, mode: int) -> Non
         ) from error
     with os.fdopen(descriptor, "wb") as file:
         file.write(content)
+
+
+def overwrite_untrusted_file(root: str, name: str, content: bytes, padding: bytes) -> None:
+    """Create a file in a directory, or change it in place, durably and without following a link.
+
+    Args:
+        root: The absolute path of the agent's directory.
+        name: The name of a file directly in it.
+        content: The file's content.
+        padding: A byte that may follow the content without changing its meaning. It covers the
+            rest of the earlier content, so a kill never leaves a mixture of the two.
+
+    Raises:
+        UsageError: The file is a link, is not a regular file or cannot be written.
+    """
+    path = os.path.join(root, name)
+    try:
+        if os.path.islink(path):  # Windows has no flag for this.
+            raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), path)
+        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | SAFE_OPEN_FLAGS, 0o666)
+        with os.fdopen(descriptor, "wb") as file:
+            status = os.fstat(descriptor)
+            if not stat.S_ISREG(status.st_mode) or status.st_nlink > 1:
+                raise UsageError(f"{path} is a link or not a regular file; replace it with a copy")
+            # The file grows first, so that a full disk cannot cut the content short.
+            file.seek(status.st_size)
+            file.write(padding * (len(content) - status.st_size))
+            file.seek(0)
+            file.write(content.ljust(status.st_size, padding))
+            file.truncate(len(content))
+            sync_file(descriptor)
+    except OSError as error:
+        raise UsageError(f"cannot write {path} ({error.strerror}); make it writable") from error
 
 
 def _create_by_descriptor(root: str, components: Sequence[str], mode: int) -> int:

@@ -170,6 +170,7 @@ DISCREDITED_PEERS = TextKey("discredited_peers")  # Valid while that stamp is cu
 
 # Owned by peer.agents.turns.
 AGENT_CONFIG = BytesKey("agent_config")  # Present exactly if the peer is an agent.
+AGENT_DEFINITION = BytesKey("agent_definition")  # The `agent.toml` that yielded the configuration.
 AGENT_ADDED_AT = IntKey("agent_added_at")
 AGENT_STATUS = BytesKey("agent_status")  # For the heartbeat.
 AGENT_PAUSED_AT = IntKey("agent_paused_at")  # By its user.

@@ -1,18 +1,26 @@
 """Add an agent to this machine, change its options, and remove it.
 
-`plan_agent` checks everything and changes nothing. `add_agent` then writes the agent's identity
-directory, publishes a card that its host vouches for, admits it if a steward's key is at hand, and
-runs its first tick. Each step can be repeated after a kill. The file `identity.json` makes the
-directory a peer, so it is written after the file that names the host, and is deleted first.
+`plan_agent` checks everything and changes nothing. `add_agent` then writes `agent.toml` and the
+agent's identity directory, publishes a card that its host vouches for, admits it if a steward's key
+is at hand, and runs its first tick. It stores exactly the planned configuration, which is the one
+that the user was shown (HOSTED-6). Each step can be repeated after a kill. The file `identity.json`
+makes the directory a peer, so it is written after the file that names the host, and is deleted
+first.
 """
 
 from __future__ import annotations
 
 import os
+from collections.abc import Mapping
 from contextlib import closing, suppress
+from typing import Any
 
+from peer.agents.definition.document import Definition, build_definition
+from peer.agents.definition.file import read_definition, write_definition
+from peer.agents.definition.hooks import AgentRequest
+from peer.agents.definition.paths import check_directory, check_unconfined_paths
 from peer.agents.turns.causes import collect_causes
-from peer.agents.turns.directory import NOTES_FILE
+from peer.agents.turns.directory import DEFINITION_FILE, NOTES_FILE
 from peer.agents.turns.launcher import TURN_LOCK, end_dead_turn
 from peer.agents.turns.limits import pause_agent
 from peer.kernel.base import keys, lock
@@ -34,11 +42,6 @@ from peer.kernel.platform.deletion import delete_tree
 from peer.kernel.storage import Home, open_home_in, paths, state_keys
 from peer.kernel.tick.receiving import fetch_presence
 from peer.service import marks
-from peer.service.installation.agent_options import (
-    AgentOptions,
-    build_agent_config,
-    check_directory,
-)
 from peer.service.scheduling import install
 from peer.service.scheduling.demand import update_service_demand
 from peer.service.ticks.agents import tick_agent
@@ -89,15 +92,28 @@ class AgentPlan:
 
     Attributes:
         folder: The agent's identity directory.
-        previous: Its configuration so far, or None if it is new.
         is_admitted: Whether the roster already lists its key as an agent of the host.
     """
 
-    name: str
+    request: AgentRequest
     folder: str
-    config: AgentConfig
-    previous: AgentConfig | None
+    definition: Definition
     is_admitted: bool
+
+    @property
+    def name(self) -> str:
+        """The agent's name."""
+        return self.request.name
+
+    @property
+    def config(self) -> AgentConfig:
+        """The configuration that is to be stored."""
+        return self.definition.config
+
+    @property
+    def previous(self) -> AgentConfig | None:
+        """The agent's configuration so far, or None if it is new."""
+        return self.request.previous
 
 
 @record
@@ -135,11 +151,19 @@ class AgentRemoval:
     unanswered: int
 
 
-def plan_agent(host: LocalPeer, name: str, options: AgentOptions) -> AgentPlan:
+def plan_agent(
+    host: LocalPeer, name: str, directory: str | None, options: Mapping[str, Any]
+) -> AgentPlan:
     """Check a request to add an agent to the machine of `host`, or to change its options.
 
+    Args:
+        host: The peer that hosts the agent.
+        name: The agent's name.
+        directory: Its directory, or None to keep that of an existing agent.
+        options: The values of the given options, by the names of their keys in `agent.toml`.
+
     Raises:
-        UsageError: The name or an option is unusable, or `host` cannot host agents.
+        UsageError: The name, the file or an option is unusable, or `host` cannot host agents.
         HumanNeededError: The host is not an active member.
         ShareError: The shared folder cannot be read.
     """
@@ -151,17 +175,28 @@ def plan_agent(host: LocalPeer, name: str, options: AgentOptions) -> AgentPlan:
         )
     folder = _get_agent_folder(host, name)
     _check_name(host, roster, name, folder)
-    previous = None
+    previous = applied = None
     member = roster.get_member(name)
     is_admitted = False
     if folder in list_agent_folders(host.folder):
         with closing(open_home_in(folder)) as database:
             previous = load_agent_config(database) if is_agent_home(database) else None
+            applied = database.state.get(state_keys.AGENT_DEFINITION)
             has_left = database.state.has(state_keys.HAS_LEFT)  # Its removal was interrupted.
         is_agent = member is not None and member.host == host.name
         is_admitted = is_agent and not has_left and _get_key_state(member, folder) == "active"
-    config = build_agent_config(host, name, previous, options)
-    return AgentPlan(name, folder, config, previous, is_admitted)
+    if directory is not None:
+        directory = os.path.realpath(directory)
+        check_directory(host, name, directory)
+    elif previous is not None:
+        directory = previous.directory
+    else:
+        raise UsageError(
+            f"a new agent needs a directory for its instructions and notes: `peer agent add {name} "
+            f"~/agents/{name}`"
+        )
+    request = AgentRequest(host, name, directory, previous, options)
+    return AgentPlan(request, folder, build_definition(request, applied), is_admitted)
 
 
 def _refresh_roster(host: LocalPeer) -> Roster:
@@ -231,20 +266,31 @@ def add_agent(host: LocalPeer, plan: AgentPlan, signing: SigningSession | None) 
 
     Raises:
         UsageError: The directory has become unusable.
+        SomaError: The file or the agent has changed since the plan was made.
         ShareError: The shared folder cannot be written.
     """
     created_files = []
+    warnings = []
+    directory = plan.config.directory
+    definition = plan.definition
     with lock.wait_for_lock(os.path.dirname(plan.folder), _AGENTS_LOCK, lambda: None):
-        if plan.previous is None or plan.previous.directory != plan.config.directory:
-            check_directory(host, plan.name, plan.config.directory)  # Another may have taken it.
+        _check_unchanged(host, plan)
+        if plan.previous is None or plan.previous.directory != directory:
+            check_directory(host, plan.name, directory)  # Another may have taken it.
             created_files = _prepare_directory(plan)
+        if not os.path.isdir(directory):
+            warnings.append(f"{directory} is missing, so {DEFINITION_FILE} was not written")
+        elif definition.content != definition.original:
+            write_definition(directory, definition.content)
+            created_files += [] if definition.original else [DEFINITION_FILE]
         if plan.is_admitted:
             with closing(open_home_in(plan.folder)) as database:
-                _store_config(host, database, plan.config)
+                _store_config(host, database, plan.definition)
         else:
             _join(host, plan)
             set_muted_in_agents(host.folder, list_muted(host.home))
-    schedule, warnings = _schedule_host(host)
+    schedule, notes = _schedule_host(host)
+    warnings += notes
     if signing is not None:
         signing.retry_on_conflict(
             lambda: admit_peer(signing, plan.name, None, reuse=False, confirm=lambda _: False)
@@ -258,6 +304,24 @@ def add_agent(host: LocalPeer, plan: AgentPlan, signing: SigningSession | None) 
             warnings.append(action)
     _update_host(host)
     return AddedAgent(admit_command, created_files, schedule, warnings)
+
+
+def _check_unchanged(host: LocalPeer, plan: AgentPlan) -> None:
+    """Raise `SomaError` if storing a plan would undo an edit, or has become unsafe."""
+    definition = plan.definition
+    stored = None
+    if plan.folder in list_agent_folders(host.folder):
+        with closing(open_home_in(plan.folder)) as database:
+            stored = load_agent_config(database) if is_agent_home(database) else None
+    content = read_definition(plan.config.directory)
+    is_same_file = content in (definition.original, definition.content)
+    if not is_same_file or stored not in (plan.previous, plan.config):
+        raise SomaError(
+            f"the definition of {plan.name} changed while this command ran, so nothing was stored",
+            "repeat the command",
+        )
+    # Another agent may have been added since the plan was checked.
+    check_unconfined_paths(plan.request, plan.config)
 
 
 def _update_host(host: LocalPeer) -> None:
@@ -277,7 +341,7 @@ def _prepare_directory(plan: AgentPlan) -> list[str]:
     directory = plan.config.directory
     try:
         os.makedirs(directory, exist_ok=True)
-        if os.listdir(directory):
+        if set(os.listdir(directory)) - {DEFINITION_FILE}:
             return []
         for name, template in _STARTER_FILES.items():
             with open(os.path.join(directory, name), "x", encoding="utf-8") as file:
@@ -305,18 +369,20 @@ def _join(host: LocalPeer, plan: AgentPlan) -> None:
         keys.store_key(folder, host.entropy.random_bytes(limits.seed_bytes))
     signer = keys.load_key(folder)
     with closing(create_database(folder, network, host.clock, host.entropy)) as database:
-        _store_config(host, database, plan.config)
+        _store_config(host, database, plan.definition)
         identity, _ = ensure_identity(home, network, host.entropy, None, for_link=False)
         voucher = (host.name, host.signer)
         register_peer(identity, database, network.share, signer, host.clock, host=voucher)
 
 
-def _store_config(host: LocalPeer, database: Home, config: AgentConfig) -> None:
+def _store_config(host: LocalPeer, database: Home, definition: Definition) -> None:
     """Store a configuration, and reset the state that depended on the earlier one."""
+    config = definition.config
     state = database.state
     with database.transaction():
         previous = load_agent_config(database) if is_agent_home(database) else None
         save_agent_config(database, config)
+        state.put(state_keys.AGENT_DEFINITION, definition.content)
         if previous is None:
             state.put(state_keys.AGENT_ADDED_AT, host.clock.wall_ms())
             return

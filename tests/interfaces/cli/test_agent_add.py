@@ -37,7 +37,7 @@ def list_files(machine: Machine) -> set[Path]:
 def test_added_agent_is_alive_and_takes_a_turn_for_a_message(laptop: Machine) -> None:
     added = laptop.add_agent("research", "--role", "Tracks prices")
     assert (added["admitted"], added["host"]) == (True, "kay")
-    assert sorted(os.listdir(laptop.base / "research")) == ["AGENTS.md", "NOTES.md"]
+    assert sorted(os.listdir(laptop.base / "research")) == ["AGENTS.md", "NOTES.md", "agent.toml"]
     [member] = laptop("member", "list", "--json").json
     assert (member["name"], member["state"]) == ("research", "alive")
     assert laptop("status", "--json").json["peer"].partition("@")[0] == "kay"
@@ -46,11 +46,11 @@ def test_added_agent_is_alive_and_takes_a_turn_for_a_message(laptop: Machine) ->
 
 
 @pytest.mark.costly
-def test_directory_with_files_is_left_alone(laptop: Machine) -> None:
+def test_directory_with_files_gets_only_the_definition(laptop: Machine) -> None:
     (laptop.base / "research").mkdir()
     (laptop.base / "research/SOUL.md").write_text("Be curious.")
     laptop.add_agent("research")
-    assert os.listdir(laptop.base / "research") == ["SOUL.md"]
+    assert sorted(os.listdir(laptop.base / "research")) == ["SOUL.md", "agent.toml"]
 
 
 @pytest.mark.costly

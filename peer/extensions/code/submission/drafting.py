@@ -21,12 +21,12 @@ from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.operations.do import TaskOptions, do
 from peer.extensions.tasks.repository.detection import open_project
 from peer.extensions.tasks.repository.repo_config import MAX_CONFIG_BYTES
-from peer.extensions.tasks.repository.toml_source import parse_toml
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.waiting import wait_for_task
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.wire.tasks import AGENT
+from peer.kernel.base.config.toml_source import parse_toml
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secrets import mask_secrets
 from peer.kernel.base.text import one_line

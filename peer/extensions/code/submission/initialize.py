@@ -23,9 +23,9 @@ from peer.extensions.tasks.repository.repo_config import (
     build_repository_config,
     sets_commands,
 )
-from peer.extensions.tasks.repository.toml_source import decode_source
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.kernel.base.caller import require_user
+from peer.kernel.base.config.toml_source import decode_source
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.platform.shell import join_command
 from soma_protocol.errors import SomaError, UsageError

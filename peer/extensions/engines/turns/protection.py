@@ -20,14 +20,14 @@ from contextlib import contextmanager, suppress
 from pathlib import Path, PurePath
 from typing import NamedTuple
 
-from peer.agents.turns.directory import CHECKLIST_FILE
+from peer.agents.turns.directory import CHECKLIST_FILE, DEFINITION_FILE
 from peer.extensions.engines.catalog import list_programs
 from peer.extensions.engines.sandbox.paths import has_prefix
 from peer.extensions.engines.turns.instructions import list_skill_directories
 from peer.kernel.storage.paths import write_private
 
 _RECORD_FILE = "protection.json"  # In the agent's identity directory.
-_FILES = (CHECKLIST_FILE, ".mcp.json", ".envrc")
+_FILES = (CHECKLIST_FILE, DEFINITION_FILE, ".mcp.json", ".envrc")
 _DIRECTORIES = (".git", ".vscode")
 _MAX_LINKS = 40  # As in Linux.
 

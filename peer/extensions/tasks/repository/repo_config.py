@@ -21,12 +21,12 @@ from peer.extensions.tasks.repository.config_rules import (
     find_port_problem,
 )
 from peer.extensions.tasks.repository.detection import detect_in_commit
-from peer.extensions.tasks.repository.toml_source import decode_source, find_line, parse_toml
 from peer.extensions.tasks.wire.task_records import (
     MAX_CHECK_MINUTES,
     MAX_CONFIG_ENTRIES,
     RepositoryConfig,
 )
+from peer.kernel.base.config.toml_source import decode_source, find_line, parse_toml
 from soma_protocol.errors import UsageError
 from soma_protocol.records import field_names, replace
 

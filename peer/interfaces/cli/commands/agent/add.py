@@ -7,6 +7,9 @@ from typing import Any
 
 import click
 
+from peer.agents.definition.description import describe_grants, describe_routines, list_risks
+from peer.agents.definition.hooks import DefinitionHooks
+from peer.agents.turns.directory import DEFINITION_FILE
 from peer.interfaces.cli.arguments import parse_directory
 from peer.interfaces.cli.commands.agent import group
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
@@ -14,15 +17,15 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.scheduling import select_identity
 from peer.interfaces.cli.signing import open_signing, passphrase_option
 from peer.interfaces.formatting import output
-from peer.interfaces.parameters import parse_line, parse_name
-from peer.kernel.base.agent_config import AgentConfig
+from peer.interfaces.parameters import parse_name
+from peer.kernel.base.agent_config import dump_agent_config
 from peer.kernel.base.caller import require_user
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.schedule import NEVER
-from peer.kernel.base.text import format_count, format_exact_duration, format_usd
+from peer.kernel.base.secret_formats import locate_formats
+from peer.kernel.base.text import format_count
+from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage.paths import list_identities
 from peer.service.environment import record_user_environment
-from peer.service.installation.agent_options import AgentOptions
 from peer.service.installation.hosted_agents import (
     AddedAgent,
     AgentPlan,
@@ -31,12 +34,8 @@ from peer.service.installation.hosted_agents import (
     plan_removal,
     remove_agent,
 )
-from peer.trust.governance.authorization import get_authorization
 from peer.trust.stewards.signing import SigningSession
 from soma_protocol.errors import NotFoundError
-from soma_protocol.records import field_names
-
-_MAX_DAILY_TURNS = 100_000
 
 
 @group.command(
@@ -46,74 +45,69 @@ _MAX_DAILY_TURNS = 100_000
         'peer agent add research ~/agents/research --role "Tracks prices"',
         'peer agent add backup ~/agents/backup --run ./check.sh --every "0 9 * * *"',
         "peer agent add echo ~/agents/echo --python agent.py:turn",
+        "peer agent add research",
     ],
 )
 @click.argument("name")
 @click.argument("directory", metavar="[DIR]", required=False)
 @click.option("--role", metavar="TEXT", help="One line that says what the agent is for")
-@click.option("--run", "command", metavar="COMMAND", help="Take turns with this shell command")
-@click.option("--python", "function", metavar="FILE:FUNCTION", help="Take turns with this function")
+@click.option("--run", metavar="COMMAND", help="Take turns with this shell command")
+@click.option("--python", metavar="FILE:FUNCTION", help="Take turns with this function")
 @click.option(
     "--every",
     metavar="SCHEDULE",
-    help="Interval, cron expression or never, for work on goals  [default: 6h]",
+    help="Wake it at an interval or a cron expression, or never",
 )
-@click.option(
-    "--budget", "budget_usd", type=float, metavar="DOLLARS", help="Daily cost  [default: 5]"
-)
-@click.option(
-    "--max-turns",
-    type=click.IntRange(1, _MAX_DAILY_TURNS),
-    metavar="N",
-    help="Daily turns  [default: 100]",
-)
+@click.option("--budget", type=float, metavar="DOLLARS", help="Daily cost  [default: 5]")
+@click.option("--max-turns", type=int, metavar="N", help="Daily turns  [default: 100]")
 @click.option("--timeout", metavar="TIME", help="Longest turn  [default: 30m]")
 @click.option(
     "--export/--no-export",
-    "exports_insights",
     default=None,
     help="Let its insights cross links to other clusters  [default: yes]",
 )
 @click.option(
     "--read-linked/--no-read-linked",
-    "linked_insights",
     default=None,
     help="Show it linked clusters' insights  [default: only in the sandbox]",
 )
 @YES_OPTION
 @passphrase_option
 def add_command(
-    invocation: Invocation, *, name: str, yes: bool, passphrase_file: str | None, **given: Any
+    invocation: Invocation,
+    *,
+    name: str,
+    directory: str | None,
+    yes: bool,
+    passphrase_file: str | None,
+    **given: Any,
 ) -> None:
     """Add the agent NAME, which keeps its instructions and notes in DIR.
 
-    The agent takes a turn when it has a message, and on its schedule if it has a goal or a
-    HEARTBEAT.md. A command or a function runs without a sandbox.
+    DIR/agent.toml defines the agent, including its routines. The options edit that file, or create
+    it. Repeat the command, with or without DIR, to change an option or to apply your own edits.
 
-    Repeat the command, with or without DIR, to change only the options that you give.
+    The agent takes a turn when it has a message or a routine is due. Without --every, it also wakes
+    every 6h if it has a goal or a HEARTBEAT.md. A command or a function runs without a sandbox.
     """
     name = parse_name(name)
-    if given["directory"] is not None:
-        given["directory"] = parse_directory(given["directory"])
-    if given["role"] is not None:
-        given["role"] = parse_line(given["role"], "the role")
+    directory = None if directory is None else parse_directory(directory)
     host = _open_host(invocation, "add agents")
-    options = AgentOptions(**given)
-    plan = plan_agent(host, name, options)
+    options = {key: value for key, value in given.items() if value not in (None, ())}
+    plan = plan_agent(host, name, directory, options)
     if plan.config != plan.previous or not plan.is_admitted:
-        risks = _list_risks(plan.config)
-        confirm_changes(
-            _describe_agent(host, plan, options), risks, yes=yes, default=True, width=80
-        )
+        changes = _describe_plan(host, plan)
+        confirm_changes(changes, _list_plan_risks(plan), yes=yes, default=True, width=80)
     signing = None if plan.is_admitted else _open_steward(invocation, host, passphrase_file)
     record_user_environment(host)  # Scheduled turns must find the same programs as this shell.
     added = add_agent(host, plan, signing)
     warnings = list(added.warnings)
-    for extra in options.extra:
-        warnings += extra.list_warnings(host, plan.config, is_new=plan.previous is None)
+    for hooks in list_hooks(DefinitionHooks):
+        warnings += hooks.list_warnings(plan.config, plan.request)
+        warnings += hooks.list_omissions(name, plan.config)
     for warning in warnings:
         output.print_warning(warning)
-    value = {field: getattr(plan.config, field) for field in field_names(plan.config)} | {
+    value = dump_agent_config(plan.config) | {
         "name": name,
         "host": host.name,
         "reads_linked_insights": plan.config.reads_linked_insights,
@@ -190,58 +184,26 @@ def _open_steward(
     return signing
 
 
-def _describe_agent(host: LocalPeer, plan: AgentPlan, options: AgentOptions) -> Iterator[str]:
-    """Yield an imperative phrase for each thing that the agent may do."""
+def _describe_plan(host: LocalPeer, plan: AgentPlan) -> Iterator[str]:
+    """Yield an imperative phrase for each change, and for each thing that the agent may do."""
     config = plan.config
     verb = "add" if plan.previous is None else "update"
     yield f"{verb} the agent {plan.name}, which works in {config.directory}"
-    if config.engines:
-        yield f"run {', or else '.join(config.engines)} for its turns"
-    else:
-        yield f"run `{config.command or config.function}` for its turns"
-    for extra in options.extra:
-        yield from extra.describe(host, config)
-    yield from _describe_linked_sharing(host, plan)
-    yield "wake it for messages from you and your team"
-    if config.every != NEVER:
-        schedule = f"at `{config.every}`" if " " in config.every else f"every {config.every}"
-        yield f"also wake it {schedule}, if it has a goal or a HEARTBEAT.md"
-    cost = f"{format_usd(config.budget_micro_usd / 1e6)} and " if config.engines else ""
-    turns = format_count(config.max_turns, "turn")
-    timeout = format_exact_duration(config.timeout_ms)
-    yield f"limit it to {cost}{turns} a day, and each turn to {timeout}"
+    if config.role:
+        yield f"give it the role: {config.role}"
+    yield from describe_grants(host, config, plan.previous)
+    yield from describe_routines(config)
 
 
-def _describe_linked_sharing(host: LocalPeer, plan: AgentPlan) -> Iterator[str]:
-    """Yield whether the agent exports and reads insights, if there is a link or a choice."""
-    config = plan.config
-    previous = plan.previous or AgentConfig(directory="")
-    roster = get_authorization(host).roster
-    is_default = previous.exports_insights and config.exports_insights
-    if is_default and config.linked_insights is None and not (roster and roster.linked):
-        return
-    if not config.exports_insights:
-        yield "keep its insights from linked clusters (--export changes that)"
-        if plan.previous and previous.exports_insights:
-            yield "leave those that have already crossed a link where they are"
-    elif previous.exports_insights:
-        yield "export its insights to linked clusters (--no-export changes that)"
-    else:
-        yield "export its future insights, but none written under --no-export"
-    if config.reads_linked_insights:
-        yield "show it linked clusters' insights (--no-read-linked changes that)"
-    else:
-        yield "show it no insights of linked clusters (--read-linked changes that)"
-
-
-def _list_risks(config: AgentConfig) -> Iterator[str]:
-    if config.engines and config.is_unconfined:
-        yield "the engine runs WITHOUT the sandbox: a message can make it do all that you can"
-    elif not config.engines:
-        runner = "command" if config.command else "function"
-        yield f"the {runner} runs WITHOUT the sandbox, with all of your rights"
-    if config.linked_insights and (config.is_unconfined or not config.engines):
-        yield "it reads text from other clusters WITHOUT the sandbox, and may act on it"
+def _list_plan_risks(plan: AgentPlan) -> Iterator[str]:
+    definition = plan.definition
+    if definition.edited_keys:
+        yield f"{DEFINITION_FILE} has edits that take effect: {', '.join(definition.edited_keys)}"
+    if definition.is_doubtful:
+        yield f"the agent could have written {DEFINITION_FILE}; continue only if it is yours"
+    if any(locate_formats(definition.content.decode(errors="replace"))):
+        yield f"{DEFINITION_FILE} seems to hold a key; keep that in a file outside the directory"
+    yield from list_risks(plan.config)
 
 
 def _format_added(plan: AgentPlan, added: AddedAgent) -> Iterator[str]:
@@ -254,8 +216,10 @@ def _format_added(plan: AgentPlan, added: AddedAgent) -> Iterator[str]:
     else:
         yield f"{output.bold(name)} is {'unchanged' if plan.config == plan.previous else 'updated'}"
     if added.created_files:
-        files = " and ".join(added.created_files)
+        files = ", ".join(added.created_files)
         yield shorten_paths(f"wrote {files} in {plan.config.directory}")
+    elif plan.definition.original not in (b"", plan.definition.content):
+        yield shorten_paths(f"edited {DEFINITION_FILE} in {plan.config.directory}")
     if added.schedule:
         yield f"this machine now syncs {added.schedule}, which wakes its agents"
     if added.admit_command:

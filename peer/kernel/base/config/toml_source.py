@@ -1,4 +1,4 @@
-"""Parse a plan or a `.peer.toml`, and find the line that an error refers to."""
+"""Parse a TOML file that a user has written, and find the line that an error refers to."""
 
 from __future__ import annotations
 
@@ -30,12 +30,17 @@ def parse_toml(path: str, source: str) -> dict[str, Any]:
         # An unclosed string or list is noticed only at the end of the file.
         reason, line = match.groups() if match else (error, _scan_statements(source)[1])
         raise UsageError(f"{path}, line {line}: invalid TOML: {reason}") from error
+    except (RecursionError, ValueError) as error:
+        raise UsageError(
+            f"{path}, line {_scan_statements(source)[1]}: a value is too large or nested too deeply"
+        ) from error
 
 
 def find_line(source: str, location: KeyPath) -> int:
-    """Return the line of a key, or else of its top-level default, or else of its table."""
+    """Return the line of a key, or else of a task's top-level default, or else of its table."""
     lines = _scan_statements(source)[0]
-    candidates = (location[:3], location[2:3], location[:2], location[:1])
+    default = location[2:3] if location[:1] == ("task",) else ()
+    candidates = (location[:3], default, location[:2], location[:1])
     return next((lines[path] for path in candidates if path in lines), 1)
 
 
@@ -55,11 +60,12 @@ def _scan_statements(source: str) -> tuple[dict[KeyPath, int], int]:
             continue  # This line cannot end a multi-line value.
         try:
             statement = tomllib.loads("\n".join(lines[start : end + 1]))
-        except tomllib.TOMLDecodeError:
+        except (RecursionError, ValueError):
             continue
         for key, value in statement.items():
             if not lines[start].lstrip().startswith("["):
-                positions.setdefault((*table, key), start + 1)
+                for path in _list_paths(statement):
+                    positions.setdefault((*table, *path), start + 1)
                 continue
             if key == "task" and isinstance(value, list):
                 table = (key, task_count)
@@ -67,8 +73,17 @@ def _scan_statements(source: str) -> tuple[dict[KeyPath, int], int]:
             elif key == "task" and task_count and value:
                 table = (key, task_count - 1, *value)
             else:
-                table = (key,)
-            positions.setdefault(table, start + 1)
-            positions.setdefault(table[:1], start + 1)
+                table = _list_paths(statement)[-1]
+            for length in range(len(table)):
+                positions.setdefault(table[: length + 1], start + 1)
         start = end + 1
     return positions, start + 1
+
+
+def _list_paths(table: dict[str, Any]) -> list[KeyPath]:
+    """Return the path of each key in a table and in the tables below it, the deepest last."""
+    entries: list[tuple[KeyPath, Any]] = [((), table)]
+    for path, value in entries:
+        if isinstance(value, dict):
+            entries.extend(((*path, key), child) for key, child in value.items())
+    return [path for path, _ in entries[1:]]

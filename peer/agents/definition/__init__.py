@@ -1,0 +1,1 @@
+"""An agent's definition: its `agent.toml`, the checks of its values, and its description."""

@@ -1,0 +1,104 @@
+"""Describe what a configuration grants, for `peer agent add` and `peer agent show`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from peer.agents.definition.hooks import DefinitionHooks
+from peer.kernel.base.agent_config import AgentConfig, Routine
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.schedule import NEVER
+from peer.kernel.base.text import format_count, format_exact_duration, format_usd
+from peer.kernel.extension_points import list_hooks
+from peer.trust.governance.authorization import get_authorization
+
+
+def describe_grants(
+    host: LocalPeer, config: AgentConfig, previous: AgentConfig | None
+) -> Iterator[str]:
+    """Yield an imperative phrase for an agent's runner, each of its permissions, and its limits.
+
+    Args:
+        host: The peer that hosts the agent.
+        config: The configuration to describe.
+        previous: The one that is in effect, or None for a new agent.
+    """
+    if config.engines:
+        yield f"run {', or else '.join(config.engines)} for its turns"
+    else:
+        yield f"run {_quote_command(config.command or config.function)} for its turns"
+    for hooks in list_hooks(DefinitionHooks):
+        yield from hooks.describe(host, config)
+    yield from _describe_linked_sharing(host, config, previous)
+    yield "wake it for messages from you and your team"
+    cost = f"{format_usd(config.budget_micro_usd / 1e6)} and " if config.engines else ""
+    turns = format_count(config.max_turns, "turn")
+    timeout = format_exact_duration(config.timeout_ms)
+    yield f"limit it to {cost}{turns} a day, and each turn to {timeout}"
+
+
+def describe_routines(config: AgentConfig) -> Iterator[str]:
+    """Yield an imperative phrase for the heartbeat, and for each routine with its text."""
+    if config.every is None:
+        yield "wake it every 6h, if it has a goal or a HEARTBEAT.md"
+    elif config.every != NEVER:
+        yield f"wake it {_describe_schedule(config.every)}"
+    for routine in config.routines:
+        yield f"run the routine {routine.name} {describe_trigger(routine)}: {routine.text}"
+
+
+def describe_trigger(routine: Routine) -> str:
+    """Return the occasions on which a routine runs, as in "every 5m"."""
+    triggers = []
+    if routine.every:
+        condition = f", if {_quote_command(routine.when)} prints something" if routine.when else ""
+        triggers.append(_describe_schedule(routine.every) + condition)
+    if routine.watch:
+        triggers.append(f"with each new or changed file in {routine.watch}")
+    return ", and ".join(triggers) or "only by hand"
+
+
+def _quote_command(command: str) -> str:
+    """Quote a command on one line. Its line breaks stay visible, because they end a comment."""
+    return "`" + command.strip().replace("\n", "\\n") + "`"
+
+
+def _describe_schedule(text: str) -> str:
+    return f"at `{text}`" if " " in text else f"every {text}"
+
+
+def _describe_linked_sharing(
+    host: LocalPeer, config: AgentConfig, previous: AgentConfig | None
+) -> Iterator[str]:
+    """Yield whether the agent exports and reads insights, if there is a link or a choice."""
+    has_exported = previous is None or previous.exports_insights
+    roster = get_authorization(host).roster
+    is_default = has_exported and config.exports_insights
+    if is_default and config.linked_insights is None and not (roster and roster.linked):
+        return
+    if not config.exports_insights:
+        yield "keep its insights from linked clusters (--export changes that)"
+        if previous and has_exported:
+            yield "leave those that have already crossed a link where they are"
+    elif has_exported:
+        yield "export its insights to linked clusters (--no-export changes that)"
+    else:
+        yield "export its future insights, but none written under --no-export"
+    if config.reads_linked_insights:
+        yield "show it linked clusters' insights (--no-read-linked changes that)"
+    else:
+        yield "show it no insights of linked clusters (--read-linked changes that)"
+
+
+def list_risks(config: AgentConfig) -> Iterator[str]:
+    """Yield a warning for each part of an agent that runs without the sandbox."""
+    if config.engines and config.is_unconfined:
+        yield "the engine runs WITHOUT the sandbox: a message can make it do all that you can"
+    elif not config.engines:
+        runner = "command" if config.command else "function"
+        yield f"the {runner} runs WITHOUT the sandbox, with all of your rights"
+    if config.linked_insights and (config.is_unconfined or not config.engines):
+        yield "it reads text from other clusters WITHOUT the sandbox, and may act on it"
+    for routine in config.routines:
+        if routine.when:
+            yield f"routine {routine.name} runs {_quote_command(routine.when)} WITHOUT the sandbox"

@@ -1,0 +1,149 @@
+"""The top-level keys of `agent.toml` that the core defines, apart from `routines`."""
+
+from __future__ import annotations
+
+import ast
+import os
+import re
+
+from peer.agents.definition.hooks import AgentKey, AgentRequest, DefinitionHooks
+from peer.agents.definition.paths import shorten_path
+from peer.kernel.base.schedule import parse_optional_schedule
+from peer.kernel.base.text import format_exact_duration
+from peer.kernel.base.validation import parse_duration_ms
+from peer.kernel.extension_points import list_hooks
+from soma_protocol import limits
+from soma_protocol.errors import UsageError
+
+_MIN_BUDGET_USD = 0.01
+_MAX_BUDGET_USD = 1_000_000
+_MAX_DAILY_TURNS = 100_000
+
+
+def list_keys() -> dict[str, AgentKey]:
+    """Return the keys of the core and of the extensions, by name."""
+    added = [key for hooks in list_hooks(DefinitionHooks) for key in hooks.keys]
+    return {key.name: key for key in (*_KEYS, *added)}
+
+
+def _parse_role(text: str, request: AgentRequest) -> str:
+    text = text.rstrip("\r\n")
+    if len(text) > limits.line_chars_max or re.search(r"[\x00-\x1f\x7f]", text):
+        raise UsageError(
+            f"the role must be one line of at most {limits.line_chars_max} characters",
+            "put the rest in AGENTS.md",
+        )
+    return text
+
+
+def _parse_command(text: str, request: AgentRequest) -> str:
+    if not text.strip():
+        raise UsageError("the command is empty", "give the command that takes a turn")
+    return text
+
+
+def _parse_budget(dollars: float, request: AgentRequest) -> int:
+    if not _MIN_BUDGET_USD <= dollars <= _MAX_BUDGET_USD:  # NaN fails this too.
+        raise UsageError(
+            "the budget is out of range",
+            f"give the dollars per day, from {_MIN_BUDGET_USD} to {_MAX_BUDGET_USD}",
+        )
+    return round(dollars * 1_000_000)
+
+
+def _shorten_number(number: float) -> float:
+    return int(number) if number.is_integer() else number
+
+
+def _parse_max_turns(count: int, request: AgentRequest) -> int:
+    if not 1 <= count <= _MAX_DAILY_TURNS:
+        raise UsageError(
+            "the number is out of range", f"give the turns per day, from 1 to {_MAX_DAILY_TURNS}"
+        )
+    return count
+
+
+def _split_function(reference: str) -> tuple[str, str]:
+    file, _, name = reference.rpartition(":")
+    if not file or not name.isidentifier():
+        raise UsageError(f"{reference[:80]!r} is invalid", "use the form agent.py:turn")
+    return os.path.expanduser(file), name
+
+
+def _dump_function(reference: str, request: AgentRequest) -> str:
+    file, name = _split_function(reference)
+    return f"{shorten_path(file)}:{name}"
+
+
+def _convert_function(reference: str, request: AgentRequest) -> str:
+    """Find the file of `--python` in the agent's directory, or else in the working directory."""
+    file, name = _split_function(reference)
+    if not os.path.exists(os.path.join(request.directory, file)) and os.path.exists(file):
+        file = os.path.abspath(file)
+    return f"{shorten_path(file, request.directory)}:{name}"
+
+
+def _check_function(reference: str, request: AgentRequest) -> None:
+    """Raise `UsageError` unless a `FILE:FUNCTION` exists. The file is parsed, but not run."""
+    file, name = _split_function(reference)
+    path = os.path.join(request.directory, file)
+    try:
+        with open(path, "rb") as source:
+            module = ast.parse(source.read(), path)
+    except OSError as error:
+        raise UsageError(
+            f"cannot read {path} ({error.strerror})", "create it first, or correct the path"
+        ) from error
+    except (SyntaxError, ValueError) as error:
+        raise UsageError(f"{path} is not valid Python: {error}", "correct it first") from error
+    if not _binds_name(module, name):
+        raise UsageError(f"{path} defines no function {name}", "correct the name")
+
+
+def _binds_name(node: ast.AST, name: str) -> bool:
+    """Return whether code may define, assign or import a global name."""
+    if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
+        return node.name == name
+    if isinstance(node, ast.alias):
+        return (node.asname or node.name) in (name, "*")
+    if isinstance(node, ast.Name):
+        return node.id == name and isinstance(node.ctx, ast.Store)
+    return any(_binds_name(child, name) for child in ast.iter_child_nodes(node))
+
+
+_KEYS = (
+    AgentKey("role", "role", str, '"Handles orders"', _parse_role),
+    AgentKey("run", "command", str, '"sh turn.sh"', _parse_command, is_runner=True),
+    AgentKey(
+        "python",
+        "function",
+        str,
+        '"agent.py:turn"',
+        parse=lambda reference, _: ":".join(_split_function(reference)),
+        dump=_dump_function,
+        convert_option=_convert_function,
+        check=_check_function,
+        is_runner=True,
+    ),
+    AgentKey("every", "every", str, '"6h"', lambda text, _: parse_optional_schedule(text)),
+    AgentKey(
+        "budget",
+        "budget_micro_usd",
+        float,
+        "2.50",
+        parse=_parse_budget,
+        dump=lambda micro_usd, _: _shorten_number(micro_usd / 1e6),
+        convert_option=lambda dollars, _: _shorten_number(dollars),
+    ),
+    AgentKey("max_turns", "max_turns", int, "100", _parse_max_turns),
+    AgentKey(
+        "timeout",
+        "timeout_ms",
+        str,
+        '"30m"',
+        parse=lambda text, _: parse_duration_ms(text, "the timeout"),
+        dump=lambda duration_ms, _: format_exact_duration(duration_ms),
+    ),
+    AgentKey("export", "exports_insights", bool, "false"),
+    AgentKey("read_linked", "linked_insights", bool, "true"),
+)

@@ -1,0 +1,256 @@
+"""Resolve the paths in a definition, and keep agents from reaching each other through them.
+
+The checks of commands read only their words. They catch a script in the wrong place, but cannot
+know the files that a script goes on to use.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import AbstractContextManager, closing, nullcontext
+from fnmatch import fnmatch
+from itertools import pairwise
+from pathlib import PurePath
+
+from peer.agents.definition.hooks import AgentRequest, DefinitionHooks
+from peer.agents.turns.directory import SCRIPT_SUFFIXES
+from peer.kernel.base.agent_config import (
+    AgentConfig,
+    find_host_folder,
+    is_agent_home,
+    load_agent_config,
+)
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.validation import check_utf8
+from peer.kernel.extension_points import list_hooks
+from peer.kernel.platform.drives import is_inside
+from peer.kernel.platform.shell import split_script
+from peer.kernel.storage import open_home_in
+from peer.kernel.storage.paths import get_home_root, get_share_directory, list_identities
+from soma_protocol.errors import UsageError
+
+_MAX_LINKS = 40  # As in Linux.
+
+
+def resolve_path(text: str, directory: str) -> str:
+    """Return the absolute path, without links, of a path in the definition in `directory`.
+
+    Raises:
+        UsageError: The path is empty, or follows a link that the agent could have made.
+    """
+    if not text.strip():
+        raise UsageError("the path is empty", "name a folder, or remove the key")
+    path = os.path.join(directory, os.path.expanduser(text))
+    for step in _list_steps(path):
+        if PurePath(step).is_relative_to(directory) and os.path.islink(step):
+            raise UsageError(f"{step} is a link in the agent's directory", "name its target")
+    return os.path.realpath(path)
+
+
+def shorten_path(path: str, directory: str = "") -> str:
+    """Return a path as it suits other machines too: relative to `directory` or `~`, if possible."""
+    for base, prefix in ((directory, ""), (os.path.expanduser("~"), "~/")):
+        if base and PurePath(path).is_relative_to(base):
+            relative = PurePath(path).relative_to(base).as_posix()
+            return (prefix or ("./" if relative.startswith("~") else "")) + relative
+    return path
+
+
+def load_other_agents(host: LocalPeer, name: str) -> dict[str, AgentConfig]:
+    """Return the configuration of each agent in the home, except the host's agent `name`."""
+    assert host.folder is not None
+    agents = {}
+    for folder, identity in list_identities(get_home_root(host.folder), "peers"):
+        host_folder = find_host_folder(folder)
+        if host_folder and (host_folder, identity.name) != (host.folder, name):
+            with closing(open_home_in(folder)) as database:
+                if is_agent_home(database):
+                    is_sibling = host_folder == host.folder
+                    label = identity.name if is_sibling else os.path.basename(folder)
+                    agents[label] = load_agent_config(database)
+    return agents
+
+
+def check_directory(host: LocalPeer, name: str, directory: str) -> None:
+    """Raise `UsageError` unless the agent `name` can have a directory to itself (HOSTED-4).
+
+    Args:
+        host: The peer that hosts the agent.
+        name: The agent's name.
+        directory: An absolute path without links, which need not exist.
+    """
+    check_utf8(directory, "the directory")
+    remedy = f"choose a directory of its own, such as ~/agents/{name}"
+    others = load_other_agents(host, name)
+    watched = {
+        routine.watch: f"which the agent {other_name} watches"
+        for other_name, other in others.items()
+        for routine in other.routines
+        if routine.watch
+    }
+    _check_overlap(directory, watched | _list_reserved_paths(host, others), remedy)
+    existing = directory
+    while not os.path.lexists(existing) and existing != os.path.dirname(existing):
+        existing = os.path.dirname(existing)
+    if not os.path.isdir(existing):
+        raise UsageError(f"{existing} is not a directory", remedy)
+    if not os.access(existing, os.R_OK | os.W_OK | os.X_OK):
+        raise UsageError(f"you cannot write to {existing}", f"change its permissions, or {remedy}")
+
+
+def check_watched_folder(folder: str, request: AgentRequest) -> None:
+    """Raise `UsageError` unless an agent may be given the files of a folder (HOSTED-7)."""
+    host = request.host
+    remedy = "watch a folder that holds only the files for this routine"
+    reserved = _list_reserved_paths(host, load_other_agents(host, request.name))
+    for hooks in list_hooks(DefinitionHooks):
+        reserved = dict.fromkeys(hooks.list_private_paths(host), "which holds keys") | reserved
+    _check_overlap(folder, reserved, remedy)
+    if is_inside(request.directory, folder):
+        raise UsageError(f"the agent works in {folder}, so each turn would cause another", remedy)
+    if not os.path.isdir(folder):
+        raise UsageError(f"there is no folder {folder}", "create it, or correct the path")
+    if not os.access(folder, os.R_OK | os.X_OK):
+        raise UsageError(f"you cannot read {folder}", "change its permissions")
+
+
+def _list_reserved_paths(host: LocalPeer, others: Mapping[str, AgentConfig]) -> dict[str, str]:
+    assert host.folder is not None
+    home = get_home_root(host.folder)
+    reserved = {home: "which holds your keys"}
+    for _, identity in list_identities(home, "peers"):
+        if share := get_share_directory(identity.share):
+            reserved[share] = "the shared folder"
+    for name, other in others.items():
+        reserved[other.directory] = f"the directory of the agent {name}"
+    return reserved
+
+
+def _check_overlap(folder: str, reserved: Mapping[str, str], remedy: str) -> None:
+    if is_inside(os.path.expanduser("~"), folder):
+        raise UsageError(f"{folder} would give the agent all of your files", remedy)
+    for path, description in reserved.items():
+        if is_inside(folder, path) or is_inside(path, folder):
+            raise UsageError(f"{folder} overlaps {path}, {description}", remedy)
+
+
+def check_condition(command: str, directory: str) -> None:
+    """Raise `UsageError` if a routine's `when` expects to run in the agent's directory."""
+    words = _expand(split_script(command))
+    if "cd" in words:
+        return
+    for index, word in enumerate(words):
+        if os.path.isabs(word) or not re.fullmatch(r"[\w./][\w./-]*", word) or _find_on_path(word):
+            continue
+        is_program = (index == 0 and "/" in word) or (index <= 1 and word.endswith(SCRIPT_SUFFIXES))
+        if is_program or word.startswith("./") or os.path.isfile(os.path.join(directory, word)):
+            raise UsageError(
+                f"the command does not run in the agent's directory, so it cannot find {word}",
+                f"give a full path, such as ~/bin/{os.path.basename(word)}",
+            )
+
+
+def check_unconfined_paths(
+    request: AgentRequest,
+    config: AgentConfig,
+    locate_errors: Callable[..., AbstractContextManager[None]] = lambda *_: nullcontext(),
+) -> None:
+    """Raise `UsageError` if a confined engine could change what runs unconfined (HOSTED-4).
+
+    Args:
+        request: The agent, which is compared with itself and with all others of the home.
+        config: Its new configuration.
+        locate_errors: Given the path of one of its keys, returns the context for an error there.
+    """
+    name = request.name
+    others = load_other_agents(request.host, name)
+    for location, path in _list_unconfined_paths(config):
+        for writer_name, writer in (*others.items(), (name, config)):
+            if can_write(writer, path):
+                with locate_errors(*location):
+                    raise _make_rewrite_error("it", path, writer_name)
+    for other_name, other in others.items():
+        for location, path in _list_unconfined_paths(other):
+            if can_write(config, path):
+                raise _make_rewrite_error(f"`{'.'.join(location)}` of {other_name}", path, name)
+
+
+def _make_rewrite_error(subject: str, path: str, writer_name: str) -> UsageError:
+    return UsageError(
+        f"{subject} uses {path} without a sandbox, and the engine of {writer_name} can write there",
+        f"keep such files outside the directory of {writer_name}",
+    )
+
+
+def _list_unconfined_paths(config: AgentConfig) -> Iterator[tuple[tuple[str, ...], str]]:
+    """Yield the paths that an agent's commands use outside any sandbox, each after its key.
+
+    These are the scripts of its runner, and all paths that a routine's `when` names.
+    """
+    if config.function:
+        yield ("python",), os.path.join(config.directory, config.function.rpartition(":")[0])
+    for word in _list_spellings(config.command):
+        path = os.path.join(config.directory, word)
+        if word.endswith(SCRIPT_SUFFIXES) or (os.path.isfile(path) and os.access(path, os.X_OK)):
+            yield ("run",), path
+    for routine in config.routines:
+        for path in _list_named_paths(routine.when):
+            yield ("routines", routine.name, "when"), path
+
+
+def can_write(writer: AgentConfig, path: str) -> bool:
+    """Return whether an agent's sandboxed engine can change the file at a path or a pattern."""
+    if not writer.engines or writer.is_unconfined:
+        return False
+    parts = PurePath(writer.directory).parts
+    return any(
+        len(step) >= len(parts)
+        and all(own == part or fnmatch(own, part) for own, part in zip(parts, step, strict=False))
+        for step in (PurePath(step).parts for step in _list_steps(path))
+    )
+
+
+def _list_named_paths(command: str) -> Iterator[str]:
+    bases = [os.path.expanduser("~")]
+    for word, target in pairwise(_expand(split_script(command))):
+        if word == "cd":
+            bases.append(os.path.join(bases[-1], target))
+    yield from bases[1:]
+    for word in _list_spellings(command):
+        if "/" in word or os.sep in word:
+            yield from (os.path.join(base, word) for base in bases)
+        else:
+            yield from _find_on_path(word)
+            yield from filter(os.path.islink, (os.path.join(base, word) for base in bases))
+
+
+def _find_on_path(word: str) -> list[str]:
+    paths = (os.path.join(entry, word) for entry in os.get_exec_path() if os.path.isabs(entry))
+    return [] if "/" in word else list(filter(os.path.isfile, paths))
+
+
+def _list_spellings(command: str) -> list[str]:
+    """Return the words of a command, and their parts, such as the FILE of `--config=FILE`."""
+    words = _expand(split_script(command))
+    parts = re.findall(r"""[^\s;&|()<>"'`=,]+""", " ".join([command, *words]))
+    return list(dict.fromkeys([*words, *_expand(parts)]))
+
+
+def _expand(words: Iterable[str]) -> list[str]:
+    return [os.path.expanduser(os.path.expandvars(word)) for word in words]
+
+
+def _list_steps(path: str) -> Iterator[str]:
+    """Yield each file that the system visits to resolve an absolute path, including links."""
+    parts = list(PurePath(path).parts)
+    step = ""
+    link_count = 0
+    while parts:
+        step = os.path.normpath(os.path.join(step, parts.pop(0)))
+        if parts[:1] != [".."] or os.path.islink(step):
+            yield step
+        if os.path.islink(step) and (link_count := link_count + 1) <= _MAX_LINKS:
+            parts[:0] = PurePath(os.readlink(step)).parts
+            step = os.path.dirname(step)

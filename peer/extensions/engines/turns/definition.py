@@ -1,0 +1,174 @@
+"""The keys of `agent.toml` that choose an engine and open its sandbox."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+
+from peer.agents.definition.hooks import AgentKey, AgentRequest, DefinitionHooks, list_grants
+from peer.extensions.engines.sandbox.policy import list_private_paths
+from peer.extensions.engines.sandbox.probe import find_sandbox_problem
+from peer.extensions.engines.settings import WORK, check_host_names
+from peer.extensions.engines.turns.engine_options import (
+    approve_mcp_servers,
+    check_engines,
+    choose_default_engine,
+    format_approval,
+    list_login_warnings,
+    read_mcp_servers,
+)
+from peer.extensions.engines.turns.instructions import Instructions
+from peer.kernel.base.agent_config import AgentConfig
+from peer.kernel.base.local_peer import LocalPeer
+from soma_protocol.errors import UsageError
+
+
+def _parse_engines(value: str | Sequence[str], request: AgentRequest) -> tuple[str, ...]:
+    if not value:
+        raise UsageError("no engine is named", "name one, or remove the key")
+    return (value,) if isinstance(value, str) else tuple(dict.fromkeys(value))
+
+
+def _dump_engines(engines: Sequence[str], request: AgentRequest) -> str | list[str]:
+    return engines[0] if len(engines) == 1 else list(engines)
+
+
+def _parse_host(text: str) -> str:
+    with suppress(ValueError):
+        if text.split() == [text] and text.lower() != "localhost":
+            check_host_names(text.lower())
+            return text.lower()
+    raise UsageError(
+        f"{text[:80]!r} is not the name of a remote host",
+        "use a name such as example.org or '*.example.org', or a port for this machine",
+    )
+
+
+def _parse_port(value: str | int) -> int:
+    if not re.fullmatch("[1-9][0-9]{0,4}", str(value)) or int(value) > 65_535:
+        raise UsageError(f"{str(value)[:80]!r} is not a port", "use a number from 1 to 65535")
+    return int(value)
+
+
+def _get_server_name(approval: str) -> str:
+    return approval.rpartition(":")[0]
+
+
+def _approve_servers(names: Sequence[str], request: AgentRequest) -> tuple[str, ...]:
+    """Approve the servers that are new. Only `--mcp` approves a changed one again."""
+    approvals = {}
+    if request.previous and "mcp" not in request.options:
+        approvals = {_get_server_name(entry): entry for entry in request.previous.mcp_servers}
+    if not approvals.keys() >= set(names):
+        current = approve_mcp_servers(request.directory, names)
+        approvals = {_get_server_name(entry): entry for entry in current} | approvals
+    return tuple(approvals[name] for name in dict.fromkeys(names))
+
+
+class EngineDefinitionHooks(DefinitionHooks):
+    """The part of engines in an agent's definition."""
+
+    keys = (
+        AgentKey(
+            "engine",
+            "engines",
+            str | list[str],
+            '["claude:sonnet", "codex"]',
+            parse=_parse_engines,
+            dump=_dump_engines,
+            convert_option=_dump_engines,
+            check=lambda engines, request: check_engines(request.host, engines),
+            is_runner=True,
+        ),
+        AgentKey(
+            "hosts",
+            "hosts",
+            list[str],
+            '["example.org"]',
+            parse=lambda hosts, _: tuple(dict.fromkeys(map(_parse_host, hosts))),
+            dump=lambda hosts, _: list(hosts),
+            convert_option=lambda hosts, _: list_grants(hosts),
+        ),
+        AgentKey(
+            "ports",
+            "ports",
+            list[int],
+            "[5432]",
+            parse=lambda ports, _: tuple(dict.fromkeys(map(_parse_port, ports))),
+            dump=lambda ports, _: list(ports),
+            convert_option=lambda ports, _: list(map(_parse_port, list_grants(ports))),
+        ),
+        AgentKey(
+            "mcp",
+            "mcp_servers",
+            list[str],
+            '["mail"]',
+            parse=_approve_servers,
+            dump=lambda approvals, _: list(map(_get_server_name, approvals)),
+            convert_option=lambda names, _: list_grants(names),
+        ),
+        AgentKey(
+            "sandbox",
+            "is_unconfined",
+            bool,
+            "false",
+            parse=lambda is_confined, _: not is_confined,
+            dump=lambda is_unconfined, _: not is_unconfined,
+        ),
+    )
+
+    def choose_engines(self, host: LocalPeer) -> tuple[str, ...]:
+        """Return the best engine that is installed."""
+        return (choose_default_engine(host),)
+
+    def check_runner(self, config: AgentConfig, request: AgentRequest) -> None:
+        """Raise `UsageError` if a new engine needs the sandbox, and that does not work."""
+        is_new = request.changes(config, "engine", "engines")
+        is_new = is_new or request.changes(config, "sandbox", "is_unconfined")
+        needs_sandbox = config.engines and not config.is_unconfined
+        if is_new and needs_sandbox and (problem := find_sandbox_problem(request.host)):
+            raise UsageError(
+                f"the sandbox does not work ({problem.description})",
+                f"{problem.remedy}, or add --no-sandbox to give the engine all of your rights",
+            )
+
+    def list_private_paths(self, host: LocalPeer) -> Iterable[str]:
+        """Return the paths that every sandbox hides."""
+        return list_private_paths(host)
+
+    def describe(self, host: LocalPeer, config: AgentConfig) -> Iterator[str]:
+        """Yield the limits of the sandbox, and the MCP servers."""
+        if config.engines and not config.is_unconfined:
+            yield "let it write only in its directory, and not to its instructions"
+            targets = [
+                "package registries",
+                *host.settings[WORK].hosts.split(),
+                *config.hosts,
+                *(f"local port {port}" for port in config.ports),
+            ]
+            yield f"let its commands reach {', '.join(targets)}"
+        if config.engines and config.mcp_servers:
+            names = map(_get_server_name, config.mcp_servers)
+            yield f"let it use the MCP servers {', '.join(names)}"
+
+    def list_warnings(self, config: AgentConfig, request: AgentRequest) -> Iterable[str]:
+        """Return the problems with the logins of new engines."""
+        is_new = request.changes(config, "engine", "engines")
+        return list_login_warnings(request.host, config) if is_new else ()
+
+    def list_omissions(self, name: str, config: AgentConfig) -> Iterator[str]:
+        """Yield the instructions that are left out, and the MCP servers that have changed."""
+        if not config.engines:
+            return
+        yield from Instructions(config.directory).omissions
+        try:
+            entries = read_mcp_servers(config.directory) if config.mcp_servers else {}
+        except UsageError as error:
+            yield str(error)
+            return
+        servers = {_get_server_name(approval): approval for approval in config.mcp_servers}
+        command = " --mcp ".join([f"peer agent add {name}", *servers])
+        for server, approval in servers.items():
+            if format_approval(server, entries.get(server)) != approval:
+                yield f"the MCP server {server} has changed; allow it with `{command}`"
