@@ -54,7 +54,7 @@ def report_sent(
             yield from map(Note, notes)
 
     def build_json() -> Row:
-        problems = {"error": sent.error, "not_woken": explain()}
+        problems = {"error": sent.error, "not_woken": explain(), "duplicate": sent.is_duplicate}
         problems = {name: value for name, value in problems.items() if value}
         return {"ids": sent.ids, "to": sent.to, "state": sent.state, **fields, **problems}
 
@@ -68,6 +68,8 @@ def describe_delivery(sent: Sent) -> str:
     recipients = sanitize_line(", ".join(sent.addresses or sent.to))
     if sent.state == "held":
         return _describe_held(sent)
+    if sent.is_duplicate:
+        return f"not sent again: {sent.ids[0][:ID_CHARS]} to {recipients} is the same"
     if sent.readers:
         return f"saved; {sent.readers}"
     warnings = "".join(f"{sanitize_line(warning)}; " for warning in sent.warnings)

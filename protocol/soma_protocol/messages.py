@@ -114,6 +114,13 @@ class Answer:
 
 
 @record(kw_only=True)
+class Completion:
+    """The empty body that settles a question (`ItemHead.re`) after its interim replies."""
+
+    kind: ClassVar[str] = "completion"
+
+
+@record(kw_only=True)
 class InsightSource:
     """The place in a file from which an insight was imported, as its author claims.
 
@@ -364,6 +371,7 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
         Question,
         Research,
         Answer,
+        Completion,
         Insight,
         Announcement,
         Alert,
@@ -453,6 +461,7 @@ class ItemHead:
         repository: The name of the repository in which it was written.
         wake_depth: The number of times that agents have woken each other since a user's prompt.
         restriction: Its readers, if it travels in `Copies` instead of a feed.
+        is_interim: Whether its author is still working on the request that it replies to.
     """
 
     author: AddressText
@@ -472,6 +481,12 @@ class ItemHead:
     wake_depth: Count | None = None
     agent: SessionName | None = None
     restriction: Restriction | None = None
+    is_interim: bool | None = None
+
+    @property
+    def is_progress(self) -> bool:
+        """Whether it only reports that the answer will take longer."""
+        return bool(self.is_interim) and self.kind == Note.kind and self.priority == 4
 
     @property
     def is_by_user(self) -> bool:

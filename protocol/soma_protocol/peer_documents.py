@@ -279,6 +279,8 @@ class AgentStatus:
         daily_cost: The cost of its last 24 hours.
         failed_causes: The number of causes that it has set aside after repeated failures.
         held_causes: The number of causes that would continue a chain of turns beyond the limit.
+        waiting_messages: The number of messages that wait for a turn.
+        open_questions: The number of questions to it that it has not settled.
         exports_insights: Whether its insights may cross links to other clusters.
         reads_linked_insights: Whether its turns get the insights of linked clusters.
     """
@@ -293,6 +295,8 @@ class AgentStatus:
     daily_cost: Count = 0
     failed_causes: Count = 0
     held_causes: Count = 0
+    waiting_messages: Count = 0
+    open_questions: Count = 0
     exports_insights: bool = True
     reads_linked_insights: bool = False
 

@@ -82,9 +82,12 @@ def test_automatic_mail_and_replies_that_need_no_answer_wait_for_the_next_turn(m
 
 @pytest.mark.costly
 def test_answer_to_an_own_question_starts_a_turn_even_if_it_needs_no_answer(make_team) -> None:
+    def answer(turn: Turn) -> None:
+        turn.reply(turn.messages[0], "14", fyi=True)
+
     team = make_team(
         writing=lambda turn: None if turn.messages[0].re else turn.ask("research", "Price?"),
-        research=lambda turn: turn.reply(turn.messages[0], "14", fyi=True),
+        research=answer,
     )
     team.api().send("writing", "Start.")
     team.run(3)
@@ -100,6 +103,23 @@ def test_critical_alert_starts_one_turn_even_if_it_is_repeated(make_team) -> Non
     send_items(team["core"], ["all"], [repeated], re=first, thread=first, depth=1)
     team.run(2)
     assert list_kinds(team, "operations") == [["alert"]]
+
+
+@pytest.mark.costly
+def test_open_alert_with_the_same_text_is_the_same_alert(make_team) -> None:
+    """CAUSE-11."""
+    team = make_team(operations=idle)
+    [warning] = team.api().alert("The shop is down.", severity="warn").ids
+    [first] = team.api().alert("The shop is down.", severity="critical").ids
+    team.run()
+    repeated = team.api().alert("The shop is down.", severity="critical")
+    team.run()
+    assert (repeated.ids, repeated.is_duplicate, first != warning) == ((first,), True, True)
+    assert len(team.briefings["operations"]) == 1
+    team.api().alert(resolve=first)
+    team.api().alert("The shop is down.", severity="critical")
+    team.run()
+    assert len(team.briefings["operations"]) == 2
 
 
 @pytest.mark.costly
@@ -126,8 +146,8 @@ def test_silence_of_an_asked_agent_starts_one_turn(make_team, fate: str) -> None
         del team.functions["research"]
     team.api().send("writing", "Draft a line.", kind="question")
     team.run(12, step_ms=6 * HOUR_MS)
-    assert list_kinds(team, "writing") == [["message"], ["silence"]]
-    assert team.read_inbox() == [("answer", "No price.")]
+    assert list_kinds(team, "writing") == [["message"], ["message", "silence"]]
+    assert team.read_inbox()[1:] == [("answer", "No price.")]
 
 
 @pytest.mark.costly

@@ -60,34 +60,6 @@ def test_bad_message_is_set_aside_and_blocks_no_other(make_team) -> None:
 
 
 @pytest.mark.costly
-def test_retry_briefing_lists_messages_sent_by_the_failed_turn(make_team) -> None:
-    def handle(turn: Turn) -> None:
-        if not turn.briefing.recent_turns:
-            turn.send("core", "Half done.")
-            raise RuntimeError
-
-    team = make_team(flaky=handle)
-    team.api().send("flaky", "Work.")
-    team.run(3)
-    [failed] = team.briefings["flaky"][1].recent_turns
-    assert (failed["outcome"], failed["sent"][0]["text"]) == ("failed", "Half done.")
-
-
-@pytest.mark.costly
-def test_question_that_a_failed_turn_has_answered_is_not_repeated(make_team) -> None:
-    """CAUSE-2."""
-
-    def handle(turn: Turn) -> None:
-        turn.reply(turn.messages[0], "42")
-        raise RuntimeError
-
-    team = make_team(flaky=handle)
-    team.api().send("flaky", "What is it?", kind="question")
-    team.run(4)
-    assert team.read_inbox() == [("answer", "42")]
-
-
-@pytest.mark.costly
 def test_unavailable_runner_uses_up_no_retry_and_pauses_the_agent(make_team) -> None:
     """CAUSE-3."""
     team = make_team(research=lambda turn: "14 euros")
@@ -125,7 +97,7 @@ def test_chain_ends_after_ten_turns_and_the_owner_can_continue_it(make_team, too
     def thank(turn: Turn) -> None:
         other = "left" if turn.agent == "right" else "right"
         if tool == "alert":
-            turn.alert("Thanks!")
+            turn.alert(f"Thanks at {turn.now}!")
         elif tool == "reply" and turn.messages[-1].sender == other:
             turn.reply(turn.messages[-1], "Thanks!")
         else:

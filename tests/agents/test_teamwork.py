@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
-
 import pytest
 
 from peer import Turn
@@ -21,7 +19,7 @@ def test_teammate_sees_unannounced_work_but_not_the_text_of_its_messages(make_te
     """TEAM-1."""
     team = make_team(
         busy=lambda turn: turn.ask("slow", "The secret plan?"),
-        slow=lambda turn: turn.finish("Later.", follow_up=timedelta(days=1)),
+        slow=lambda turn: turn.ask(OWNER, "The secret date?"),
         reader=rest,
     )
     team.api().send("busy", "The secret price?", kind="question")

@@ -8,7 +8,8 @@ from contextlib import suppress
 
 from peer.agents.turns import launcher
 from peer.agents.turns.limits import PAUSED_BY_USER
-from peer.agents.turns.result import TurnResult
+from peer.agents.turns.result import CANCELLED, TurnResult
+from peer.kernel.base import lock
 from peer.kernel.base.agent_config import is_agent_home, load_agent_config
 from peer.kernel.base.caller import PROGRAM_VARIABLE, TURN_PROGRAM, TURN_VARIABLE
 from peer.kernel.base.child_process import TaskProcess
@@ -91,7 +92,7 @@ class RunningTurn:
             )
 
     def check_interrupt(self) -> TurnResult | None:
-        """Return a result if a timeout, a halt or a pause must end the turn (CAUSE-6), or None."""
+        """Return a result if a timeout, halt, pause or cancellation ends the turn, or None."""
         peer = self.peer
         now_ms = peer.clock.monotonic_ms()
         if now_ms - self._started_ms > self.config.timeout_ms:
@@ -102,14 +103,25 @@ class RunningTurn:
         self._checked_ms = now_ms
         if not is_agent_home(peer.home) or peer.home.state.get(state_keys.AGENT_PAUSED_AT):
             return TurnResult(error=PAUSED_BY_USER, is_stopped=True)
+        if peer.home.turns.is_cancelled(self.id):
+            return TurnResult(error=CANCELLED, is_stopped=True)
         with suppress(SomaError):  # The turn continues during an outage of the shared folder.
             read_local_documents(peer)
             if now_ms >= self._next_fetch_ms:
                 self._next_fetch_ms = now_ms + _FETCH_INTERVAL_MS
                 self._contact_folder()
+            if lock.is_held(peer.folder, launcher.WAITING_LOCK):
+                self._tick_teammates()
         if not get_authorization(peer).may_act:
             return TurnResult(error="it was halted or removed", is_stopped=True)
         return None
+
+    def _tick_teammates(self) -> None:
+        """Let the agents that the turn waits for take their turns, also without the service."""
+        from peer.service.ticks.agents import tick_unattended_agents
+
+        deadline_ms = self.host.clock.monotonic_ms() + _FETCH_INTERVAL_MS
+        tick_unattended_agents(self.host.with_deadline(deadline_ms))
 
     def _contact_folder(self) -> None:
         from peer.kernel.delivery.between_ticks import fetch_orders

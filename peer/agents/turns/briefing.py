@@ -1,6 +1,7 @@
 """Collect the data that a turn is given. `peer.agents.turns.prompt` writes it as text.
 
-Messages are complete. Everything else is cut to a fixed size, and `omitted` counts the rest.
+The request, its answers and the parent of a reply are complete. Any other message may be cut, but
+keeps its id, by which it can be read. `omitted` counts the entries that are left out.
 Nothing that an untrusted peer wrote is included, except admitted insights (CAUSE-1).
 """
 
@@ -12,27 +13,32 @@ from collections.abc import Sequence
 from typing import Any, TypeVar
 
 from peer.agents.turns import causes
+from peer.agents.turns.actions import describe_actions
 from peer.agents.turns.directory import read_checklist
+from peer.agents.turns.final_text import find_reader
 from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.limits import compute_remaining_budget, count_remaining_turns
 from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel, Row, format_timestamp, one_line
+from peer.kernel.mail.sender import find_message
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.kernel.storage.turns import Cause, TurnRecord
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.policy import OWNERS, Action, classify, find_allowed_ids
+from peer.trust.policy import Action, find_allowed_ids
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, RuleError, ShareError, UsageError
 from soma_protocol.page import ALL
 from soma_protocol.records import field_names, record
 
 T = TypeVar("T")
-MAX_ENTRIES = 5  # For open questions, limited sections, and the earlier messages of a thread.
+MAX_ENTRIES = 5  # For limited sections, and the earlier messages of a thread.
 MAX_RECENT_TURNS = 3
+MAX_JOURNAL_CHARS = 32_000  # Of the actions. The answers to them are not counted.
 _LINE_CHARS = 120
 _PARAGRAPH_CHARS = 400
 _THREAD_CHARS = 1_500
+_ACTION_CHARS = 2_000
 _SCANNED_ITEMS = 200
 _NO_FILES = "\n[Its attachments cannot be read. If you need them, ask the sender for them again.]"
 
@@ -77,9 +83,14 @@ class TurnBriefing(JsonModel):
         agent: The agent's name.
         role: Its role.
         now: The time at which the turn began, in UTC, such as `2026-11-21T09:00:00Z`.
-        causes: The reasons for the turn, each with `kind`, `id` and `text`.
-        messages: The new messages, oldest first.
-        open_questions: The earlier questions that the agent has yet to answer.
+        causes: The reasons for the turn, each with `kind`, `id` and `text`. In a continuation, the
+            original message has its complete `text`, and its `TurnMessage` in `message`.
+        messages: The new messages, oldest first. In a continuation, these are the answers.
+        open_questions: In a continuation, the original question.
+        reader: The name of the peer that gets the final text, or "" if that is only logged.
+        journal: The earlier turns that served the same causes, oldest first, each with `id`,
+            `started_at`, `outcome`, `error`, `summary` and `actions`. An action has the fields of
+            `peer.agents.turns.actions.describe_actions`, and a question also its read `replies`.
         checklist: In a scheduled turn, the content of `HEARTBEAT.md`.
         goals: The signed goals, each with `id` and `text`.
         values: The signed values.
@@ -88,10 +99,9 @@ class TurnBriefing(JsonModel):
             numbers of `insights` and `answers`, and how often they `helped` or were `wrong`.
         insights: The relevant and the new insights, each with `id`, `from` and `text`. One
             from a linked cluster also has `score`, its author's reputation from 0 to 1.
-        recent_turns: The last turns, oldest first, each with `started_at`, `outcome`, `summary`,
-            `received`, `sent` and `is_continued`, which is true if it has waited for this turn. A
-            received note or alert has `id`, `from` and `text`. A sent item has `id`, `to`, `kind`,
-            `text` and `replies`.
+        recent_turns: The last turns, oldest first, each with `id`, `started_at`, `outcome`,
+            `summary`, `received` and `sent`. A received note or alert has `id`, `from` and `text`.
+            A sent item has `id`, `to`, `kind`, `text` and `replies`.
         budget: The `dollars` and the `turns` that are left for today.
         omitted: The number of entries that did not fit, by the name of their list.
         sections: The data that extensions add, by the name of each section.
@@ -103,6 +113,8 @@ class TurnBriefing(JsonModel):
     causes: Sequence[Row]
     messages: Sequence[TurnMessage]
     open_questions: Sequence[TurnMessage]
+    reader: str
+    journal: Sequence[Row]
     checklist: str
     goals: Sequence[Row]
     values: Sequence[str]
@@ -135,14 +147,6 @@ def decode_briefing(data: bytes) -> TurnBriefing:
     return TurnBriefing.from_row(fields | {"sections": sections})
 
 
-def describe_cause(peer: LocalPeer, cause: Cause) -> Row:
-    """Return a cause's `kind`, `id` and `text`. The text quotes no other peer."""
-    text = cause.text.partition("\n")[0]
-    if causes.is_item_cause(cause.kind) and (message := causes.find_message(peer, cause.subject)):
-        text = f"{message.kind} {message.id[:8]} from {peer.short_name(message.author)}"
-    return {"kind": cause.kind, "id": cause.subject, "text": text}
-
-
 def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None) -> TurnBriefing:
     """Return the briefing of a turn that has just begun.
 
@@ -158,9 +162,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
     config = load_agent_config(peer.home)
     policy = get_authorization(peer).policy
     store = peer.home.turns
-    with peer.home.transaction(durable=False):
-        open_questions = causes.drop_stale_causes(peer, store.list_causes("open"))
-    given = [cause for cause in store.list_causes() if cause.turn_id == turn.id]
+    given = [cause for cause in store.list_causes("pending", "arrived") if cause.turn_id == turn.id]
     omitted: dict[str, int] = {}
 
     def keep_first(name: str, entries: Sequence[T], limit: int) -> tuple[T, ...]:
@@ -168,16 +170,14 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
             omitted[name] = len(entries) - limit
         return tuple(entries[:limit])
 
-    # The questions that this turn can continue come first.
-    resumed_turns = {cause.parent_turn for cause in given}
-    open_questions.sort(key=lambda cause: cause.parent_turn not in resumed_turns)
-    messages = _load_messages(peer, given, inputs)
-    questions = _load_messages(
-        peer, keep_first("open_questions", open_questions, MAX_ENTRIES), inputs
-    )
+    messages = _load_messages(peer, [cause for cause in given if not cause.is_served], inputs)
+    continued = _load_messages(peer, [cause for cause in given if cause.is_served], inputs)
+    requests = {message.id: message for message in continued}
+    reader = find_reader(peer, [cause for cause in given if cause.parent_turn is None])
+    journal, omitted["journal"] = list_journal(peer, turn, before_id=turn.id)
     is_scheduled = any(cause.kind == "schedule" for cause in given)
     checklist = read_checklist(config.directory) if is_scheduled else ""
-    subjects = [message.text for message in (*messages, *questions)]
+    subjects = [message.text for message in (*messages, *continued)]
     subjects = subjects or [*checklist.splitlines(), *(goal.text for goal in policy.goals)]
     insights, omitted["insights"] = select_insights(peer, subjects)
     team, omitted["team"] = list_team(peer)
@@ -191,15 +191,17 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
         agent=peer.name,
         role=config.role,
         now=format_timestamp(turn.started_at),
-        causes=json.loads(turn.causes),
+        causes=[_add_request(row, requests.get(row["id"])) for row in json.loads(turn.causes)],
         messages=messages,
-        open_questions=questions,
+        open_questions=tuple(message for message in continued if message.kind == "question"),
+        reader=peer.short_name(reader.address) if reader else "",
+        journal=journal,
         checklist=checklist,
         goals=[{"id": goal.id, "text": goal.text} for goal in policy.goals],
         values=policy.values,
         team=team,
         insights=insights,
-        recent_turns=_list_recent_turns(peer, resumed_turns),
+        recent_turns=_list_recent_turns(peer),
         budget={
             "dollars": compute_remaining_budget(peer) / 1e6,
             "turns": count_remaining_turns(peer),
@@ -209,9 +211,44 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
     )
 
 
-def _get_text(message: StoredMessage) -> str:
-    body = canonical.decode(message.data).get("body") or {}
-    return str(body.get("text") or body.get("reason") or body.get("value") or "")
+def _add_request(cause: Row, request: TurnMessage | None) -> Row:
+    return cause | {"text": request.text, "message": request.to_json()} if request else cause
+
+
+def list_journal(peer: LocalPeer, turn: TurnRecord, *, before_id: int) -> tuple[list[Row], int]:
+    """Return `TurnBriefing.journal`, and the number of actions that did not fit.
+
+    Args:
+        peer: The agent.
+        turn: A turn of the journal.
+        before_id: Only turns with a lower id are described.
+    """
+    actions = list(describe_actions(peer, peer.home.journal.list_entries(turn.journal_id)))
+    for action in actions:
+        action["text"] = one_line(action["text"], _ACTION_CHARS)
+        action["result"] = action["result"] and one_line(action["result"], _PARAGRAPH_CHARS)
+        if action["kind"] == "question" and (question := find_message(peer, action["id"])):
+            replies = _keep_trusted(peer, causes.list_replies(peer, question))
+            action["replies"] = [_quote_message(peer, reply) for reply in replies if reply.read_at]
+    kept = _fit_actions(actions)
+    rows = []
+    for earlier in peer.home.turns.list_journal_turns(turn.journal_id):
+        own = [row for row in kept if row["turn"] == earlier.id]
+        if earlier.id < before_id and (own or earlier.id >= before_id - MAX_RECENT_TURNS):
+            rows.append(_describe_turn(earlier) | {"error": earlier.error, "actions": own})
+    return rows, len(actions) - len(kept)
+
+
+def _fit_actions(actions: Sequence[Row]) -> list[Row]:
+    """Return the actions that fit. The oldest calls of an engine's tools are the first to go."""
+    sizes = [len(row["text"]) + len(row["result"] or "") + _LINE_CHARS for row in actions]
+    excess_chars = sum(sizes) - MAX_JOURNAL_CHARS
+    dropped = set()
+    for index in sorted(range(len(actions)), key=lambda at: actions[at]["kind"] != "tool_call"):
+        if excess_chars > 0 and not actions[index].get("replies"):
+            excess_chars -= sizes[index]
+            dropped.add(index)
+    return [row for index, row in enumerate(actions) if index not in dropped]
 
 
 def _load_messages(
@@ -220,19 +257,24 @@ def _load_messages(
     stored = [
         message
         for cause in given
-        if cause.kind in ("message", "alert")
-        and (message := causes.find_message(peer, cause.subject))
+        if cause.kind in ("message", "alert") and (message := find_message(peer, cause.subject))
     ]
     shown_ids = {message.id for message in stored}
     messages = []
     for message in sorted(stored, key=lambda entry: entry.row_id):
         thread = _keep_trusted(peer, peer.home.messages.list_thread(message.thread))
-        earlier = [entry for entry in thread if entry.id not in shown_ids]
-        # The first message states the subject of a long conversation.
-        skipped_count = max(len(earlier) - MAX_ENTRIES, 0)
-        del earlier[1 : 1 + skipped_count]
-        shown_ids.update(entry.id for entry in thread)
         fields = canonical.decode(message.data)
+        earlier = [
+            entry for entry in thread if entry.id not in shown_ids and entry.row_id < message.row_id
+        ]
+        # The first message states the subject of a long conversation.
+        kept = [*earlier[:1], *earlier[1:][1 - MAX_ENTRIES :]]
+        history = [
+            _quote_message(peer, entry, None if entry.id == fields.get("re") else _THREAD_CHARS)
+            for entry in earlier
+            if entry in kept or entry.id == fields.get("re")
+        ]
+        shown_ids.update(row["id"] for row in history)
         paths = _save_files(peer, message, inputs) if inputs and fields.get("attachments") else ()
         messages.append(
             TurnMessage(
@@ -240,12 +282,12 @@ def _load_messages(
                 sender=peer.short_name(message.author),
                 to=ALL if message.audience == ALL else peer.name,
                 kind=message.kind,
-                text=_get_text(message) + (_NO_FILES if paths is None else ""),
+                text=causes.get_text(message) + (_NO_FILES if paths is None else ""),
                 thread=message.thread,
-                authority=_get_authority(peer, message),
+                authority=causes.get_authority(peer, message),
                 re=fields.get("re"),
-                history=[_summarize_message(peer, entry, _THREAD_CHARS) for entry in earlier],
-                omitted_history=skipped_count,
+                history=history,
+                omitted_history=len(earlier) - len(history),
                 attachments=paths or (),
             )
         )
@@ -266,16 +308,10 @@ def _keep_trusted(peer: LocalPeer, messages: Sequence[StoredMessage]) -> list[St
     ]
 
 
-def _summarize_message(peer: LocalPeer, message: StoredMessage, max_chars: int) -> Row:
-    text = one_line(_get_text(message), max_chars)
+def _quote_message(peer: LocalPeer, message: StoredMessage, max_chars: int | None = None) -> Row:
+    text = causes.get_text(message)
+    text = text if max_chars is None else one_line(text, max_chars)
     return {"id": message.id, "from": peer.short_name(message.author), "text": text}
-
-
-def _get_authority(peer: LocalPeer, message: StoredMessage) -> str:
-    if message.auto:
-        return "automatic"
-    is_from_owner = not message.agent and classify(peer, message.author) in OWNERS
-    return "owner" if is_from_owner else "teammate"
 
 
 def _save_files(peer: LocalPeer, message: StoredMessage, inputs: str) -> list[str] | None:
@@ -292,46 +328,43 @@ def _save_files(peer: LocalPeer, message: StoredMessage, inputs: str) -> list[st
         return None
 
 
-def _list_recent_turns(peer: LocalPeer, resumed_turns: set[int | None]) -> list[Row]:
-    """Describe the last turns, and the earlier ones that have waited for this one."""
+def _describe_turn(turn: TurnRecord) -> Row:
+    return {
+        "id": turn.id,
+        "started_at": format_timestamp(turn.started_at),
+        "outcome": turn.outcome,
+        "summary": one_line(turn.summary, _PARAGRAPH_CHARS),
+    }
+
+
+def _list_recent_turns(peer: LocalPeer) -> list[Row]:
     turns = [
         turn
         for turn in peer.home.turns.list_turns(_SCANNED_ITEMS)
         if turn.outcome != "running"
         if not turn.is_postponed or peer.home.turns.list_sent_row_ids(turn)
     ]
-    resumed = [turn for turn in turns[MAX_RECENT_TURNS:] if turn.id in resumed_turns]
     return [
-        {
-            "started_at": format_timestamp(turn.started_at),
-            "outcome": turn.outcome,
-            "summary": one_line(f"{turn.error} {turn.summary}".strip(), _PARAGRAPH_CHARS),
-            "received": _list_received(
-                peer, turn, _THREAD_CHARS if turn.id in resumed_turns else _LINE_CHARS
-            ),
-            "sent": _list_sent(
-                peer, turn, _PARAGRAPH_CHARS if turn.id in resumed_turns else _LINE_CHARS
-            ),
-            "is_continued": turn.id in resumed_turns,
-        }
-        for turn in reversed([*turns[:MAX_RECENT_TURNS], *resumed[:MAX_ENTRIES]])
+        _describe_turn(turn._replace(summary=f"{turn.error} {turn.summary}".strip()))
+        | {"received": _list_received(peer, turn), "sent": _list_sent(peer, turn)}
+        for turn in reversed(turns[:MAX_RECENT_TURNS])
     ]
 
 
-def _list_received(peer: LocalPeer, turn: TurnRecord, max_chars: int) -> list[Row]:
+def _list_received(peer: LocalPeer, turn: TurnRecord) -> list[Row]:
     """Return a successful turn's notes and alerts, which no other part of a briefing repeats."""
     messages = [
         message
         for cause in json.loads(turn.causes)
         if causes.is_item_cause(cause["kind"])
-        if (message := causes.find_message(peer, cause["id"]))
+        if (message := find_message(peer, cause["id"]))
         if message.kind in ("note", "alert") and not message.auto
     ]
     trusted = _keep_trusted(peer, messages) if turn.outcome == "done" else []
-    return [_summarize_message(peer, message, max_chars) for message in trusted[-MAX_ENTRIES:]]
+    return [_quote_message(peer, message, _LINE_CHARS) for message in trusted[-MAX_ENTRIES:]]
 
 
-def _list_sent(peer: LocalPeer, turn: TurnRecord, reply_chars: int) -> list[Row]:
+def _list_sent(peer: LocalPeer, turn: TurnRecord) -> list[Row]:
     rows = []
     row_ids = peer.home.turns.list_sent_row_ids(turn)[-MAX_ENTRIES:]
     for message in peer.home.messages.get_by_row_ids(row_ids):
@@ -342,8 +375,8 @@ def _list_sent(peer: LocalPeer, turn: TurnRecord, reply_chars: int) -> list[Row]
                 "id": message.id,
                 "to": ALL if message.audience == ALL else peer.short_name(message.audience),
                 "kind": message.kind,
-                "text": one_line(_get_text(message), _LINE_CHARS),
-                "replies": [_summarize_message(peer, reply, reply_chars) for reply in replies[-2:]],
+                "text": one_line(causes.get_text(message), _LINE_CHARS),
+                "replies": [_quote_message(peer, reply, _LINE_CHARS) for reply in replies[-2:]],
             }
         )
     return rows

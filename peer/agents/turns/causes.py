@@ -7,30 +7,29 @@ before it is given to a turn. Items are scanned once, in the order in which they
 from __future__ import annotations
 
 from collections.abc import Iterable
-from contextlib import suppress
 from hashlib import sha256
 
+from peer.agents.turns import outcomes
 from peer.agents.turns.directory import read_checklist
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.limits import find_obstacle
 from peer.agents.turns.schedule import compute_next_turn_ms
+from peer.agents.turns.states import activate_cause, apply_event
 from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import Row
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.mail.message import FYI_PRIORITY
-from peer.kernel.mail.sender import load_readable_head
+from peer.kernel.mail.sender import find_message, load_readable_head
 from peer.kernel.storage import state_keys, statistics
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.kernel.storage.turns import Cause
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.policy import Action, allows, find_allowed_ids
-from soma_protocol import DAY_MS, canonical
-from soma_protocol.errors import NotFoundError
+from peer.trust.policy import OWNERS, Action, classify, find_allowed_ids
+from soma_protocol import canonical
+from soma_protocol.messages import Completion, ItemHead
 from soma_protocol.page import ALL
 
-MAX_CHAIN_TURNS = 10
-TEAM_ANSWER_TIMEOUT_MS = DAY_MS  # For a question to `all`, which has no recipient to watch.
-UNKNOWN = "UNKNOWN"  # The final text with which an agent passes on a question to the whole team.
 MESSAGE_KINDS = ("note", "question", "answer", "alert")
 _SCAN_BATCH = 500
 
@@ -42,10 +41,9 @@ def collect_causes(peer: LocalPeer) -> None:
     _collect_charter_change(peer)
     _collect_schedule(peer)
     for cause in list_happened_causes(peer):
-        activate_cause(peer, cause)
-    for cause in peer.home.turns.list_causes("awaited"):
-        if cause.kind == "silence" and (reason := _explain_silence(peer, cause)):
-            activate_cause(peer, cause._replace(text=reason))
+        apply_event(peer, cause, "arrive")
+    outcomes.expire_questions(peer)
+    outcomes.continue_requests(peer)
 
 
 def list_happened_causes(peer: LocalPeer) -> list[Cause]:
@@ -71,12 +69,6 @@ def _follow_clock(peer: LocalPeer) -> None:
         peer.home.state.delete(state_keys.AGENT_RETRY_AT)
 
 
-def activate_cause(peer: LocalPeer, cause: Cause) -> None:
-    """Make a cause pending, or hold it if its chain is too long (CAUSE-4). Needs a transaction."""
-    is_held = cause.depth >= MAX_CHAIN_TURNS
-    peer.home.turns.save_cause(cause._replace(state="held" if is_held else "pending"))
-
-
 def accept_question(peer: LocalPeer, question_id: str) -> bool:
     """Make a published question that is routed to this agent a cause, once.
 
@@ -96,71 +88,104 @@ def accept_question(peer: LocalPeer, question_id: str) -> bool:
                 cause = Cause("message", question_id, "pending", peer.clock.wall_ms(), depth=depth)
                 activate_cause(peer, cause)
                 cause = peer.home.turns.find_cause("message", question_id)
-    return cause is not None and cause.state in ("pending", "open")
+    return cause is not None and cause.state in ("pending", "waiting")
 
 
 def give_up_question(peer: LocalPeer, question_id: str) -> None:
     """Wake the agent once if no teammate is left to whom its published question can be routed."""
     with peer.home.db.atomic():
         _collect_items(peer)
-        awaited = peer.home.turns.find_cause("silence", question_id)
+        awaited = peer.home.turns.find_cause(outcomes.SILENCE, question_id)
         if awaited is not None and awaited.state == "awaited":
             text = f"No agent can answer your question {question_id[:8]} for now."
-            activate_cause(peer, awaited._replace(text=text))
+            apply_event(peer, awaited._replace(text=text), "arrive")
+            outcomes.continue_requests(peer)
 
 
-def find_message(peer: LocalPeer, item_id: str) -> StoredMessage | None:
-    """Return a stored item that still has its content, or None."""
-    with suppress(NotFoundError):
-        message = peer.home.messages.get(item_id)
-        return message if message.has_content and message.understood else None
-    return None
+def find_cause_message(peer: LocalPeer, cause: Cause) -> StoredMessage | None:
+    """Return the item that a cause is, or None if it is none or has lost its content."""
+    return find_message(peer, cause.subject) if is_item_cause(cause.kind) else None
+
+
+def describe_cause(peer: LocalPeer, cause: Cause) -> Row:
+    """Return a cause's `kind`, `id` and `text`. The text quotes no other peer."""
+    text = cause.text.partition("\n")[0]
+    if message := find_cause_message(peer, cause):
+        text = f"{message.kind} {message.id[:8]} from {peer.short_name(message.author)}"
+    return {"kind": cause.kind, "id": cause.subject, "text": text}
+
+
+def get_text(message: StoredMessage) -> str:
+    """Return the main text of an item of any kind, or ""."""
+    body = canonical.decode(message.data).get("body") or {}
+    return str(body.get("text") or body.get("reason") or body.get("value") or "")
+
+
+def get_authority(peer: LocalPeer, message: StoredMessage) -> str:
+    """Return `owner`, `teammate` or `automatic`; see `TurnMessage.authority`."""
+    if message.auto:
+        return "automatic"
+    is_from_owner = not message.agent and classify(peer, message.author) in OWNERS
+    return "owner" if is_from_owner else "teammate"
+
+
+def is_passive(message: StoredMessage, head: ItemHead) -> bool:
+    """Return whether a direct message needs no answer, so that it starts no turn."""
+    is_fyi = bool(head.re) and head.priority == FYI_PRIORITY and message.kind != "question"
+    return head.auto or is_fyi
 
 
 def list_replies(peer: LocalPeer, message: StoredMessage) -> list[StoredMessage]:
-    """Return the stored notes, questions and answers that reply to a message, oldest first."""
+    """Return the stored notes, answers and completions that reply to a message, oldest first."""
     return [
         reply
         for reply in peer.home.messages.list_thread(message.thread)
-        if reply.kind in ("note", "question", "answer")
+        if reply.kind in ("note", "answer", Completion.kind)
         if (head := load_readable_head(reply)) is not None and head.re == message.id
     ]
 
 
-def is_answered(peer: LocalPeer, question: StoredMessage) -> bool:
-    """Return whether the agent has sent an answer or a note in reply to a question."""
-    return any(
-        reply.author == peer.address and not reply.auto and reply.kind != "question"
+def list_own_replies(peer: LocalPeer, question: StoredMessage) -> list[ItemHead]:
+    """Return the heads of the agent's replies to a question, except notices, oldest first."""
+    return [
+        head
         for reply in list_replies(peer, question)
-    )
+        if reply.author == peer.address and (not reply.auto or reply.kind == Completion.kind)
+        if (head := load_readable_head(reply))
+    ]
 
 
 def drop_stale_causes(peer: LocalPeer, causes: Iterable[Cause]) -> list[Cause]:
-    """Mark the causes that need no turn any more as handled, and return the others.
+    """Drop the causes that need no turn any more, and return the others.
 
     Requires a transaction.
     """
     current = []
     for cause in causes:
-        if is_item_cause(cause.kind) and _is_stale(peer, find_message(peer, cause.subject)):
-            peer.home.turns.save_cause(cause._replace(state="handled"))
+        if is_item_cause(cause.kind) and _is_stale(peer, cause):
+            apply_event(peer, cause, "drop")
         else:
             current.append(cause)
     return current
 
 
-def _is_stale(peer: LocalPeer, message: StoredMessage | None) -> bool:
+def _is_stale(peer: LocalPeer, cause: Cause) -> bool:
+    message = find_message(peer, cause.subject)
     if message is None or not find_allowed_ids(peer, Action.WAKE, [message]):
         return True
     for hooks in list_hooks(TurnHooks):
         if message.kind in hooks.item_kinds:
-            return hooks.is_stale(peer, message)
-    if message.kind == "question" and message.audience == ALL:
-        from peer.knowledge.questions.history import is_assigned_here
+            return not cause.is_served and hooks.is_stale(peer, message)
+    if message.kind != "question" or cause.is_served:
+        return False
+    replies = list_own_replies(peer, message)
+    if replies:  # Only a turn's interim replies still need their completion.
+        return not replies[-1].is_interim
+    if message.audience != ALL:
+        return False
+    from peer.knowledge.questions.history import is_assigned_here
 
-        if not is_assigned_here(peer, message.id):
-            return True
-    return message.kind == "question" and is_answered(peer, message)
+    return not is_assigned_here(peer, message.id)
 
 
 def _collect_items(peer: LocalPeer) -> None:
@@ -170,26 +195,19 @@ def _collect_items(peer: LocalPeer) -> None:
     if newest_row_id == cursor:
         return
     extra_kinds = _collect_extra_kinds()
-    row_ids = home.turns.list_item_row_ids(cursor, [*MESSAGE_KINDS, *extra_kinds])
+    awaited_kinds = extra_kinds | {"question": outcomes.SILENCE}
+    row_ids = home.turns.list_item_row_ids(cursor, [*MESSAGE_KINDS, Completion.kind, *extra_kinds])
     for start in range(0, len(row_ids), _SCAN_BATCH):
         messages = home.messages.get_by_row_ids(row_ids[start : start + _SCAN_BATCH])
         trusted_ids = find_allowed_ids(
             peer, Action.WAKE, [entry for entry in messages if not entry.is_local]
         )
         for message in messages:
-            if message.is_local and message.kind == "question" and not message.auto:
-                _await_outcome(peer, "silence", message)
-            elif message.is_local and message.kind in extra_kinds:
-                _await_outcome(peer, extra_kinds[message.kind], message)
-            elif message.id in trusted_ids:
+            if message.id in trusted_ids:
                 _collect_item(peer, message)
+            elif message.is_local and message.agent and message.kind in awaited_kinds:
+                outcomes.await_outcome(peer, awaited_kinds[message.kind], message.id)
     home.state.put(state_keys.TURN_ITEM_CURSOR, newest_row_id)
-
-
-def _await_outcome(peer: LocalPeer, kind: str, message: StoredMessage) -> None:
-    if turn := peer.home.turns.get_last_turn():
-        cause = Cause(kind, message.id, "awaited", peer.clock.wall_ms())
-        peer.home.turns.add_cause(cause._replace(depth=turn.depth, parent_turn=turn.id))
 
 
 def _collect_item(peer: LocalPeer, message: StoredMessage) -> None:
@@ -200,13 +218,10 @@ def _collect_item(peer: LocalPeer, message: StoredMessage) -> None:
         return
     cause = Cause("message", message.id, "passive", peer.clock.wall_ms())
     cause = cause._replace(depth=head.wake_depth or 0)
-    if awaited := _find_awaited_cause(peer, message, head.re or ""):
-        # An automatic answer does not carry the depth of its question.
-        depth = max(cause.depth, awaited.depth) if head.auto else cause.depth
-        activate_cause(peer, cause._replace(depth=depth, parent_turn=awaited.parent_turn))
-        store.save_cause(awaited._replace(state="handled"))
-    elif message.audience != ALL:
-        if head.auto or (head.re and head.priority == FYI_PRIORITY and message.kind != "question"):
+    if outcomes.collect_reply(peer, message, head) or message.kind == Completion.kind:
+        return
+    if message.audience != ALL:
+        if is_passive(message, head):
             store.add_cause(cause)
         else:
             activate_cause(peer, cause)
@@ -218,13 +233,6 @@ def _collect_item(peer: LocalPeer, message: StoredMessage) -> None:
         _collect_alert(peer, message, cause._replace(kind="alert"), head.re)
     elif message.kind == "note" and not head.auto:
         store.add_cause(cause)
-
-
-def _find_awaited_cause(peer: LocalPeer, reply: StoredMessage, question_id: str) -> Cause | None:
-    """Return the agent's wait for an answer that a reply ends, if any."""
-    awaited = peer.home.turns.find_cause("silence", question_id)
-    question = find_message(peer, question_id) if awaited else None
-    return awaited if question is None or question.is_addressed_to(reply.author) else None
 
 
 def _is_for_predecessor(peer: LocalPeer, sent_at_ms: int) -> bool:
@@ -305,27 +313,3 @@ def _restart_schedule(peer: LocalPeer, *, idle_turns: int) -> None:
             state_keys.IDLE_TURNS: idle_turns,
         }
     )
-
-
-def _explain_silence(peer: LocalPeer, awaited: Cause) -> str:
-    """Return why the agent should stop waiting for the answer to its question, or ""."""
-    question_id = awaited.subject
-    question = find_message(peer, question_id)
-    if question is None or question.audience == ALL:
-        is_overdue = peer.clock.wall_ms() - awaited.added_at >= TEAM_ANSWER_TIMEOUT_MS
-        return f"Nobody has answered your question {question_id[:8]}." if is_overdue else ""
-    name = peer.short_name(question.audience)
-    neighbour = peer.home.neighbours.all().get(name)
-    if not allows(peer, Action.WAKE, name):
-        state = "is not a trusted member"
-    elif neighbour is None:
-        return ""
-    elif neighbour.lifecycle == "left":
-        state = "has left"
-    elif neighbour.state == "dead":
-        state = "is not responding"
-    elif neighbour.lifecycle == "paused" and (neighbour.agent or neighbour.state == "halted"):
-        state = "is paused"
-    else:
-        return ""
-    return f"{name} {state}, so your question {question_id[:8]} may stay unanswered."

@@ -12,14 +12,17 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
 
 from peer.agents.turns.causes import collect_causes, list_happened_causes
 from peer.agents.turns.hooks import TurnHooks
-from peer.agents.turns.limits import build_agent_status, find_obstacle
+from peer.agents.turns.limits import build_agent_status, find_obstacle, list_due_causes
 from peer.agents.turns.result import TurnResult
 from peer.kernel.base import lock
 from peer.kernel.base.agent_config import find_host_folder, list_agent_folders, load_agent_config
 from peer.kernel.base.caller import TOOL_PROCESS_SUFFIX, TURN_VARIABLE
+from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.safe_call import call_safely
 from peer.kernel.base.version import python_command
@@ -28,13 +31,15 @@ from peer.kernel.storage import state_keys
 from peer.kernel.storage.paths import get_home_root, make_private_folder, write_private
 from peer.kernel.storage.turns import TurnRecord
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.home_peers import open_hosted_agent
 from soma_protocol import canonical, wire
-from soma_protocol.errors import HomeError
+from soma_protocol.errors import HomeError, SomaError
 
 MAX_RUNNING_TURNS = 4  # For each host.
 KEPT_TURN_FOLDERS = 20
 START_TIMEOUT_MS = 12_000  # The time that a new process has to take the turn lock.
 TURN_LOCK = "turn.lock"
+WAITING_LOCK = "turn.waiting"  # Held while the turn waits for another peer, which frees its slot.
 KILLED = "its process was killed"
 # The files in a turn's directory.
 DATA_FILE = "turn.json"
@@ -44,6 +49,9 @@ INPUTS_FOLDER = "attachments"
 _TURNS_FOLDER = "turns"
 _START_LOCK = "turns.lock"  # In the host's directory.
 _STARTING_FILE = "turn.starting"  # It stands in for the turn lock until the process holds that.
+_QUEUED_FILE = "turn.queued"  # It exists while a due turn waits for a slot.
+_WAITING_LOCK_ATTEMPTS = 5  # Other processes hold the lock briefly to test it.
+_WAITING_LOCK_RETRY_MS = 20
 _started: list[subprocess.Popen[bytes]] = []  # A daemon must reap its children.
 
 
@@ -91,18 +99,35 @@ def is_tick_needed(peer: LocalPeer) -> bool:
     is_scheduled = 0 < peer.home.state.get(state_keys.NEXT_TURN_AT) <= peer.clock.wall_ms()
     if is_scheduled or list_happened_causes(peer):
         return True
-    return find_dead_turn(peer) is not None or _is_turn_due(peer)
+    if find_dead_turn(peer) is not None:
+        return True
+    return _find_queue_time(peer) is not None and _count_running_turns(peer) < MAX_RUNNING_TURNS
 
 
-def _is_turn_due(peer: LocalPeer) -> bool:
-    store = peer.home.turns
-    now_ms = peer.clock.wall_ms()
-    return (
-        any(cause.due_at <= now_ms for cause in store.list_causes("pending"))
-        and store.get_running_turn() is None
-        and not find_obstacle(peer)
-        and _count_running_turns(peer) < MAX_RUNNING_TURNS
-    )
+def _find_queue_time(peer: LocalPeer) -> int | None:
+    """Return since when an agent's next turn has been due, or None if it cannot begin one."""
+    due = list_due_causes(peer)
+    if not due or peer.home.turns.get_running_turn() or find_obstacle(peer):
+        return None
+    since_ms = min(max(cause.added_at, cause.due_at) for cause in due)
+    return since_ms if get_authorization(peer).may_act else None
+
+
+def _has_slot(peer: LocalPeer, since_ms: int) -> bool:
+    """Return whether a slot is free after those for the agents whose causes are older."""
+    free_count = MAX_RUNNING_TURNS - _count_running_turns(peer)
+    queued = [
+        folder
+        for folder in list_agent_folders(find_host_folder(peer.folder))
+        if folder != peer.folder and os.path.exists(os.path.join(folder, _QUEUED_FILE))
+    ]
+    for folder in queued if 0 < free_count <= len(queued) else ():
+        with suppress(SomaError):  # A damaged agent takes no slot.
+            other = open_hosted_agent(peer, folder)
+            with closing(other.home):
+                other_ms = _find_queue_time(other)
+            free_count -= other_ms is not None and other_ms < since_ms
+    return free_count > 0
 
 
 def find_dead_turn(peer: LocalPeer) -> TurnRecord | None:
@@ -141,8 +166,22 @@ def _count_running_turns(peer: LocalPeer) -> int:
         except OSError:
             started_ms = 0
         is_starting = abs(peer.clock.wall_ms() - started_ms) < START_TIMEOUT_MS
-        count += is_starting or lock.is_held(folder, TURN_LOCK)
+        is_running = is_starting or lock.is_held(folder, TURN_LOCK)
+        count += is_running and not lock.is_held(folder, WAITING_LOCK)
     return count
+
+
+@contextmanager
+def release_slot(peer: LocalPeer) -> Iterator[None]:
+    """Let another agent use the slot of the calling turn, if there is one, during the block."""
+    is_turn = bool(os.environ.get(TURN_VARIABLE)) and find_host_folder(peer.folder) is not None
+    for _ in range(_WAITING_LOCK_ATTEMPTS if is_turn else 0):
+        with lock.try_acquire(peer.folder, WAITING_LOCK) as acquired:
+            if acquired:
+                yield
+                return
+        sleep_ms(_WAITING_LOCK_RETRY_MS)
+    yield
 
 
 def confirm_start(peer: LocalPeer, turn_id: int) -> bool:
@@ -161,13 +200,17 @@ def start_turn(peer: LocalPeer) -> None:
     """Start the process of a turn if one is due. It outlives this process."""
     _started[:] = [process for process in _started if process.poll() is None]
     host_folder = find_host_folder(peer.folder)
-    if host_folder is None or peer.folder is None or not _is_turn_due(peer):
+    if host_folder is None or peer.folder is None or (since_ms := _find_queue_time(peer)) is None:
         return
     from peer.agents.turns.lifecycle import begin_turn, end_turn
 
     with lock.wait_for_lock(host_folder, _START_LOCK, lambda: None):
-        turn = begin_turn(peer) if _count_running_turns(peer) < MAX_RUNNING_TURNS else None
-        if turn is None:
+        if not _has_slot(peer, since_ms):
+            write_private(os.path.join(peer.folder, _QUEUED_FILE), b"")
+            return
+        with suppress(FileNotFoundError):
+            os.unlink(os.path.join(peer.folder, _QUEUED_FILE))
+        if (turn := begin_turn(peer)) is None:
             return
         write_private(os.path.join(peer.folder, _STARTING_FILE), b"")
     try:  # No message may stop the tick that serves all agents of the machine.

@@ -1,33 +1,30 @@
-"""Begin and end turns, and decide what becomes of their causes.
+"""Begin, end and cancel turns, and decide what becomes of their causes.
 
-- A success handles the causes (CAUSE-2). A failure repeats them one at a time, and sets one aside
-  after `MAX_FAILURES` (CAUSE-3). A turn that is stopped, or whose runner is unavailable, uses up no
-  retry.
-- The final text answers the only question of a turn, unless the turn has answered it or postponed
-  it by asking, awaiting an event or setting a follow-up. Several questions are repeated singly.
+- A turn serves one question, one routine or one batch of notes, the oldest first (CAUSE-2).
+- A success handles its requests, or lets them wait for the outcomes of what it has asked. It
+  commits together with the message that carries its final text.
+- A failure repeats the requests one at a time, and sets one aside after `MAX_FAILURES` (CAUSE-3).
+  A turn that is stopped, or whose runner is unavailable, uses up no retry.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from contextlib import suppress
 
-from peer.agents.turns import causes
-from peer.agents.turns.briefing import describe_cause
-from peer.agents.turns.limits import find_obstacle
-from peer.agents.turns.result import TurnResult
+from peer.agents.turns import causes, outcomes
+from peer.agents.turns.final_text import find_reader, send_final_text, send_notice
+from peer.agents.turns.limits import find_obstacle, list_due_causes
+from peer.agents.turns.result import CANCELLED, TurnResult
+from peer.agents.turns.states import UNFINISHED_REQUEST_STATES, activate_cause, apply_event
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secrets import mask_secrets
 from peer.kernel.base.text import one_line, truncate
-from peer.kernel.mail.replies import send_reply
 from peer.kernel.storage import state_keys, statistics
-from peer.kernel.storage.mail.messages import StoredMessage
 from peer.kernel.storage.turns import Cause, TurnRecord
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical
-from soma_protocol.errors import HumanNeededError, SomaError, UsageError
-from soma_protocol.page import ALL
-from soma_protocol.records import replace
+from soma_protocol.errors import HomeError, HumanNeededError, NotFoundError, SomaError, UsageError
+from soma_protocol.records import record, replace
 
 MAX_FAILURES = 3
 RETRY_DELAY_MS = 8_000
@@ -35,30 +32,32 @@ MIN_OUTAGE_DELAY_MS = 15_000
 MAX_OUTAGE_DELAY_MS = 15 * 60_000
 MAX_CAUSES_PER_TURN = 50
 MAX_MESSAGE_BYTES_PER_TURN = 32_000  # A larger message gets a turn of its own.
-MAX_ANSWER_BYTES = 50_000  # As JSON. It leaves room for the rest of an item.
 MAX_SUMMARY_CHARS = 4_000
 MAX_ERROR_CHARS = 400
 MAX_REMARKS = 5
+_TITLE_CHARS = 80
 
 
 def begin_turn(peer: LocalPeer) -> TurnRecord | None:
     """Record a new running turn if a cause is due and nothing prevents one, and return it."""
-    store = peer.home.turns
     with peer.home.transaction():
-        if not may_begin_turn(peer) or not (selected := _select_causes(peer)):
+        if not may_begin_turn(peer) or not (requests := _select_requests(peer)):
             return None
+        first = requests[0]
+        given = [*requests, *(_select_outcomes(peer, first) if first.is_served else ())]
         # A person's message starts a new chain, even if it shares the turn with an older one.
-        depths = [cause.depth for cause in selected if cause.state == "pending"]
-        is_new_chain = any(map(_starts_chain, selected))
-        turn = store.add_turn(
+        depths = [cause.depth for cause in requests if cause.state == "pending"]
+        is_new_chain = any(map(_starts_chain, requests))
+        turn = peer.home.turns.add_turn(
             peer.clock.wall_ms(),
             1 if is_new_chain else max(depths) + 1,
-            canonical.encode([describe_cause(peer, cause) for cause in selected]).decode(),
+            canonical.encode([causes.describe_cause(peer, cause) for cause in given]).decode(),
             statistics.get_last_item_row_id(peer.home.db),
-            selected[0].journal_id,
+            first.journal_id,
+            is_continuation=bool(first.is_served),
         )
-        for cause in selected:
-            store.save_cause(cause._replace(turn_id=turn.id, journal_id=turn.journal_id))
+        for cause in given:
+            apply_event(peer, cause._replace(turn_id=turn.id, journal_id=turn.journal_id), "begin")
     return turn
 
 
@@ -69,7 +68,7 @@ def _starts_chain(cause: Cause) -> bool:
 def may_begin_turn(peer: LocalPeer) -> bool:
     """Return whether a cause is due, and the agent is free to take a turn."""
     return (
-        bool(_list_due_causes(peer))
+        bool(list_due_causes(peer))
         and peer.home.turns.get_running_turn() is None
         and get_authorization(peer).may_act
         and not peer.home.state.has(state_keys.HAS_LEFT)
@@ -77,21 +76,27 @@ def may_begin_turn(peer: LocalPeer) -> bool:
     )
 
 
-def _list_due_causes(peer: LocalPeer) -> list[Cause]:
-    now_ms = peer.clock.wall_ms()
-    return [cause for cause in peer.home.turns.list_causes("pending") if cause.due_at <= now_ms]
-
-
-def _select_causes(peer: LocalPeer) -> list[Cause]:
-    """Return the oldest due cause, with as many others as may share its turn."""
-    due = causes.drop_stale_causes(peer, _list_due_causes(peer))
+def _select_requests(peer: LocalPeer) -> list[Cause]:
+    """Return the oldest due request, with the others that share its turn."""
+    due = causes.drop_stale_causes(peer, list_due_causes(peer))
     if not due or due[0].is_isolated:
         return due[:1]
+    first = due[0]
+    if first.journal_id is not None:  # A repeat or a continuation takes on nothing new.
+        return [
+            cause
+            for cause in due
+            if (cause.journal_id, cause.is_served) == (first.journal_id, first.is_served)
+            if not cause.is_isolated
+        ]
+    batch = [first]
+    if _is_batched(peer, first):
+        batch = [cause for cause in due if cause.journal_id is None and _is_batched(peer, cause)]
     passive = causes.drop_stale_causes(peer, peer.home.turns.list_causes("passive"))
     selected: list[Cause] = []
     size = 0
-    for cause in [*(cause for cause in due if not cause.is_isolated), *passive]:
-        message = _find_cause_message(peer, cause)
+    for cause in [*batch, *passive]:
+        message = causes.find_cause_message(peer, cause)
         size += len(message.data) if message else 0
         if selected and (size > MAX_MESSAGE_BYTES_PER_TURN or len(selected) >= MAX_CAUSES_PER_TURN):
             break
@@ -99,8 +104,19 @@ def _select_causes(peer: LocalPeer) -> list[Cause]:
     return selected
 
 
-def _find_cause_message(peer: LocalPeer, cause: Cause) -> StoredMessage | None:
-    return causes.find_message(peer, cause.subject) if causes.is_item_cause(cause.kind) else None
+def _is_batched(peer: LocalPeer, cause: Cause) -> bool:
+    message = causes.find_cause_message(peer, cause)
+    return message.kind != "question" if message else cause.kind == "charter"
+
+
+def _select_outcomes(peer: LocalPeer, request: Cause) -> list[Cause]:
+    """Return the outcomes for a continuation. Its repeat gets the same ones."""
+    arrived = [
+        outcome
+        for outcome in outcomes.list_outcomes(peer, request.journal_id)
+        if outcome.state == "arrived" and (request.turn_id is None or outcome.turn_id is not None)
+    ]
+    return causes.drop_stale_causes(peer, arrived)
 
 
 def get_running_turn(peer: LocalPeer) -> TurnRecord:
@@ -129,9 +145,7 @@ def record_summary(peer: LocalPeer, summary: str, follow_up_ms: int | None = Non
         if follow_up_ms is not None:
             text = f"You set this follow-up in turn {turn.id}."
             cause = Cause("follow_up", str(turn.id), "pending", now_ms, text, turn.depth)
-            causes.activate_cause(
-                peer, cause._replace(due_at=now_ms + follow_up_ms, parent_turn=turn.id)
-            )
+            activate_cause(peer, cause._replace(due_at=now_ms + follow_up_ms, is_reported=True))
 
 
 def _clean_summary(peer: LocalPeer, text: str) -> str:
@@ -142,7 +156,8 @@ def _clean_summary(peer: LocalPeer, text: str) -> str:
 def end_turn(peer: LocalPeer, turn_id: int, result: TurnResult) -> None:
     """Record a turn's result, and apply it to its causes. Does nothing if it has already ended.
 
-    Replies are sent first. If the process dies after that, the question counts as answered.
+    Raises:
+        HomeError: The home cannot be written. The turn is then ended by a later tick.
     """
     store = peer.home.turns
     with peer.home.transaction():
@@ -150,34 +165,99 @@ def end_turn(peer: LocalPeer, turn_id: int, result: TurnResult) -> None:
         if turn is None or turn.id != turn_id:
             return
         causes.collect_causes(peer)  # This includes the questions that the turn has asked.
-    given = [cause for cause in store.list_causes() if cause.turn_id == turn.id]
-    given = [cause for cause in given if cause.state in ("pending", "passive")]
     if not result.error:
         try:
-            updated = _conclude_causes(peer, turn, given, result.text.strip() or turn.summary)
+            _end_successful_turn(peer, turn, result)
+        except HomeError:
+            raise
         except SomaError as error:
             is_stopped = isinstance(error, HumanNeededError) and get_authorization(peer).halted
             result = replace(
                 result, error=f"cannot send its answer: {error}", is_stopped=is_stopped
             )
-    if result.error:
-        is_postponed = result.is_stopped or result.is_unavailable
-        delay_ms = 0 if result.is_killed else RETRY_DELAY_MS  # Only a tick notices a kill.
-        updated = [] if is_postponed else [_fail_cause(peer, cause, delay_ms) for cause in given]
+    if result.error and store.get_running_turn() is not None:
+        _end_failed_turn(peer, turn, result)
+
+
+def _list_requests(peer: LocalPeer, turn: TurnRecord) -> list[Cause]:
+    return [cause for cause in peer.home.turns.list_causes("pending") if cause.turn_id == turn.id]
+
+
+def _end_successful_turn(peer: LocalPeer, turn: TurnRecord, result: TurnResult) -> None:
+    home = peer.home
+    remaining = outcomes.list_outcomes(peer, turn.journal_id)
+    seen = [outcome for outcome in remaining if _has_seen(peer, turn, outcome)]
+    is_waiting = len(seen) < len(remaining)
+
+    def commit() -> None:
+        if home.turns.is_cancelled(turn.id):
+            raise UsageError(CANCELLED)  # This takes the message back.
+        requests = _list_requests(peer, turn)
+        for cause in requests:
+            served = cause._replace(
+                depth=turn.depth, is_served=True, is_isolated=False, failures=0, due_at=0
+            )
+            apply_event(peer, served, "wait" if is_waiting else "succeed")
+        for outcome in seen:
+            apply_event(peer, outcome, "succeed")
+        messages = [causes.find_cause_message(peer, cause) for cause in (*requests, *seen)]
+        row_ids = [message.row_id for message in messages if message]
+        home.messages.mark_read(row_ids, peer.clock.wall_ms())
+        home.state.put(state_keys.TURN_INSIGHT_CURSOR, home.state.get(state_keys.BRIEFED_ROW_ID))
+        _record_end(peer, turn, result, requests)
+
+    reader = find_reader(peer, _list_requests(peer, turn))
+    send_final_text(peer, turn, reader, result.text, is_waiting=is_waiting, commit=commit)
+
+
+def _has_seen(peer: LocalPeer, turn: TurnRecord, outcome: Cause) -> bool:
+    """Return whether a turn was given an outcome, or has read it, as `peer send --wait` does."""
+    message = causes.find_cause_message(peer, outcome)
+    is_read = message is not None and message.read_at is not None
+    return outcome.state == "arrived" and (outcome.turn_id == turn.id or is_read)
+
+
+def _end_failed_turn(peer: LocalPeer, turn: TurnRecord, result: TurnResult) -> None:
+    is_postponed = result.is_stopped or result.is_unavailable
+    for cause in [] if is_postponed else _list_requests(peer, turn):
+        if cause.failures + 1 >= MAX_FAILURES:
+            send_notice(peer, turn, cause, _describe_failure(peer, cause))
+    due_at = peer.clock.wall_ms() + (0 if result.is_killed else RETRY_DELAY_MS)
     with peer.home.transaction():
-        for cause in updated:
-            store.save_cause(cause)
-        _record_end(peer, turn, result, given)
+        requests = _list_requests(peer, turn)
+        for cause in [] if is_postponed else requests:
+            # The requests of a continuation stay together, because they share its outcomes.
+            failed = cause._replace(
+                failures=cause.failures + 1, is_isolated=not cause.is_served, due_at=due_at
+            )
+            apply_event(peer, failed, "fail" if failed.failures < MAX_FAILURES else "set_aside")
+        if peer.home.turns.is_cancelled(turn.id):
+            result = TurnResult(error=CANCELLED, is_stopped=True)
+            _drop_outcomes(peer, turn.journal_id)
+        _record_end(peer, turn, result, requests)
+
+
+def _describe_failure(peer: LocalPeer, cause: Cause) -> str:
+    subject = _name_request(cause)
+    return (
+        f"{peer.name} failed {MAX_FAILURES} times on {subject}, and has set it aside. "
+        f"`peer agent log {peer.name}` shows its owner the reason."
+    )
+
+
+def _name_request(cause: Cause) -> str:
+    if causes.is_item_cause(cause.kind):
+        return "this message"
+    return f'"{one_line(cause.text, _TITLE_CHARS)}"'
 
 
 def _record_end(
-    peer: LocalPeer, turn: TurnRecord, result: TurnResult, given: Sequence[Cause]
+    peer: LocalPeer, turn: TurnRecord, result: TurnResult, requests: Sequence[Cause]
 ) -> None:
     home = peer.home
     now_ms = peer.clock.wall_ms()
-    error = one_line(
-        mask_secrets(result.error, peer), MAX_ERROR_CHARS
-    )  # Guests read the heartbeat.
+    # Guests read the heartbeat, which may repeat the error.
+    error = one_line(mask_secrets(result.error, peer), MAX_ERROR_CHARS)
     remarks = [f"[{one_line(text, MAX_ERROR_CHARS)}]" for text in result.remarks[:MAX_REMARKS]]
     home.turns.update_turn(
         turn.id,
@@ -195,99 +275,67 @@ def _record_end(
         home.state.put(state_keys.AGENT_RETRY_AT, max(now_ms + delay_ms, result.retry_at_ms))
     elif not result.is_stopped:
         home.state.put_all({state_keys.AGENT_OUTAGE: None, state_keys.AGENT_RETRY_DELAY_MS: None})
-    if not error:
-        home.state.put(state_keys.TURN_INSIGHT_CURSOR, home.state.get(state_keys.BRIEFED_ROW_ID))
-        messages = filter(None, (_find_cause_message(peer, cause) for cause in given))
-        home.messages.mark_read([message.row_id for message in messages], now_ms)
-    has_acted = bool(home.turns.list_sent_row_ids(turn)) or _has_postponed(peer, turn)
-    is_scheduled = any(cause.kind == "schedule" for cause in given)
+    entries = home.journal.list_entries(turn.journal_id)
+    has_acted = any(entry.kind != "tool_call" for entry in entries)
+    is_scheduled = any(cause.kind == "schedule" for cause in requests)
     if has_acted or (is_scheduled and not error):
         causes.adapt_schedule(peer, is_idle=not has_acted)
+    outcomes.continue_requests(peer)
     home.turns.prune(now_ms)
+    home.journal.prune()
 
 
-def _has_postponed(peer: LocalPeer, turn: TurnRecord) -> bool:
-    """Return whether a turn has asked a question, awaits another event or has set a follow-up."""
-    return any(
-        cause.parent_turn == turn.id and cause.state != "open"
-        for cause in peer.home.turns.list_causes()
-    )
+@record
+class Cancellation:
+    """The outcome of cancelling a turn.
+
+    Attributes:
+        turn: The turn.
+        requests: The requests that no turn will serve any more.
+        is_notified: False if the notice to a sender could not be sent.
+    """
+
+    turn: TurnRecord
+    requests: Sequence[Cause]
+    is_notified: bool
 
 
-def _conclude_causes(
-    peer: LocalPeer, turn: TurnRecord, given: Sequence[Cause], text: str
-) -> list[Cause]:
-    """Send a successful turn's implicit answer, and return the new states of its causes."""
-    concerned = [*given, *_list_resumed_questions(peer, given)]
-    questions = {
-        cause: message
-        for cause in concerned
-        if (message := _find_cause_message(peer, cause)) and message.kind == "question"
-        if cause.state != "passive"
-    }
-    is_postponed = _has_postponed(peer, turn)
-    updated = []
-    for cause in concerned:
-        question = questions.get(cause)
-        changed = cause._replace(state="handled")
-        is_passed_on = question and question.audience == ALL and text.strip(".") == causes.UNKNOWN
-        if question is None or is_passed_on or causes.is_answered(peer, question):
-            pass
-        elif is_postponed:
-            changed = cause._replace(state="open", parent_turn=turn.id)
-        elif len(questions) > 1:
-            changed = cause._replace(state="pending", is_isolated=True, parent_turn=None)
-        elif text:
-            send_reply(peer, question.id, _fit_answer(text))
-        elif cause.state == "open":
-            changed = cause
-        else:
-            _notify_sender(peer, question, "ended its turn without an answer to this question")
-        updated.append(changed)
-    return updated
+def cancel_turn(peer: LocalPeer) -> Cancellation:
+    """End the running turn for good, or else the latest one that would be repeated or continued.
 
+    The turn's process stops within seconds (CAUSE-10).
 
-def _fit_answer(text: str) -> str:
-    """Return a final text that fits into one message, with a remark if its end is cut off."""
-    text = text.encode(errors="replace").decode()
-    length = min(len(text), MAX_ANSWER_BYTES)
-    while len(canonical.encode(text[:length])) > MAX_ANSWER_BYTES:
-        length = length * 9 // 10
-    if length == len(text):
-        return text
-    return f"{text[:length]}\n[{len(text) - length} more characters did not fit into this message]"
-
-
-def _list_resumed_questions(peer: LocalPeer, given: Sequence[Cause]) -> list[Cause]:
-    """Return the open questions for which the last awaited event is among a turn's causes."""
-    unhandled = peer.home.turns.list_causes()
-    waiting_turns = {
-        cause.parent_turn for cause in unhandled if cause.state != "open" and cause not in given
-    }
-    resumed_turns = {cause.parent_turn for cause in given} - waiting_turns
-    return [
-        cause for cause in unhandled if cause.state == "open" and cause.parent_turn in resumed_turns
+    Raises:
+        NotFoundError: There is no such turn.
+    """
+    store = peer.home.turns
+    with peer.home.transaction():
+        begun = [
+            cause for cause in store.list_causes(*UNFINISHED_REQUEST_STATES) if cause.journal_id
+        ]
+        turns = [store.list_journal_turns(cause.journal_id or 0)[-1:] for cause in begun]
+        turn = max((turn for latest in turns for turn in latest), default=None)
+        if turn is None:
+            raise NotFoundError(
+                f"{peer.name} has no turn that is running, waiting or to be repeated",
+                f"see `peer agent log {peer.name}`",
+            )
+        # The other parts of a split batch stay, if this part is running.
+        requests = _list_requests(peer, turn) if turn.outcome == "running" else []
+        requests = requests or [cause for cause in begun if cause.journal_id == turn.journal_id]
+        for cause in requests:
+            apply_event(peer, cause, "drop")
+        _drop_outcomes(peer, turn.journal_id)
+    notices = [
+        send_notice(peer, turn, cause, f"The owner of {peer.name} has cancelled this request.")
+        for cause in requests
+        if causes.is_item_cause(cause.kind)
     ]
+    return Cancellation(turn, requests, all(notices))
 
 
-def _fail_cause(peer: LocalPeer, cause: Cause, delay_ms: int) -> Cause:
-    """Return a cause after one more failure, and tell its sender if it is set aside."""
-    failed = cause._replace(
-        state="pending",
-        failures=cause.failures + 1,
-        is_isolated=True,
-        due_at=peer.clock.wall_ms() + delay_ms,
-    )
-    if failed.failures < MAX_FAILURES:
-        return failed
-    if message := _find_cause_message(peer, cause):
-        notice = f"failed {MAX_FAILURES} times on this message and set it aside; its owner is told"
-        _notify_sender(peer, message, notice)
-    return failed._replace(state="failed")
-
-
-def _notify_sender(peer: LocalPeer, message: StoredMessage, notice: str) -> None:
-    """Send an automatic note about a direct message. Automatic mail gets none (AUTO-2)."""
-    if message.audience != ALL and not message.auto:
-        with suppress(SomaError):  # The owner still sees the turn's outcome.
-            send_reply(peer, message.id, f"{peer.name} {notice}.", is_notice=True)
+def _drop_outcomes(peer: LocalPeer, journal_id: int) -> None:
+    """Stop waiting for a journal's outcomes, unless it has another request."""
+    if not peer.home.turns.list_requests(journal_id):
+        for outcome in outcomes.list_outcomes(peer, journal_id):
+            apply_event(peer, outcome, "drop")

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from peer.agents.turns.hooks import TurnHooks
+from peer.agents.turns.states import UNFINISHED_REQUEST_STATES, apply_event
 from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_usd, one_line
@@ -69,6 +70,12 @@ def count_remaining_turns(peer: LocalPeer) -> int:
     return max(load_agent_config(peer.home).max_turns - counted, 0)
 
 
+def list_due_causes(peer: LocalPeer) -> list[Cause]:
+    """Return the pending causes whose time has come, oldest first."""
+    now_ms = peer.clock.wall_ms()
+    return [cause for cause in peer.home.turns.list_causes("pending") if cause.due_at <= now_ms]
+
+
 def find_obstacle(peer: LocalPeer) -> str:
     """Return why the agent may not begin a turn now, with the fix, or "" (CAUSE-5).
 
@@ -115,11 +122,12 @@ def _describe_work(peer: LocalPeer, causes: Sequence[Cause]) -> str:
     phrases = []
     for cause in causes:
         is_running = turn is not None and cause.turn_id == turn.id
+        is_serving = is_running or cause.state == "waiting"
         if phrase := _describe_awaited_work(cause):
             phrases.append(phrase)
         elif cause.kind == "schedule" and is_running:
             phrases.append("doing its scheduled work")
-        elif cause.kind == "message" and (is_running or cause.state == "open"):
+        elif cause.kind == "message" and cause.parent_turn is None and is_serving:
             with suppress(NotFoundError):
                 message = peer.home.messages.get(cause.subject)
                 phrases.append(f"handling a message from {peer.short_name(message.author)}")
@@ -141,6 +149,12 @@ def build_agent_status(peer: LocalPeer) -> AgentStatus:
     state = "busy" if is_running else "idle"
     config = load_agent_config(peer.home)
     causes = store.list_causes()
+    running_id = turn.id if turn and is_running else 0
+    mail = [
+        cause
+        for cause in store.list_causes(*UNFINISHED_REQUEST_STATES)
+        if cause.kind in ("message", "alert")
+    ]
     return AgentStatus(
         role=config.role,
         state="paused" if reason else state,
@@ -152,6 +166,8 @@ def build_agent_status(peer: LocalPeer) -> AgentStatus:
         daily_cost=compute_daily_cost(peer),
         failed_causes=len(store.list_causes("failed")),
         held_causes=len(store.list_causes("held")),
+        waiting_messages=sum(not cause.is_served and cause.turn_id != running_id for cause in mail),
+        open_questions=store.count_open_questions() if mail else 0,
         exports_insights=config.exports_insights,
         reads_linked_insights=config.reads_linked_insights,
     )
@@ -170,5 +186,5 @@ def resume_agent(peer: LocalPeer) -> int:
         peer.home.state.put_all({state_keys.AGENT_PAUSED_AT: None, state_keys.AGENT_RETRY_AT: None})
         causes = store.list_causes("failed", "held")
         for cause in causes:
-            store.save_cause(cause._replace(state="pending", depth=0, failures=0, due_at=0))
+            apply_event(peer, cause._replace(depth=0, failures=0, due_at=0), "retry")
     return len(causes)

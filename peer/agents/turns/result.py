@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from soma_protocol.records import record
 
+CANCELLED = "its owner has cancelled it"
+
 
 @record(kw_only=True)
 class TurnResult:

@@ -32,6 +32,7 @@ from peer.extensions.tasks.transfer.artifacts import unpack_pending
 from peer.extensions.tasks.views.tasks import get_displayed_state
 from peer.interfaces.api.peer import Peer
 from peer.kernel.base.text import Row, format_timestamp
+from peer.kernel.mail.mailbox import Mailbox
 from peer.kernel.platform.untrusted_files import open_untrusted_file
 from soma_protocol.errors import UsageError
 
@@ -130,7 +131,7 @@ def _build_from_message(peer: Peer, entry: Entry) -> Row:
     answers = [reply for reply in thread if (reply.re, reply.sender) == (entry.id, entry.member)]
     state, explanation = _MESSAGE_STATES.get(stored.state, ("SUBMITTED", ""))
     changed_ms = stored.cancelled_at or stored.expired_at or stored.stored_at
-    if answers:
+    if answers and Mailbox(peer.home, peer.local.identity).is_settled(stored):
         state = "COMPLETED"
         explanation = ""
         changed_ms = peer.home.messages.get(answers[0].id).stored_at

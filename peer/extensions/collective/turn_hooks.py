@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from types import MappingProxyType
 
-from peer.agents.turns.causes import find_message
 from peer.agents.turns.hooks import BriefingSection, TurnHooks, are_insights_shown
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row, one_line
 from peer.kernel.base.untrusted import quote_untrusted
+from peer.kernel.mail.sender import find_message
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.kernel.storage.turns import Cause
 

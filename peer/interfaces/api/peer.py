@@ -190,6 +190,7 @@ class Peer(PeerHandle):
         Raises:
             TimedOutError: A message did not reach the stage in time.
         """
+        from peer.agents.turns.launcher import release_slot
         from peer.kernel.base.validation import validate_timeout
         from peer.kernel.mail.replies import wait_for_stage
         from peer.service.ticks.request import request_tick
@@ -199,4 +200,5 @@ class Peer(PeerHandle):
             on_poll()
             time.sleep(seconds)
 
-        wait_for_stage(self.local, ids, stage, validate_timeout(timeout), sleep)
+        with release_slot(self.local):
+            wait_for_stage(self.local, ids, stage, validate_timeout(timeout), sleep)

@@ -3,13 +3,11 @@
     from peer import Turn
 
     def turn(turn: Turn) -> str:
-        for message in turn.messages:
-            turn.reply(message, message.text.upper())
-        return f"Shouted {len(turn.messages)} times."
+        return " ".join(message.text.upper() for message in turn.messages)
 
 `peer agent add NAME DIR --python agent.py:turn` has the function called once for each turn. Its
-return value is the summary, and also the answer if the turn's only question has none yet. If it
-raises, the turn is repeated.
+return value is the final text, which goes to the peer that `turn.briefing.reader` names. If it
+raises, the turn is repeated, and an identical action then returns its earlier result.
 """
 
 from __future__ import annotations
@@ -26,6 +24,7 @@ from peer.agents.turns.briefing import TurnBriefing, TurnMessage, build_briefing
 from peer.agents.turns.launcher import TURN_LOCK
 from peer.agents.turns.prompt import fit_briefing, format_briefing
 from peer.agents.turns.result import TurnResult
+from peer.interfaces import reading
 from peer.interfaces.api.peer import Peer
 from peer.kernel.base import lock
 from peer.kernel.base.caller import TURN_PROGRAM, UNREGISTERED, Caller
@@ -54,7 +53,7 @@ class Turn:
         agent: The agent's name.
         now: The time at which the turn began.
         messages: The new messages, oldest first.
-        open_questions: The earlier questions that the agent has yet to answer.
+        open_questions: In a continuation, the original question.
         briefing: All data of the turn, such as its `causes`, `goals`, `team` and `insights`.
         prompt: The briefing as text for a model.
     """
@@ -75,7 +74,8 @@ class Turn:
     def ask(self, to: str, text: str) -> str:
         """Ask the peer with a name, or the likeliest expert with `all`; return the question's id.
 
-        The answer starts a later turn. Its `re` is this id.
+        A later turn continues this one with the answers to all of its questions. The `re` of an
+        answer is this id.
         """
         sent = self.peer.ask(text) if to == "all" else self.peer.send(to, text, kind="question")
         return sent.ids[0]
@@ -91,6 +91,12 @@ class Turn:
         """
         message_id = message if isinstance(message, str) else message.id
         return self.peer.reply(message_id, text, fyi=fyi).ids[0]
+
+    def read(self, message_id: str) -> str:
+        """Return the complete text of a message, which the briefing may have cut."""
+        message = reading.get_message(self.peer, message_id)
+        reading.mark_read(self.peer, [message])
+        return message.text
 
     def share(self, text: str, *, topics: Iterable[str] = (), confidence: float = 0.5) -> str:
         """Publish an insight with a confidence from 0 to 1, and return its id."""

@@ -76,8 +76,8 @@ def _print_answers(
         lines = (line for reply in replies for line in format_message(reply))
         if output.print_committed(invocation, document | {"answers": replies}, lambda: lines):
             peer.mark_read(replies)
-    answered = {reply.sender for reply in replies if not (reply.auto and reply.kind == "note")}
-    for name in {reply.sender for reply in replies} - answered:
+    last_replies = {reply.sender: reply for reply in replies}
+    for name in (name for name, last in last_replies.items() if last.auto and last.kind == "note"):
         is_agent = any(agent.name == name for agent in list_agents(peer.local))
         remedy = f"see `peer agent log {name}`" if is_agent else "check `peer inbox` later"
         raise SomaError(f"{name} has not answered", remedy)

@@ -106,6 +106,8 @@ def _format_facts(status: Status, added: AddedLines, unscheduled: bool) -> Itera
         yield format_fact("", status.last_tick_error)
     yield from _format_schedule(status, unscheduled)
     yield f"  messages   {_format_message_counts(status)}"
+    if backlog := format_backlog(status.agents):
+        yield format_fact("agents", backlog)
     yield from added["work"] + added["charter"]
     if status.awaiting_approval:
         count = format_count(status.awaiting_approval, "request waits", "requests wait")
@@ -171,6 +173,17 @@ def _format_message_counts(status: Status) -> str:
     return f"{unread}, {outgoing}"
 
 
+def format_backlog(agents: Sequence[AgentSummary]) -> str:
+    """Format the numbers of messages and questions that some agents have yet to handle, or ""."""
+    waiting = sum(agent.waiting_messages for agent in agents)
+    questions = sum(agent.open_questions for agent in agents)
+    counts = [
+        f"{format_count(waiting, 'message')} waiting" if waiting else "",
+        f"{format_count(questions, 'question')} unanswered" if questions else "",
+    ]
+    return ", ".join(filter(None, counts))
+
+
 def _format_agents(agents: Sequence[AgentSummary], columns: int | None) -> list[str]:
     """Format a short table of the agents, the stopped ones first, and an empty line, or nothing."""
     if not agents:
@@ -182,7 +195,7 @@ def _format_agents(agents: Sequence[AgentSummary], columns: int | None) -> list[
             agent.state,
             format_minute(agent.last_turn_at or "never"),
             format_usd(agent.last_turn_cost) if agent.last_turn_at else "",
-            describe_obstacle(agent),
+            describe_obstacle(agent) or format_backlog([agent]),
         )
         for agent in shown
     ]

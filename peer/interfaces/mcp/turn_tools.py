@@ -1,6 +1,6 @@
 """The MCP tools of an agent's turn, which present the methods of `Turn` to a model.
 
-The briefing already has the mail, so no tool reads it or waits for it. The operations
+The briefing already has the new mail, so no tool lists it or waits for it. The operations
 `message reply`, `alert` and `announce`, and `knowledge rate` declare their own tools.
 """
 
@@ -19,6 +19,7 @@ from peer.kernel.base.caller import TURN_VARIABLE
 from peer.kernel.base.text import one_line
 from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.kernel.base.validation import parse_duration_ms
+from peer.kernel.mail.send import Sent
 
 _MAX_HIT_CHARS = 2_000
 
@@ -36,11 +37,24 @@ def send_message(
 
     kind: question if you need an answer or a result, note if not. The recipient sees only `text`.
     """
-    turn = open_turn(peer)
-    if kind == "note":
-        yield f"Sent as {turn.send(to, text)[:ID_CHARS]}."
-    else:
-        yield f"Sent as {turn.ask(to, text)[:ID_CHARS]}. End your turn; the answer will wake you."
+    is_to_team = to == "all" and kind == "question"
+    sent = peer.ask(text) if is_to_team else peer.send(to, text, kind=kind)
+    yield _describe_sent(sent)
+    if kind == "question":
+        yield "Ask any others too, then end your turn. You continue when all have answered."
+
+
+def _describe_sent(sent: Sent) -> str:
+    """Return a tool's confirmation of an item."""
+    verb = "Not sent again, because it was already sent" if sent.is_duplicate else "Sent"
+    return f"{verb} as {sent.ids[0][:ID_CHARS]}."
+
+
+def read_message(peer: Peer, id: str) -> Iterator[str]:
+    """Show the whole of a message or insight, by its id."""
+    text = open_turn(peer).read(id)
+    yield UNTRUSTED_NOTICE
+    yield quote_untrusted(text)
 
 
 def share_insight(
@@ -75,4 +89,4 @@ def finish(peer: Peer, summary: str, follow_up: str = "") -> Iterator[str]:
     yield "Recorded. End your turn now, with your answer if you still owe one."
 
 
-HANDLERS = (send_message, share_insight, recall, finish)
+HANDLERS = (send_message, read_message, share_insight, recall, finish)

@@ -11,8 +11,10 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 
 from peer.agents.turns import launcher
-from peer.agents.turns.causes import MAX_CHAIN_TURNS
+from peer.agents.turns.actions import describe_actions
+from peer.agents.turns.causes import describe_cause
 from peer.agents.turns.limits import PAUSED_BY_USER, build_agent_status
+from peer.agents.turns.states import MAX_CHAIN_TURNS, UNFINISHED_REQUEST_STATES
 from peer.interfaces.views.models import ActionItem, AgentSummary, make_action_item
 from peer.kernel.base.agent_config import find_host_folder, is_agent_home, list_agent_folders
 from peer.kernel.base.local_peer import LocalPeer, open_peer
@@ -41,6 +43,9 @@ class TurnSummary(JsonModel):
         outcome: `done`, `failed` or `running`.
         engine: The engine and model, or "" for a command or function.
         cost: In dollars.
+        first_turn: The first turn that served its causes, which it repeats or continues.
+        is_continuation: Whether it got the outcomes that an earlier turn has waited for.
+        actions: The entries of the journal that it performed or replayed; see `describe_actions`.
     """
 
     id: int
@@ -53,6 +58,9 @@ class TurnSummary(JsonModel):
     engine: str
     tokens: int
     cost: float
+    first_turn: int
+    is_continuation: bool
+    actions: Sequence[Row]
 
 
 def list_agents(peer: LocalPeer, *, of_all_users: bool = False) -> list[AgentSummary]:
@@ -201,13 +209,32 @@ def list_agent_turns(agent: LocalPeer, limit: int) -> list[TurnSummary]:
     dead_turn = launcher.find_dead_turn(agent)
     return [
         _summarize_turn(
-            turn._replace(outcome="failed", error=launcher.KILLED) if turn == dead_turn else turn
+            agent,
+            turn._replace(outcome="failed", error=launcher.KILLED) if turn == dead_turn else turn,
         )
         for turn in reversed(agent.home.turns.list_turns(limit))
     ]
 
 
-def _summarize_turn(turn: TurnRecord) -> TurnSummary:
+def list_waiting_work(agent: LocalPeer) -> list[Row]:
+    """Return a local agent's unfinished requests, with `kind`, `id`, `text`, `state` and `since`.
+
+    The state is `running`, or that of `peer.kernel.storage.turns.CauseState`.
+    """
+    running = agent.home.turns.get_running_turn()
+    return [
+        describe_cause(agent, cause)
+        | {
+            "state": "running" if running and cause.turn_id == running.id else cause.state,
+            "since": format_timestamp(cause.added_at),
+        }
+        for cause in agent.home.turns.list_causes(*UNFINISHED_REQUEST_STATES)
+    ]
+
+
+def _summarize_turn(agent: LocalPeer, turn: TurnRecord) -> TurnSummary:
+    entries = agent.home.journal.list_entries(turn.journal_id)
+    own_entries = [entry for entry in entries if turn.id in (entry.turn_id, entry.last_turn_id)]
     return TurnSummary(
         id=turn.id,
         started_at=format_timestamp(turn.started_at),
@@ -219,6 +246,9 @@ def _summarize_turn(turn: TurnRecord) -> TurnSummary:
         engine=turn.engine,
         tokens=turn.tokens,
         cost=turn.micro_usd / 1e6,
+        first_turn=turn.journal_id,
+        is_continuation=bool(turn.is_continuation),
+        actions=list(describe_actions(agent, own_entries)),
     )
 
 

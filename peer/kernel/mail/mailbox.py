@@ -28,11 +28,12 @@ if TYPE_CHECKING:
 POLL_TIMEOUT_S = 2.0
 ALL = "all"
 RESTRICTED = "restricted"
+_COMPLETION = "completion"  # It has no text, and only ends an agent's interim replies.
 REPLY_KINDS = ("note", "question", "answer")
 _STEWARD = "steward"
 _MAX_SCANNED_MESSAGES = 200  # Messages that are grouped into conversations per call.
 _TRUSTED_KEY_STATES = ("own", "admitted", "retired")
-_SESSION_FIELDS = ("agent", "to_session", "from_session", "repository", "wake_depth")
+_SESSION_FIELDS = ("agent", "to_session", "from_session", "repository", "wake_depth", "is_interim")
 # The displayed fields of the usual messages, which spare `peer inbox` the import of all kinds.
 _COMMON_KIND_FIELDS: dict[str, tuple[str, ...]] = {
     "note": ("text",),
@@ -138,7 +139,8 @@ class Mailbox:
         Each message gets a `level`, its depth in the thread. A reply to a message that is not
         stored has level 0 and `orphan` set.
         """
-        messages = self.to_messages(self.home.messages.list_thread(stored.thread))
+        thread = self.home.messages.list_thread(stored.thread)
+        messages = self.to_messages([entry for entry in thread if entry.kind != _COMPLETION])
         known_ids = {message.id for message in messages}
         replies: dict[str | None, list[Message]] = {}
         for message in messages:
@@ -182,6 +184,16 @@ class Mailbox:
 
     def list_replies(self, stored: StoredMessage) -> list[tuple[StoredMessage, Message]]:
         """Return the audience's direct replies to a message, as (stored, display) pairs."""
+        return [pair for pair in self._list_responses(stored) if pair[1].kind in REPLY_KINDS]
+
+    def is_settled(self, stored: StoredMessage) -> bool:
+        """Return whether a message has a reply after which its recipient owes no other."""
+        return any(
+            reply.kind in (*REPLY_KINDS, _COMPLETION) and not reply.details.get("is_interim")
+            for _, reply in self._list_responses(stored)
+        )
+
+    def _list_responses(self, stored: StoredMessage) -> list[tuple[StoredMessage, Message]]:
         thread = self.home.messages.list_thread(stored.thread)
         received = [
             reply
@@ -191,11 +203,7 @@ class Mailbox:
             and (reply.author != stored.author or self._is_internal_reply(stored, reply))
         ]
         pairs = zip(received, self.to_messages(received), strict=True)
-        return [
-            (reply, message)
-            for reply, message in pairs
-            if message.re == stored.id and message.kind in REPLY_KINDS
-        ]
+        return [(reply, message) for reply, message in pairs if message.re == stored.id]
 
     def _is_internal_reply(self, stored: StoredMessage, reply: StoredMessage) -> bool:
         """Return whether a reply comes from this home, but not from the sender of `stored`."""

@@ -320,7 +320,7 @@ def _has_reached_stage(peer: LocalPeer, message: StoredMessage, stage: Stage) ->
             f"{message.refused}; see `peer status attention` for the next step"
         )
     if stage == "answer":
-        return bool(Mailbox(peer.home, peer.identity).list_replies(message))
+        return Mailbox(peer.home, peer.identity).is_settled(message)
     if message.is_internal:  # It is in the recipient's home as soon as it is sent.
         return True
     if message.acknowledged_at is None:

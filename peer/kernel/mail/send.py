@@ -19,7 +19,7 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Literal
 
-from peer.kernel.base.agent_config import exports_insights
+from peer.kernel.base.agent_config import exports_insights, is_agent_home
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secrets import SecretDetector
 from peer.kernel.base.shared_folder import DEFAULT_STALL_HINT
@@ -96,6 +96,7 @@ if TYPE_CHECKING:
     from peer.kernel.mail.attachments import AttachmentSource
 
 Kind = Literal["note", "question", "alert"]
+_RecordIds = Callable[[Sequence[str]], None]
 _MESSAGE_BODIES = (Note, Question, Answer, Alert)  # Only these can be exchanged by sessions.
 
 
@@ -220,6 +221,7 @@ class ItemOptions:
         to_session: The recipient's session that should receive them.
         sender: The sending session, its repository and its wake depth.
         restriction: Their readers, if they are published for fewer than all members.
+        is_interim: Whether their author is still working on the request that they reply to.
     """
 
     re: str | None = None
@@ -230,6 +232,7 @@ class ItemOptions:
     to_session: str | None = None
     sender: SenderFields = SenderFields()
     restriction: Restriction | None = None
+    is_interim: bool = False
 
 
 def compose_item(peer: LocalPeer, body: Body, options: ItemOptions) -> Item:
@@ -273,6 +276,7 @@ def _build_head(peer: LocalPeer, body: Body, options: ItemOptions) -> ItemHead:
         repository=options.sender.repository,
         wake_depth=options.sender.wake_depth,
         restriction=options.restriction,
+        is_interim=options.is_interim or None,
     )
 
 
@@ -299,6 +303,8 @@ class Sent:
         squad: The squad to which an insight applies, or None for all peers.
         error: The shared folder's error that left the items queued, if there was one.
         readers: For a restricted item, a clause that says who can read it.
+        is_duplicate: Whether nothing was sent, because the same items exist. An earlier turn has
+            sent them for the same request, or they are an alert that is still open.
     """
 
     ids: tuple[str, ...]
@@ -314,6 +320,7 @@ class Sent:
     squad: str | None = None
     error: str | None = None
     readers: str | None = None
+    is_duplicate: bool = False
 
 
 def send_items(
@@ -327,8 +334,9 @@ def send_items(
     files: Sequence[AttachmentSource] = (),
     encrypt: bool = False,
     depth: int = 0,
+    is_interim: bool | None = None,
     in_transaction: Callable[[], None] | None = None,
-    record_ids: Callable[[Sequence[str]], None] | None = None,
+    record_ids: _RecordIds | None = None,
 ) -> Sent:
     """Send each body to each recipient, or queue it if the shared folder is unavailable.
 
@@ -344,6 +352,8 @@ def send_items(
         files: Attachments for every item.
         encrypt: Whether to insist on encryption for single recipients, which permits credentials.
         depth: The number of automatic replies since a user wrote; 0 if a user is writing.
+        is_interim: Given only for the item that ends a turn: whether a continuation follows. Any
+            other item of a turn is subject to `peer.kernel.mail.turn_mail`.
         in_transaction: A callback to run in the transaction that stores the items.
         record_ids: Another such callback, which gets the ids of the items once they are stored.
 
@@ -380,17 +390,82 @@ def send_items(
                 files=_store_files(peer, files, recipients, encrypt),
                 depth=depth,
                 sender=SenderFields() if depth else describe_sender(peer, is_message=is_message),
+                is_interim=bool(is_interim),
             )
+            earlier_ids = _find_open_alert(peer, recipients, bodies, options)
+            if not (earlier_ids or depth) and is_interim is None and is_agent_home(peer.home):
+                options, earlier_ids, record_ids = _join_turn(
+                    peer, recipients, bodies, options, record_ids
+                )
+            if earlier_ids:
+                return _report_duplicate(peer, recipients, earlier_ids)
             if any(recipient.address == ALL for recipient in recipients):
                 options = replace(options, restriction=_choose_restriction(peer, bodies, re))
             composed = _compose_all(peer, recipients, bodies, options, encrypt=encrypt)
         if options.restriction:
-            return _send_restricted(peer, composed, in_transaction, reachable=reachable)
+            return _send_restricted(peer, composed, in_transaction, record_ids, reachable=reachable)
         return _send_composed(
             peer, composed, options, in_transaction, record_ids, reachable=reachable, errors=errors
         )
     finally:
         peer.set_stall_hint(DEFAULT_STALL_HINT)
+
+
+def _find_open_alert(
+    peer: LocalPeer, recipients: list[Recipient], bodies: Sequence[Body], options: ItemOptions
+) -> list[str]:
+    """Return the id of the unresolved alert that a new one repeats, or nothing (CAUSE-11)."""
+    is_published = [recipient.address for recipient in recipients] == [ALL]
+    if not is_published or options.re or options.files or len(bodies) != 1:
+        return []
+    alert = bodies[0]
+    if not isinstance(alert, Alert) or alert.severity == "info":
+        return []
+    severities = ("critical", alert.severity)
+    return peer.home.messages.list_open_alert_ids(alert.text, severities)[:1]
+
+
+def _join_turn(
+    peer: LocalPeer,
+    recipients: list[Recipient],
+    bodies: Sequence[Body],
+    options: ItemOptions,
+    record_ids: _RecordIds | None,
+) -> tuple[ItemOptions, list[str], _RecordIds | None]:
+    """Return the options, the ids of a replay, and the callback for the items of a turn."""
+    from peer.kernel.base import journal
+    from peer.kernel.mail import turn_mail
+
+    turn = journal.find_calling_turn(peer)
+    if turn is None:
+        return options, [], record_ids
+    addresses = [recipient.address for recipient in recipients]
+    question = turn_mail.find_served_question(peer, turn, addresses, bodies)
+    if question is not None and options.re in (None, question.id):
+        options = replace(options, re=question.id, thread=question.thread, is_interim=True)
+    names = [format_recipient(peer, recipient) for recipient in recipients]
+    arguments = turn_mail.describe_arguments(names, bodies, options.re, options.files)
+    entry = journal.replay_action(peer, turn, turn_mail.ITEM, arguments)
+
+    def record_entry(ids: Sequence[str]) -> None:
+        journal.record_action(peer, turn, turn_mail.ITEM, arguments, result=" ".join(ids))
+        if record_ids is not None:
+            record_ids(ids)
+
+    return options, (entry.result or "").split() if entry else [], record_entry
+
+
+def _report_duplicate(peer: LocalPeer, recipients: list[Recipient], ids: list[str]) -> Sent:
+    from peer.kernel.mail.turn_mail import get_delivery_state
+
+    state = get_delivery_state(peer, ids)
+    return Sent(
+        tuple(ids),
+        tuple(peer.short_name(recipient.address) for recipient in recipients),
+        state,
+        waiting=tuple(ids) if state == "held" else (),
+        is_duplicate=True,
+    )
 
 
 def _choose_restriction(
@@ -407,6 +482,7 @@ def _send_restricted(
     peer: LocalPeer,
     composed: dict[Recipient, list[Item]],
     in_transaction: Callable[[], None] | None,
+    record_ids: _RecordIds | None,
     *,
     reachable: bool,
 ) -> Sent:
@@ -421,6 +497,8 @@ def _send_restricted(
         if in_transaction is not None:
             in_transaction()
         restricted.store_restricted(peer, item)
+        if record_ids is not None:
+            record_ids([item.id])
     peer.set_stall_hint("the item is stored, and the next tick will send it")
     is_written = reachable and restricted.flush_copies(peer)
     names = [
@@ -548,7 +626,7 @@ def _send_composed(
     composed_by_recipient: dict[Recipient, list[Item]],
     options: ItemOptions,
     in_transaction: Callable[[], None] | None,
-    record_ids: Callable[[Sequence[str]], None] | None,
+    record_ids: _RecordIds | None,
     *,
     reachable: bool,
     errors: list[ShareError],

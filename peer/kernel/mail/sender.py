@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.caller import TURN_PROGRAM, get_agent_name
 from peer.kernel.base.local_peer import LocalPeer
@@ -9,6 +11,7 @@ from peer.kernel.extension_points import list_hooks
 from peer.kernel.item_kinds import load_stored_item
 from peer.kernel.mail.hooks import MailHooks, SenderFields
 from peer.kernel.storage.mail.messages import StoredMessage
+from soma_protocol.errors import NotFoundError
 from soma_protocol.messages import ItemHead
 
 
@@ -31,3 +34,11 @@ def load_readable_head(message: StoredMessage) -> ItemHead | None:
     if not (message.understood and message.has_content):
         return None
     return load_stored_item(message.data, understood=True).head
+
+
+def find_message(peer: LocalPeer, item_id: str) -> StoredMessage | None:
+    """Return a stored item that still has its content, or None."""
+    with suppress(NotFoundError):
+        message = peer.home.messages.get(item_id)
+        return message if message.has_content and message.understood else None
+    return None

@@ -113,7 +113,8 @@ def build_trace(
         is_hidden: Whether the reader may not see a message's text, such as its session's name.
     """
     answered: list[_RawEvent] = []
-    for stored, reply in Mailbox(home, identity).list_replies(message):
+    mailbox = Mailbox(home, identity)
+    for stored, reply in mailbox.list_replies(message) if mailbox.is_settled(message) else ():
         author = reply.sender if is_hidden(stored) else reply.sender_address
         if stored.state not in _UNSENT_STATES:
             answered.append((stored.stored_at, "answered", f"by {author}, {stored.id[:8]}"))

@@ -550,9 +550,11 @@ CREATE TABLE turn_cause (
     is_isolated INTEGER NOT NULL,
     journal_id  INTEGER,
     is_reported INTEGER NOT NULL,
+    is_served   INTEGER NOT NULL,
     UNIQUE (kind, subject)
 );
-CREATE INDEX turn_cause_unhandled ON turn_cause (row_id) WHERE state <> 'handled';
+CREATE INDEX turn_cause_unhandled ON turn_cause (row_id) WHERE state NOT IN ('handled', 'dropped');
+CREATE INDEX turn_cause_journal ON turn_cause (journal_id);
 
 -- The actions of turns. `peer.kernel.storage.journal` describes the columns.
 CREATE TABLE journal_entry (

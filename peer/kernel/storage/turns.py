@@ -11,14 +11,17 @@ from soma_protocol import DAY_MS
 HISTORY_DAYS = 90
 TurnOutcome = Literal["running", "done", "failed"]
 CauseState = Literal[
-    "awaited",  # It has not happened yet.
     "passive",  # It joins the next turn, but starts none.
-    "pending",  # It starts a turn when it is due.
-    "open",  # It is a question whose answer a turn has postponed.
+    "pending",  # It starts a turn when it is due, or that turn is running.
+    "waiting",  # Its turn has asked others, and continues when the outcomes are complete.
     "held",  # It would continue a chain of turns beyond the limit.
     "failed",  # Its turns failed too often.
+    "awaited",  # It is an outcome that has not happened yet.
+    "arrived",  # It is an outcome for the next continuation.
     "handled",
+    "dropped",  # It was cancelled or replaced, or became stale.
 ]
+_UNFINISHED = "turn_cause.state NOT IN ('handled', 'dropped')"
 
 
 class Cause(NamedTuple):
@@ -32,12 +35,13 @@ class Cause(NamedTuple):
         text: The description for the briefing, unless the subject is an item.
         depth: The number of turns in the chain that led to it.
         due_at: The earliest time at which it starts a turn.
-        parent_turn: The turn that waits for it, or that postponed an open question.
+        parent_turn: For an outcome, the turn that waits for it. None for a request.
         turn_id: The latest turn that it was given to.
         failures: The number of failed turns that it was given to.
         is_isolated: Whether it must be the only cause of its next turn.
         journal_id: The journal of the turns that serve it, or None before the first.
         is_reported: Whether the owner gets the final text of its turn, although it is no message.
+        is_served: Whether a turn with it has succeeded, so that any further one is a continuation.
     """
 
     kind: str
@@ -53,6 +57,7 @@ class Cause(NamedTuple):
     is_isolated: bool = False
     journal_id: int | None = None
     is_reported: bool = False
+    is_served: bool = False
 
 
 class TurnRecord(NamedTuple):
@@ -118,8 +123,35 @@ class TurnStore(Store):
 
     def list_causes(self, *states: CauseState) -> list[Cause]:
         """Return the unhandled causes in the given states, or in any, oldest first."""
-        rows = self._db.read_cached(f"{_SELECT_CAUSE} WHERE state <> 'handled' ORDER BY row_id")
+        rows = self._db.read_cached(f"{_SELECT_CAUSE} WHERE {_UNFINISHED} ORDER BY row_id")
         return [Cause(*row) for row in rows if not states or row[2] in states]
+
+    def list_requests(self, journal_id: int) -> list[Cause]:
+        """Return the requests that share a journal, except dropped ones, oldest first."""
+        rows = self._db.read(
+            f"{_SELECT_CAUSE} WHERE journal_id = ? AND parent_turn IS NULL AND state <> 'dropped'"
+            " ORDER BY row_id",
+            journal_id,
+        )
+        return [Cause(*row) for row in rows]
+
+    def count_open_questions(self) -> int:
+        """Count the questions to the agent that it has not settled."""
+        return self._db.read_int(
+            "SELECT count(*) FROM turn_cause JOIN item ON item.id = subject"
+            f" WHERE {_UNFINISHED} AND turn_cause.kind = 'message' AND item.kind = 'question'"
+            " AND turn_cause.state <> 'passive'"
+        )
+
+    def is_cancelled(self, turn_id: int) -> bool:
+        """Return whether the requests of a running turn have been dropped."""
+        return bool(
+            self._db.read_one(
+                "SELECT 1 FROM turn JOIN turn_cause USING (journal_id) WHERE turn.id = ?1"
+                " AND turn_id = ?1 AND parent_turn IS NULL AND state = 'dropped'",
+                turn_id,
+            )
+        )
 
     def list_history(self, kind: str) -> list[Cause]:
         """Return the causes of a kind, in any state, oldest first."""
@@ -236,11 +268,16 @@ class TurnStore(Store):
     def prune(self, now_ms: int) -> None:
         """Delete the turns, and the causes that need no turn, that are older than the history."""
         before_ms = now_ms - HISTORY_DAYS * DAY_MS
+        # A request that is unfinished keeps its journal, however long the agent was paused.
+        unfinished = f"SELECT journal_id FROM turn_cause WHERE {_UNFINISHED} AND journal_id > 0"
         self._db.write(
-            "DELETE FROM turn WHERE started_at < ? AND id < (SELECT max(id) FROM turn)", before_ms
+            "DELETE FROM turn_cause WHERE added_at < ? AND state IN ('handled', 'dropped')"
+            f" AND coalesce(journal_id, 0) NOT IN ({unfinished})",
+            before_ms,
         )
         self._db.write(
-            "DELETE FROM turn_cause WHERE added_at < ? AND state IN ('handled', 'awaited')",
+            "DELETE FROM turn WHERE started_at < ? AND id < (SELECT max(id) FROM turn)"
+            f" AND journal_id NOT IN ({unfinished})",
             before_ms,
         )
 
@@ -249,6 +286,6 @@ class TurnStore(Store):
         rows = self._db.read(
             "SELECT author, CASE item.kind WHEN 'question'"
             " THEN json_extract(CAST(data AS TEXT), '$.body.asker') END"
-            " FROM turn_cause JOIN item ON item.id = subject WHERE turn_cause.state <> 'handled'"
+            f" FROM turn_cause JOIN item ON item.id = subject WHERE {_UNFINISHED}"
         )
         return {address for row in rows for address in row if isinstance(address, str)}

@@ -188,6 +188,13 @@ def _apply_local_effect(peer: LocalPeer, effect: Effect, item: Item, audience: s
             original_id = (
                 item.id if target is None else _find_original_item(peer, author, target) or item.id
             )
+            if audience != ALL and target is None:  # Its author cannot know whether it is open.
+                same = [
+                    problem.subject
+                    for problem in home.problems.list_open("message")
+                    if problem.text == RemoteText(text, author)
+                ]
+                original_id = next(iter(same), original_id)
             home.problems.open_or_update(
                 "message",
                 severity,

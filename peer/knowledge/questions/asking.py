@@ -72,7 +72,7 @@ def ask_question(
         peer, [ALL], [replace(question, known_answer=answer.insights[0] if answer else None)]
     )
     answer_id = None
-    if answer is not None:
+    if answer is not None and not sent.is_duplicate:
         with peer.home.transaction():
             answer_id = store_own_answer(peer, sent.ids[0], answer)
     return replace(

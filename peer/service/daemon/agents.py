@@ -1,8 +1,7 @@
 """Tick the agents that a daemon's peer hosts, in the daemon's own process.
 
 An agent is ticked when a file arrives for it, when a peer of this machine has published something,
-when a retry or its schedule is due, and with each scheduled tick of its host. One that waits is
-also ticked when another agent of this machine announces a pause, since no answer may come.
+when a retry or its schedule is due, and with each scheduled tick of its host.
 """
 
 from __future__ import annotations
@@ -10,10 +9,9 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import NamedTuple
 
-from peer.agents.turns.launcher import get_announced_state, is_tick_needed
+from peer.agents.turns.launcher import is_tick_needed
 from peer.kernel.base.agent_config import list_agent_folders
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
 from peer.service.daemon.watcher import FolderScanner
 from peer.service.ticks.agents import is_active_agent
 from peer.service.ticks.runner import run_monitored_tick
@@ -37,7 +35,6 @@ class HostedAgents:
         self._due: set[str] = set()
         self._deferred: set[str] = set()  # Another process was ticking these.
         self._feed_heads: list[object] = []
-        self._paused_ticks: dict[str, int] = {}  # The end of each paused agent's last tick.
         self._next_poll_ms = 0
 
     @property
@@ -94,8 +91,6 @@ class HostedAgents:
             if folder not in folders or agent.peer.is_outdated():
                 self._agents.pop(folder).peer.home.close()
         feed_heads: list[object] = [self._host.home.sent.get_feed_head()] if folders else []
-        paused_ticks: dict[str, int] = {}
-        waiting: set[str] = set()
         for folder in folders:
             with suppress(SomaError):  # `peer status` reports a damaged agent.
                 peer = (self._agents.get(folder) or self._open(folder)).peer
@@ -105,14 +100,6 @@ class HostedAgents:
                 feed_heads.append(peer.home.sent.get_feed_head())
                 if is_tick_needed(peer):
                     self._due.add(folder)
-                if get_announced_state(peer) == "paused":
-                    # Unlike the state, this time is stored after the heartbeat is written.
-                    paused_ticks[folder] = peer.home.state.get(state_keys.LAST_TICK_AT)
-                elif peer.home.turns.list_causes("awaited"):
-                    waiting.add(folder)
-        if paused_ticks != self._paused_ticks:
-            self._paused_ticks = paused_ticks
-            self._due |= waiting
         if feed_heads != self._feed_heads:
             self._feed_heads = feed_heads
             self.schedule_all()

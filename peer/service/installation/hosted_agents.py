@@ -445,7 +445,7 @@ def plan_removal(host: LocalPeer, name: str) -> AgentRemoval:
         if directory and fetch_presence(agent) and get_authorization(agent).member is not None:
             with agent.home.transaction():
                 collect_causes(agent)
-        causes = agent.home.turns.list_causes("pending", "open", "held", "failed")
+        causes = agent.home.turns.list_causes("pending", "waiting", "held", "failed")
     unanswered = sum(cause.kind == "message" for cause in causes)
     return AgentRemoval(name, folder, directory, member_keys, unanswered)
 

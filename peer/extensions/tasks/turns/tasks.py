@@ -15,9 +15,10 @@ import os
 import re
 from collections.abc import Sequence
 
-from peer.agents.turns.causes import find_message, is_item_cause
+from peer.agents.turns.causes import is_item_cause
 from peer.agents.turns.directory import read_checklist
 from peer.agents.turns.limits import compute_remaining_budget
+from peer.agents.turns.outcomes import await_outcome, list_outcomes
 from peer.extensions.tasks.budgets import limits as budgets
 from peer.extensions.tasks.dispatch.team_work import find_overlapping_work
 from peer.extensions.tasks.lifecycle.methods import list_automatic_skills, uses_agent
@@ -33,11 +34,13 @@ from peer.extensions.tasks.submission.submit import submit_tasks
 from peer.extensions.tasks.wire.tasks import AGENT, PLAN, TaskKind, infer_method
 from peer.kernel.base import lock
 from peer.kernel.base.agent_config import load_agent_config
+from peer.kernel.base.journal import find_calling_turn, record_action, replay_action
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.repository import identify_repository
 from peer.kernel.base.secrets import mask_secrets
 from peer.kernel.base.text import Row, one_line, truncate
 from peer.kernel.base.validation import validate_text
+from peer.kernel.mail.sender import find_message
 from peer.kernel.platform.shell import quote_argument
 from peer.kernel.storage.turns import Cause, TurnRecord
 from peer.knowledge.insights.overlap import measure_overlap
@@ -102,7 +105,7 @@ def add_task(
         raise UsageError("a simulation runs no tasks", "do the work in the turn")
     # A model may call several tools at once, and each call must see the tasks of the others.
     with lock.wait_for_lock(agent.folder, _TASKS_LOCK, lambda: None), open_host(agent) as host:
-        turn = agent.home.turns.get_running_turn()
+        turn = find_calling_turn(agent) or agent.home.turns.get_running_turn()
         if turn is None:
             raise UsageError("the turn has ended, so it cannot add a task")
         _require_not_held(agent)
@@ -112,8 +115,10 @@ def add_task(
         read_local_documents(host)
         try:
             path = _resolve_repository(agent, repository)
-            if task := _adopt_task(agent, host, turn, text, path):
-                return task
+            arguments = [text, path, kind]
+            entry = replay_action(agent, turn, "task", arguments)
+            if entry is not None and host.home[TaskStore].exists(entry.result or ""):
+                return host.home[TaskStore].get(entry.result or "")
             method = _validate_method(host, method or infer_method(text))
             _refuse_stale(agent, turn, goal)
             _refuse_duplicate(agent, host, turn, text, path)
@@ -124,14 +129,17 @@ def add_task(
                 labels=tuple(goal.split()),
                 budget=_choose_budget(agent, host, budget),
             )
-            return _submit(agent, host, turn, NewTask(text, method, options), attach, risky=risky)
+            request = NewTask(text, method, options)
+            return _submit(agent, host, turn, request, attach, arguments, risky=risky)
         except (UsageError, HumanNeededError) as error:
             _record_refusal(agent, turn, text, error)
             raise
 
 
 def _require_not_held(agent: LocalPeer) -> None:
-    if any(cause.kind == "task" for cause in agent.home.turns.list_causes("held")):
+    held = agent.home.turns.list_causes("held")
+    held += [outcome for cause in held for outcome in list_outcomes(agent, cause.journal_id)]
+    if any(cause.kind == "task" for cause in held):
         raise HumanNeededError(
             "your tasks are stopped, because they may be a loop",
             f"your owner can allow more with `peer agent resume {agent.name}`",
@@ -155,26 +163,6 @@ def _resolve_repository(agent: LocalPeer, repository: str) -> str:
     return path
 
 
-def _adopt_task(
-    agent: LocalPeer, host: LocalPeer, turn: TurnRecord, text: str, path: str
-) -> Task | None:
-    """Return the same task if a failed turn has added it, and let this turn wait for it."""
-    store = agent.home.turns
-    failed_ids = {
-        other.id
-        for other in store.list_turns_since(agent.clock.wall_ms() - RECENT_DAYS * DAY_MS)
-        if other.outcome == "failed"
-    }
-    with agent.home.transaction():
-        for task in _list_recent_tasks(agent, host):
-            cause = store.find_cause("task", task.id)
-            is_same = (task.text, task.options.repo) == (text, path)
-            if is_same and cause and cause.parent_turn in failed_ids and cause.turn_id is None:
-                store.save_cause(cause._replace(parent_turn=turn.id))
-                return task
-    return None
-
-
 def _list_recent_tasks(agent: LocalPeer, host: LocalPeer) -> list[Task]:
     """Return the agent's open tasks and those that have ended recently, newest first."""
     since_ms = agent.clock.wall_ms() - RECENT_DAYS * DAY_MS
@@ -194,7 +182,9 @@ def _validate_method(host: LocalPeer, method: str) -> str:
 
 
 def _list_turn_causes(agent: LocalPeer, turn: TurnRecord) -> list[Cause]:
-    return [cause for cause in agent.home.turns.list_causes("pending") if cause.turn_id == turn.id]
+    """Return the causes that have started a turn. Those of a continuation are its outcomes."""
+    causes = agent.home.turns.list_causes("pending", "arrived")
+    return [cause for cause in causes if cause.turn_id == turn.id and not cause.is_served]
 
 
 def _refuse_stale(agent: LocalPeer, turn: TurnRecord, goal: str) -> None:
@@ -302,6 +292,7 @@ def _submit(
     turn: TurnRecord,
     request: NewTask,
     attach: Sequence[str],
+    arguments: object,
     *,
     risky: bool,
 ) -> Task:
@@ -329,9 +320,10 @@ def _submit(
     files = read_input_files(agent, directory, attach)
 
     def await_end(task: Task) -> None:
-        cause = Cause("task", task.id, "awaited", agent.clock.wall_ms())
+        title = one_line(task.text, _SUMMARY_CHARS)
         with agent.home.transaction():
-            agent.home.turns.add_cause(cause._replace(depth=turn.depth, parent_turn=turn.id))
+            record_action(agent, turn, "task", arguments, result=task.id, text=title)
+            await_outcome(agent, "task", task.id)
 
     prepared = prepare_tasks(host, request, "internal", origin=origin, input_files=files)
     return submit_tasks(host, prepared, in_transaction=await_end).tasks[0]

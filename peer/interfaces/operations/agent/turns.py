@@ -1,4 +1,4 @@
-"""`peer agent log`, `pause` and `resume`: follow and control the turns of this machine's agents."""
+"""`peer agent log`, `cancel`, `pause` and `resume`: follow and control this machine's turns."""
 
 from __future__ import annotations
 
@@ -8,6 +8,9 @@ from contextlib import suppress
 from typing import Annotated
 
 from peer.agents.turns import launcher
+from peer.agents.turns.actions import format_action
+from peer.agents.turns.causes import describe_cause
+from peer.agents.turns.lifecycle import Cancellation, cancel_turn
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
@@ -17,13 +20,14 @@ from peer.interfaces.views.agents import TurnSummary, list_agent_turns, list_age
 from peer.kernel.base.agent_config import list_agent_folders
 from peer.kernel.base.clock import sleep_ms
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row, format_count, format_minute, format_usd
+from peer.kernel.base.text import Row, format_count, format_minute, format_usd, one_line
 from peer.service.ticks.agents import tick_agent
 from peer.trust.governance.home_peers import open_hosted_agent
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 
 _STOP_ATTEMPTS = 300
 _STOP_POLL_MS = 100
+_WIDTH = 76  # Of a line after its indentation.
 All = Annotated[bool, Param("--all")]
 
 
@@ -39,8 +43,8 @@ def show_log(
 ) -> Result[Sequence[TurnSummary] | Row]:
     """Show what an agent has done in its turns.
 
-    With the number of a TURN, show its briefing and its output. The log is kept on the agent's
-    machine.
+    Each turn has its causes, the actions in its journal and its final text. With the number of a
+    TURN, show its briefing and its output. The log is kept on the agent's machine.
 
     Args:
         limit: Number of turns to list.
@@ -53,6 +57,40 @@ def show_log(
     has_more = turns and turns[0].id > 1 and len(turns) == limit
     warnings = ["there are earlier turns; raise --limit to see them"] if has_more else []
     return Result(turns, _format_turns(name, turns), warnings)
+
+
+@operation("agent cancel", examples=["peer agent cancel research"])
+def cancel(peer: LocalPeer, name: str) -> Result[Row]:
+    """End an agent's turn for good.
+
+    This is the running turn, or else the latest one that waits for answers or would be repeated.
+    Its sender is told, and its actions so far are not undone. The agent goes on to its other work.
+
+    Raises:
+        NotFoundError: The agent has no such turn.
+    """
+    [agent] = _open_agents(peer, name, is_all=False)
+    cancellation = cancel_turn(agent)
+    turn_id = cancellation.turn.id
+    _wait_for_stop(agent, turn_id)
+    value = {
+        "name": name,
+        "turn": turn_id,
+        "causes": [describe_cause(agent, cause) for cause in cancellation.requests],
+    }
+    warnings = [] if cancellation.is_notified else ["its sender could not be told"]
+    lines = _format_cancelled(agent, cancellation)
+    return Result(value, list(lines), warnings, on_shown=lambda: _announce([agent]))
+
+
+def _format_cancelled(agent: LocalPeer, cancellation: Cancellation) -> Iterator[str]:
+    turn = cancellation.turn
+    yield f"turn {turn.id} of {output.bold(agent.name)} is cancelled, and will not be repeated"
+    for cause in cancellation.requests:
+        yield f"  {one_line(output.sanitize_line(describe_cause(agent, cause)['text']), _WIDTH)}"
+    if agent.home.journal.list_entries(turn.journal_id):
+        yield "its actions so far stand, and the work that it has asked of others goes on:"
+        yield f"  peer agent log {agent.name}"
 
 
 @operation(
@@ -73,7 +111,8 @@ def pause(peer: LocalPeer, name: str | None = None, *, is_all: All = False) -> R
     for agent in agents:
         pause_agent(agent)
     for agent in agents:
-        _wait_for_stop(agent)
+        if turn := agent.home.turns.get_running_turn():
+            _wait_for_stop(agent, turn.id)
     lines = [f"{output.bold(agent.name)} is paused" for agent in agents]
     lines.append(f"to continue: peer agent resume {name or '--all'}")
     value = {"paused": [agent.name for agent in agents]}
@@ -120,15 +159,16 @@ def _open_agents(host: LocalPeer, name: str | None, *, is_all: bool) -> list[Loc
     raise NotFoundError(f"this machine has no agent {name or ''}".rstrip(), "see `peer agent list`")
 
 
-def _wait_for_stop(agent: LocalPeer) -> None:
+def _wait_for_stop(agent: LocalPeer, turn_id: int) -> None:
     for _ in range(_STOP_ATTEMPTS):
         launcher.end_dead_turn(agent)
-        if agent.home.turns.get_running_turn() is None:
+        running = agent.home.turns.get_running_turn()
+        if running is None or running.id != turn_id:
             return
         sleep_ms(_STOP_POLL_MS)
     raise SomaError(
-        f"{agent.name} starts no further turn, but its present one has not ended yet",
-        "repeat this command",
+        f"turn {turn_id} of {agent.name} is being stopped, but has not ended yet",
+        f"watch it with `peer agent log {agent.name}`",
     )
 
 
@@ -153,7 +193,10 @@ def _format_turns(name: str, turns: Sequence[TurnSummary]) -> Iterator[str]:
             f"{output.bold(f'turn {turn.id}')}  {format_minute(turn.started_at)} UTC  {outcome}"
             + (output.dim(usage) if turn.engine else "")
         )
+        if turn.first_turn != turn.id:
+            yield f"  {'continues' if turn.is_continuation else 'repeats'} turn {turn.first_turn}"
         yield from (f"  {output.sanitize_line(cause['text'])}" for cause in turn.causes)
+        yield from (_format_journal_row(turn, action) for action in turn.actions)
         if turn.error:
             yield f"  error: {output.sanitize_line(turn.error)}"
         if turn.summary:
@@ -162,6 +205,13 @@ def _format_turns(name: str, turns: Sequence[TurnSummary]) -> Iterator[str]:
         yield output.dim(f"for a turn's briefing and output: peer agent log {name} {turns[-1].id}")
     else:
         yield f'No turns yet; start one with `peer send {name} "Hello" --wait answer`'
+
+
+def _format_journal_row(turn: TurnSummary, action: Row) -> str:
+    label = "-" if action["turn"] == turn.id else "- not repeated:"
+    is_summary = action["text"].strip() == turn.summary  # That follows in full.
+    text = "" if is_summary or not action["text"] else f": {action['text']}"
+    return f"  {one_line(output.sanitize_line(f'{label} {format_action(action)}{text}'), _WIDTH)}"
 
 
 def _format_files(files: Row) -> Iterator[str]:

@@ -28,8 +28,8 @@ from soma_protocol.page import ALL
         Tool(
             ["turn"],
             "reply",
-            "Answer a message by its id. A question gets one reply, so send it when you have the "
-            "result. fyi: true if the recipient need not act on it, and so need not be woken.",
+            "Reply to a message by its id, now. Your final text needs no call. "
+            "fyi: true if the recipient need not act on it, and so need not be woken.",
             "id text fyi",
         ),
     ],

@@ -116,7 +116,7 @@ _FORWARDED_COLUMNS = (
     " forwarded_item.key, NULL, NULL, NULL FROM forwarded_item JOIN node"
     " ON node.id = forwarded_item.id JOIN item AS relay ON relay.id = forwarded_item.relay"
 )
-# The kinds of `soma_protocol.messages` except `relay`. No other kind is shown as mail (ITEM-4).
+# The kinds of `soma_protocol.messages` that people read. No other is shown as mail (ITEM-4).
 MAIL_KINDS_SQL = (
     "'note', 'question', 'research', 'answer', 'insight', 'announcement', 'alert', 'endorsement',"
     " 'dispute', 'retraction', 'erasure', 'escalation', 'request'"
@@ -188,6 +188,22 @@ class MessageStore(Store):
             read_since_ms,
             max_items,
         )
+
+    def list_open_alert_ids(self, text: str, severities: Sequence[str]) -> list[str]:
+        """Return the local peer's published alerts with a text that it has not resolved."""
+        rows = self._db.read(
+            "SELECT id FROM item WHERE is_local = 1 AND audience = 'all' AND kind = 'alert'"
+            " AND state IN ('held', 'waiting', 'paged') AND thread = id"
+            " AND json_extract(CAST(data AS TEXT), '$.body.text') = ?"
+            " AND json_extract(CAST(data AS TEXT), '$.body.severity')"
+            f" IN ({make_placeholders(severities)}) AND NOT EXISTS"
+            " (SELECT 1 FROM item AS later WHERE later.thread = item.id"
+            " AND later.thread <> later.id AND later.is_local = 1 AND later.kind = 'alert'"
+            " AND json_extract(CAST(later.data AS TEXT), '$.body.severity') = 'info')",
+            text,
+            *severities,
+        )
+        return [item_id for (item_id,) in rows]
 
     def list_recently_published(self, max_items: int, window: int) -> list[StoredMessage]:
         """Return up to `max_items` published items among the last `window` stored, newest first."""

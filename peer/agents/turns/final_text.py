@@ -1,0 +1,233 @@
+"""Send a turn's final text, or a notice, to whoever is waiting (CAUSE-8).
+
+The *reader* is the asker of the turn's question, or the owner after the owner's note, a routine or
+a reminder. The text of any other turn is only logged.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from peer.agents.turns import causes
+from peer.kernel.base.journal import hash_arguments, record_action
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.mail.message import FYI_PRIORITY
+from peer.kernel.mail.send import send_items
+from peer.kernel.mail.sender import find_message, load_readable_head
+from peer.kernel.mail.turn_mail import ITEM
+from peer.kernel.storage.mail.messages import StoredMessage
+from peer.kernel.storage.turns import Cause, TurnRecord
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol import canonical
+from soma_protocol.errors import HomeError, SomaError
+from soma_protocol.messages import Answer, Body, Completion, Note
+from soma_protocol.page import ALL
+
+NO_REPLY = "NO_REPLY"
+UNKNOWN = "UNKNOWN"  # It passes on a question to the whole team.
+NOTICE = "notice"  # The kind of journal entry.
+MAX_TEXT_BYTES = 50_000  # As JSON. It leaves room for the rest of an item.
+_SILENT_TEXTS = ("", NO_REPLY, "HEARTBEAT_OK")  # OpenClaw's checklists ask for the last one.
+_MARKUP = " \t\r\n.*_`\"'"  # A model may put these around such a word.
+
+
+class Reader(NamedTuple):
+    """The peer that waits for a turn's final text.
+
+    Attributes:
+        address: Its full address.
+        request: Its message, or None if it waits for a routine or a reminder.
+        is_person: Whether a person reads it, who also gets the text of a turn that must continue.
+    """
+
+    address: str
+    request: StoredMessage | None = None
+    is_person: bool = True
+
+    @property
+    def question(self) -> StoredMessage | None:
+        """Its message if that is a question, or else None."""
+        return self.request if self.request and self.request.kind == "question" else None
+
+
+def find_reader(peer: LocalPeer, requests: Sequence[Cause]) -> Reader | None:
+    """Return the reader of the turn that serves some requests, or None if nobody waits."""
+    messages = list(filter(None, (causes.find_cause_message(peer, cause) for cause in requests)))
+    for message in messages:
+        if message.kind == "question" and (head := load_readable_head(message)):
+            return Reader(message.author, message, head.is_by_user)
+    if any(cause.is_reported for cause in requests):
+        return Reader(find_owner(peer))
+    for message in reversed(messages):
+        head = load_readable_head(message)
+        is_request = head and message.audience != ALL and not causes.is_passive(message, head)
+        if is_request and causes.get_authority(peer, message) == "owner":
+            return Reader(message.author, message)
+    return None
+
+
+def find_owner(peer: LocalPeer) -> str:
+    """Return the full address of the first machine of an agent's owner, or else of its host."""
+    authorization = get_authorization(peer)
+    host = authorization.get_host(peer.name)
+    roster = authorization.roster
+    member = roster.get_member(host) if roster else None
+    for squad in member.squads if member else ():
+        if roster and roster.is_owner(squad) and squad in authorization.active_members:
+            return peer.full_address(squad)
+    return peer.full_address(host)
+
+
+def send_final_text(
+    peer: LocalPeer,
+    turn: TurnRecord,
+    reader: Reader | None,
+    text: str,
+    *,
+    is_waiting: bool,
+    commit: Callable[[], None],
+) -> None:
+    """Send the message that a successful turn owes its reader, if any, and commit the turn with it.
+
+    Args:
+        peer: The agent.
+        turn: The turn, which is still recorded as running.
+        reader: The result of `find_reader`.
+        text: The final text.
+        is_waiting: Whether a continuation follows, so that the text is only progress.
+        commit: Records the end of the turn. It runs once, in a transaction.
+
+    Raises:
+        SomaError: The message cannot be sent. `commit` has then had no effect.
+    """
+    body, is_automatic = None, False
+    if reader is not None:
+        body, is_automatic = _choose_body(peer, turn, reader, text, is_waiting=is_waiting)
+    if reader is None or body is None:
+        with peer.home.transaction():
+            commit()
+        return
+
+    def record_and_commit(ids: Sequence[str]) -> None:
+        record_action(peer, turn, ITEM, None, result=" ".join(ids))
+        commit()
+
+    _send(peer, reader, body, record_and_commit, is_automatic=is_automatic, is_progress=is_waiting)
+
+
+def _choose_body(
+    peer: LocalPeer, turn: TurnRecord, reader: Reader, text: str, *, is_waiting: bool
+) -> tuple[Body | None, bool]:
+    """Return the body to send, or None, and whether it is automatic."""
+    question = reader.question
+    is_to_team = question is not None and question.audience == ALL
+    word = text.strip(_MARKUP)
+    text = _fit_text(text.strip())
+    is_dropped = word in _SILENT_TEXTS or (is_to_team and word == UNKNOWN)
+    is_dropped = is_dropped or _was_sent(peer, turn, reader, text, is_progress=is_waiting)
+    if is_waiting:
+        return None if is_dropped or not reader.is_person else Note(text=text), False
+    if not is_dropped:
+        return Answer(text=text) if question else Note(text=text), False
+    if question is None:
+        return None, False
+    replies = [reply for reply in causes.list_own_replies(peer, question) if not reply.is_progress]
+    if replies:
+        return Completion() if replies[-1].is_interim else None, True
+    notice = Note(text=f"{peer.name} ended its turn without an answer to this question.")
+    return None if is_to_team else notice, True  # The routing asks the next teammate.
+
+
+def _was_sent(
+    peer: LocalPeer, turn: TurnRecord, reader: Reader, text: str, *, is_progress: bool
+) -> bool:
+    """Return whether the reader has this text already, from a turn that served its request."""
+    request_id = reader.request.id if reader.request else None
+    for entry in peer.home.journal.list_entries(turn.journal_id):
+        for item_id in (entry.result or "").split() if entry.kind == ITEM else ():
+            message = find_message(peer, item_id)
+            head = load_readable_head(message) if message else None
+            if not (message and head and message.audience == reader.address):
+                continue
+            is_related = entry.last_turn_id == turn.id or head.re in (None, request_id)
+            is_counted = is_related and (is_progress or not head.is_progress)
+            if is_counted and causes.get_text(message).strip() == text:
+                return True
+    return False
+
+
+def _fit_text(text: str) -> str:
+    """Return a final text that fits into one message, with a remark if its end is cut off."""
+    text = text.encode(errors="replace").decode()
+    length = min(len(text), MAX_TEXT_BYTES)
+    while len(canonical.encode(text[:length])) > MAX_TEXT_BYTES:
+        length = length * 9 // 10
+    if length == len(text):
+        return text
+    return f"{text[:length]}\n[{len(text) - length} more characters did not fit into this message]"
+
+
+def send_notice(peer: LocalPeer, turn: TurnRecord, request: Cause, text: str) -> bool:
+    """Tell the sender of a request, or the owner for a routine, why it gets no answer.
+
+    A journal has one notice for each request and `text`, so a routine whose slots keep failing is
+    reported once.
+
+    Args:
+        peer: The agent.
+        turn: The request's latest turn.
+        request: The request.
+        text: The notice, which must not vary between attempts.
+
+    Returns:
+        False if a notice is owed but cannot be sent, for example during a halt.
+
+    Raises:
+        HomeError: The home cannot be written.
+    """
+    message = causes.find_cause_message(peer, request)
+    if message is not None and message.audience != ALL and not message.auto:  # AUTO-2.
+        reader = Reader(message.author, message)
+    elif request.is_reported:
+        reader = Reader(find_owner(peer))
+    else:
+        return True
+    digest = hash_arguments(NOTICE, [message.id if message else "", text])
+    journal = peer.home.journal
+    if any(entry.digest == digest for entry in journal.list_entries(turn.journal_id)):
+        return True
+
+    def record_notice(ids: Sequence[str]) -> None:
+        journal.add_entry(turn.id, NOTICE, digest=digest, result=" ".join(ids))
+
+    try:
+        _send(peer, reader, Note(text=text), record_notice, is_automatic=True)
+    except HomeError:
+        raise
+    except SomaError:
+        return False
+    return True
+
+
+def _send(
+    peer: LocalPeer,
+    reader: Reader,
+    body: Body,
+    record_ids: Callable[[Sequence[str]], None],
+    *,
+    is_automatic: bool,
+    is_progress: bool = False,
+) -> None:
+    request = reader.request
+    send_items(
+        peer,
+        [reader.address],
+        [body],
+        re=request.id if request else None,
+        thread=request.thread if request else None,
+        priority=FYI_PRIORITY if is_progress else 2,
+        depth=(request.depth if request else 0) + 1 if is_automatic else 0,
+        is_interim=is_progress,
+        record_ids=record_ids,
+    )

@@ -1,0 +1,116 @@
+"""Collect the outcomes that turns wait for, and continue each request once (CAUSE-9).
+
+Every question, task or proposal of a turn is an awaited outcome. The replies to a question arrive
+as further outcomes, and wake nothing. When a journal has no awaited outcome left, its requests
+become pending again, and their next turn gets all that has arrived.
+
+All functions require a transaction.
+"""
+
+from __future__ import annotations
+
+from peer.agents.turns.states import MAX_CHAIN_TURNS, TRANSITIONS, apply_event
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.mail.sender import find_message
+from peer.kernel.storage.mail.messages import StoredMessage
+from peer.kernel.storage.turns import Cause
+from peer.trust.policy import Action, allows
+from soma_protocol import DAY_MS
+from soma_protocol.messages import Answer, Completion, ItemHead, Note
+from soma_protocol.page import ALL
+
+ANSWER_TIMEOUT_MS = DAY_MS
+SILENCE = "silence"  # The kind of a question's cause. A turn sees it only if no answer has come.
+
+
+def await_outcome(peer: LocalPeer, kind: str, subject: str) -> None:
+    """Let the running turn, if there is one, wait for an outcome."""
+    if turn := peer.home.turns.get_running_turn():
+        cause = Cause(kind, subject, "awaited", peer.clock.wall_ms(), depth=turn.depth)
+        peer.home.turns.add_cause(cause._replace(parent_turn=turn.id, journal_id=turn.journal_id))
+
+
+def collect_reply(peer: LocalPeer, reply: StoredMessage, head: ItemHead) -> bool:
+    """Store a trusted peer's reply to a turn's question, and return False for any other item."""
+    store = peer.home.turns
+    asked = store.find_cause(SILENCE, head.re or "")
+    if asked is None or reply.kind not in (Note.kind, Answer.kind, Completion.kind):
+        return False
+    question = find_message(peer, asked.subject)
+    is_from_audience = question is None or question.is_addressed_to(reply.author)
+    # The agent's own home offers a new insight as an answer, for which the wait does not end.
+    if not (is_from_audience or (reply.is_internal and asked.state == "awaited")):
+        return False
+    now_ms = peer.clock.wall_ms()
+    if reply.kind != Completion.kind:
+        # An automatic reply does not carry the depth of its question.
+        depth = asked.depth if head.auto else head.wake_depth or 0
+        outcome = Cause("message", reply.id, "arrived", now_ms, depth=depth)
+        store.add_cause(
+            outcome._replace(parent_turn=asked.parent_turn, journal_id=asked.journal_id)
+        )
+    if head.is_interim and "reopen" in TRANSITIONS[asked.state]:
+        apply_event(peer, asked._replace(added_at=now_ms, text="", turn_id=None), "reopen")
+    elif is_from_audience and not head.is_interim and "settle" in TRANSITIONS[asked.state]:
+        apply_event(peer, asked, "settle")
+    return True
+
+
+def expire_questions(peer: LocalPeer) -> None:
+    """End the wait for each question that is overdue, or whose recipient can never answer."""
+    for cause in peer.home.turns.list_causes("awaited"):
+        if cause.kind == SILENCE and (reason := _explain_silence(peer, cause)):
+            apply_event(peer, cause._replace(text=reason), "arrive")
+
+
+def _explain_silence(peer: LocalPeer, asked: Cause) -> str:
+    """Return why the agent should stop waiting for the answer to its question, or ""."""
+    question = find_message(peer, asked.subject)
+    subject = f"question {asked.subject[:8]}"
+    if question is None or question.state in ("dropped", "expired"):
+        return f"Your {subject} was not delivered, or has been erased."
+    name = "The team" if question.audience == ALL else peer.short_name(question.audience)
+    if question.audience != ALL:
+        neighbour = peer.home.neighbours.all().get(name)
+        if not allows(peer, Action.WAKE, name):
+            return f"{name} is not a trusted member, so you get no answer to your {subject}."
+        if neighbour is not None and neighbour.lifecycle == "left":
+            return f"{name} has left, so you get no answer to your {subject}."
+    if peer.clock.wall_ms() - asked.added_at >= ANSWER_TIMEOUT_MS:
+        return f"{name} has not answered your {subject} within a day. A later answer wakes you."
+    return ""
+
+
+def list_outcomes(peer: LocalPeer, journal_id: int | None) -> list[Cause]:
+    """Return the outcomes of a journal that are awaited, or that no turn has handled yet."""
+    outcomes = peer.home.turns.list_causes("awaited", "arrived")
+    return [outcome for outcome in outcomes if outcome.journal_id == journal_id]
+
+
+def continue_requests(peer: LocalPeer) -> None:
+    """Make the requests pending whose outcomes are complete, also if those have come late."""
+    store = peer.home.turns
+    journal_ids = [cause.journal_id for cause in store.list_causes("waiting", "arrived")]
+    for journal_id in filter(None, dict.fromkeys(journal_ids)):
+        outcomes = list_outcomes(peer, journal_id)
+        if any(outcome.state == "awaited" for outcome in outcomes):
+            continue
+        requests = store.list_requests(journal_id)
+        if not requests:
+            for outcome in outcomes:
+                apply_event(peer, outcome._replace(parent_turn=None, journal_id=None), "detach")
+        # A request that is still being served finds the outcomes when its turn ends.
+        elif all(request.state not in ("pending", "held") for request in requests):
+            _continue_journal(peer, requests, outcomes)
+
+
+def _continue_journal(peer: LocalPeer, requests: list[Cause], outcomes: list[Cause]) -> None:
+    waiting = [request for request in requests if request.state == "waiting"]
+    handled = [request for request in requests if request.state == "handled"]
+    if not waiting and any(request.state == "failed" for request in requests):
+        return
+    for request in waiting or handled:
+        depth = max((outcome.depth for outcome in outcomes), default=request.depth)
+        pending = apply_event(peer, request._replace(depth=depth, turn_id=None), "continue")
+        if depth >= MAX_CHAIN_TURNS:
+            apply_event(peer, pending, "hold")

@@ -1,0 +1,195 @@
+"""A repeated turn performs no action again, and a cancelled one is not repeated."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+
+from peer import Turn
+from peer.agents.turns import lifecycle
+from peer.agents.turns.limits import pause_agent, resume_agent
+from peer.agents.turns.result import TurnResult
+from peer.interfaces.views.agents import list_agent_turns, list_agents
+from soma_protocol import HOUR_MS
+from soma_protocol.errors import NotFoundError
+from tests.support.turns import Team
+
+ACTIONS: dict[str, Callable[[Turn], object]] = {
+    "send": lambda turn: turn.send("core", "Refunded."),
+    "broadcast": lambda turn: turn.send("all", "Refunded."),
+    "ask": lambda turn: turn.ask("core", "Refund?"),
+    "ask_all": lambda turn: turn.ask("all", "Where are the valves stored?"),
+    "reply": lambda turn: turn.reply(turn.messages[0], "Refunded."),
+    "share": lambda turn: turn.share("Refunds take two days."),
+    "alert": lambda turn: turn.alert("The till is empty."),
+    "announce": lambda turn: turn.announce("Refunding order 1042"),
+    "rate": lambda turn: turn.rate(turn.messages[0].text.split()[1], "wrong", "It moved."),
+}
+
+
+def count_sent(team: Team, name: str) -> int:
+    return sum(len(team[name].home.turns.list_sent_row_ids(turn)) for turn in team.list_turns(name))
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("action", ACTIONS)
+def test_repeated_action_returns_its_recorded_result(make_team, action: str) -> None:
+    """CAUSE-7."""
+    results = []
+    counts = []
+
+    def act(turn: Turn) -> None:
+        if turn.messages[0].text.startswith("Use"):
+            results.append(ACTIONS[action](turn))
+            counts.append(count_sent(team, "flaky"))
+            assert len(results) == 3
+
+    team = make_team(flaky=act)
+    [insight_id] = team.api().share("The valves are stored in the cellar.").ids
+    team.api().send("flaky", f"Use {insight_id}")
+    team.run(3)
+    assert results == results[:1] * 3
+    assert counts == counts[:1] * 3
+    assert counts[0]
+
+
+@pytest.mark.costly
+def test_identical_actions_of_one_attempt_are_two_and_new_ones_are_performed(make_team) -> None:
+    """CAUSE-7."""
+
+    def act(turn: Turn) -> None:
+        for _ in range(3 if turn.briefing.journal else 2):
+            turn.send("core", "Ping.")
+        assert turn.briefing.journal
+
+    team = make_team(flaky=act)
+    team.api().send("flaky", "Work.")
+    team.run(3)
+    assert team.read_inbox() == [("note", "Ping.")] * 3
+    first, second = list_agent_turns(team["flaky"], -1)
+    assert [action["turn"] for action in second.actions] == [first.id, first.id, second.id]
+
+
+@pytest.mark.costly
+def test_same_action_for_a_new_request_is_performed(make_team) -> None:
+    team = make_team(echo=lambda turn: turn.send("core", "Ping.") and None)
+    for _ in range(2):
+        team.api().send("echo", "Work.")
+        team.run()
+    assert team.read_inbox() == [("note", "Ping.")] * 2
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("sent_count", [0, 1, 3])
+def test_parts_of_a_split_batch_share_its_journal(make_team, sent_count: int) -> None:
+    def acknowledge(turn: Turn) -> None:
+        is_batch = len(turn.messages) > 1
+        for _ in turn.messages[:sent_count] if is_batch else turn.messages:
+            turn.send("core", "Booked.")
+        assert not is_batch
+
+    team = make_team(books=acknowledge)
+    team.api().send("books", ["a", "b", "c"])
+    team.run(5)
+    assert team.read_inbox() == [("note", "Booked.")] * 3
+
+
+@pytest.mark.costly
+def test_repeat_is_told_of_earlier_actions_and_waits_for_their_answers(make_team) -> None:
+    def write(turn: Turn) -> str | None:
+        if not turn.briefing.journal:
+            turn.ask("research", "What does Birch charge?")
+            raise RuntimeError
+        return turn.messages[0].text if turn.open_questions else None
+
+    team = make_team(writing=write, research=lambda turn: "14 euros")
+    team.api().send("writing", "Draft a line.", kind="question")
+    team.run(4)
+    assert team.list_texts("writing") == [["Draft a line."], ["Draft a line."], ["14 euros"]]
+    assert "What does Birch charge?" in team.prompts["writing"][1]
+    assert team.read_inbox() == [("answer", "14 euros")]
+
+
+@pytest.mark.costly
+def test_tool_calls_of_an_attempt_reach_the_repeat_after_a_long_outage(make_team) -> None:
+    team = make_team(orders=lambda turn: None)
+    agent = team["orders"]
+    team.api().send("orders", "Refund order 1042.")
+    for attempt in range(6):
+        team.clock.advance(HOUR_MS)
+        team.network.tick("orders")
+        turn = lifecycle.begin_turn(agent)
+        assert turn is not None
+        with agent.home.transaction():
+            if not attempt:
+                agent.home.journal.add_entry(turn.id, "tool_call", text="Bash: refund 1042")
+        lifecycle.end_turn(agent, turn.id, TurnResult(error="429", is_unavailable=True))
+    team.run(1, step_ms=HOUR_MS)
+    [action] = team.briefings["orders"][0].journal[0]["actions"]
+    assert (action["text"], action["result"]) == ("Bash: refund 1042", None)
+    assert "refund 1042" in team.prompts["orders"][0]
+
+
+@pytest.mark.costly
+def test_asker_gets_a_notice_after_the_reply_of_a_turn_that_keeps_failing(make_team) -> None:
+    def handle(turn: Turn) -> None:
+        turn.reply(turn.messages[0], "42")
+        raise RuntimeError
+
+    team = make_team(flaky=handle)
+    team.api().send("flaky", "What is it?", kind="question")
+    team.run(4)
+    assert [(reply.kind, reply.auto) for reply in team.api().inbox()] == [
+        ("answer", False),
+        ("note", True),
+    ]
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("moment", ["running", "failed", "waiting"])
+def test_cancelled_turn_is_neither_repeated_nor_continued(make_team, moment: str) -> None:
+    """CAUSE-10."""
+
+    def write(turn: Turn) -> str | None:
+        if turn.messages[-1].text == "Next?":
+            return "Ready."
+        turn.ask("research", "Price?")
+        if moment == "running":
+            lifecycle.cancel_turn(team["writing"])
+            return "Too late."
+        assert moment == "waiting"
+        return None
+
+    team = make_team(writing=write, research=lambda turn: "14 euros")
+    [question_id] = team.api().send("writing", "Draft a line.", kind="question").ids
+    team.run()
+    if moment != "running":
+        lifecycle.cancel_turn(team["writing"])
+    resume_agent(team["writing"])
+    team.run(3)
+    assert [(notice.re, notice.auto) for notice in team.api().inbox()] == [(question_id, True)]
+    assert len(team.list_turns("writing")) == 1
+    with pytest.raises(NotFoundError):
+        lifecycle.cancel_turn(team["writing"])
+    team.api().send("writing", "Next?", kind="question")
+    team.run()
+    assert team.read_inbox()[-1] == ("answer", "Ready.")
+
+
+@pytest.mark.costly
+def test_status_counts_waiting_mail_and_open_questions(make_team) -> None:
+    def count() -> list[tuple[int, int]]:
+        return [(row.waiting_messages, row.open_questions) for row in list_agents(team["core"])]
+
+    team = make_team(
+        orders=lambda turn: turn.messages[0].kind == "question" and turn.ask("core", "?")
+    )
+    pause_agent(team["orders"])
+    team.api().send("orders", ["a", "b"])
+    team.api().send("orders", "c", kind="question")
+    team.run()
+    assert count() == [(3, 1)]
+    resume_agent(team["orders"])
+    team.run(3)
+    assert count() == [(0, 1)]
