@@ -24,6 +24,14 @@ START_BOUND = 25
 MAX_MEMORY_MIB = 150
 TIMEOUT_SECONDS = 60
 PAUSE_SECONDS = 3  # Lets the previous turn and the ticks after it end.
+# None of these becomes due during a run.
+ROUTINES = """\
+routines.report = {{ every = "0 9 29 2 *", text = "Report the sales." }}
+routines.stock = {{ every = "30 8 29 2 *", text = "Count the stock." }}
+routines.backup = {{ every = "30d", text = "Check the backup." }}
+routines.orders = {{ every = "1d", when = "true", text = "Check these orders." }}
+routines.invoices = {{ watch = "{scans}", text = "Book these invoices." }}
+"""
 TARGETS = (
     f"one scheduled job for {AGENTS} idle agents: at most {JOB_BOUND} times as long as {BARE}",
     f"with the service, a command's turn starts within {START_BOUND} times that after `peer send`",
@@ -32,7 +40,7 @@ TARGETS = (
 
 
 class _Machine:
-    """A home with a network and idle agents. Its scheduler is a stub."""
+    """A home with a network and idle agents, each with five routines. Its scheduler is a stub."""
 
     def __init__(self, top: Path) -> None:
         self.top = top
@@ -49,6 +57,9 @@ class _Machine:
         self.run("init", str(top / "net"), "--no-passphrase", "--every", "never")
         for number in range(AGENTS):
             name = f"agent{number}"
+            (top / name).mkdir()
+            (top / f"{name}-scans").mkdir()
+            (top / name / "agent.toml").write_text(ROUTINES.format(scans=top / f"{name}-scans"))
             self.run("agent", "add", name, str(top / name), "--run", ": > ../started", "--yes")
         self.run("tick")
 

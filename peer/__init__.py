@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
     from peer.agents.turns.briefing import TurnBriefing as TurnBriefing
     from peer.agents.turns.briefing import TurnMessage as TurnMessage
+    from peer.agents.turns.routines.status import RoutineStatus as RoutineStatus
     from peer.interfaces.api.peer import Peer as Peer
     from peer.interfaces.api.turn import Turn as Turn
     from peer.interfaces.views.models import ActionItem as ActionItem
@@ -51,6 +52,7 @@ _MODULES = {
     "peer.interfaces.api.peer": ("Peer",),
     "peer.interfaces.api.turn": ("Turn",),
     "peer.agents.turns.briefing": ("TurnBriefing", "TurnMessage"),
+    "peer.agents.turns.routines.status": ("RoutineStatus",),
     "peer.kernel.mail.cancel": ("Cancelled",),
     "peer.kernel.mail.erase": ("Erased",),
     "peer.kernel.mail.message": ("Message",),

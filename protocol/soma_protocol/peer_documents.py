@@ -281,6 +281,7 @@ class AgentStatus:
         held_causes: The number of causes that would continue a chain of turns beyond the limit.
         waiting_messages: The number of messages that wait for a turn.
         open_questions: The number of questions to it that it has not settled.
+        stalled_routines: The routines that cannot run, each with the reason.
         exports_insights: Whether its insights may cross links to other clusters.
         reads_linked_insights: Whether its turns get the insights of linked clusters.
     """
@@ -297,6 +298,7 @@ class AgentStatus:
     held_causes: Count = 0
     waiting_messages: Count = 0
     open_questions: Count = 0
+    stalled_routines: Line | None = None
     exports_insights: bool = True
     reads_linked_insights: bool = False
 

@@ -203,7 +203,7 @@ def test_cron_expression_is_followed(make_team, tmp_path: Path) -> None:
     (tmp_path / "operations/HEARTBEAT.md").write_text("Check the backup.")
     team.configure("operations", every="0 9 * * *")
     team.run(9, step_ms=6 * HOUR_MS)
-    assert list_kinds(team, "operations") == [["schedule"]] * 2
+    assert list_kinds(team, "operations") == [["routine"]] * 2
 
 
 @pytest.mark.costly

@@ -176,3 +176,21 @@ def test_run_hides_the_callers_home_and_session_and_restores_the_process(
     assert [turn.summary for turn in simulate(scenario).turns] == ["owner home"]
     assert (dict(os.environ), os.getcwd(), random.getstate(), sys.path) == before
     assert not (tmp_path / "home").exists()
+
+
+def test_timed_routines_and_reminders_run_and_the_others_are_named(tmp_path: Path) -> None:
+    (tmp_path / "agent.py").write_text(
+        "def turn(turn):\n"
+        "    if turn.messages:\n"
+        "        turn.add_routine('Pay the rent.', at='tuesday 12:00')\n"
+    )
+    (tmp_path / "shop.toml").write_text(
+        'duration = "2d"\nmessages = [{to = "books", text = "Remind me.", kind = "note"}]\n'
+        '[[agents]]\nname = "books"\nfunction = "agent.py:turn"\n'
+        '[agents.routines.report]\nevery = "0 9 * * *"\ntext = "Report."\n'
+        '[agents.routines.orders]\nevery = "5m"\nwhen = "echo 1"\ntext = "Check."\n'
+        '[agents.routines.scans]\nwatch = "~/Scans"\ntext = "Book."\n'
+    )
+    result = simulate(tmp_path / "shop.toml")
+    assert [turn.time_s // HOUR_S for turn in result.turns] == [0, 9, 33, 36]
+    assert len(result.omissions) == 2

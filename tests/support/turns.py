@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from peer import Peer, Turn, TurnBriefing
+from peer.agents.turns.routines.slots import sync_routines
 from peer.interfaces.api.turn import TurnFunction, run_turn_in_process
 from peer.kernel.base.agent_config import HOST_FILE, AgentConfig, save_agent_config
 from peer.kernel.base.local_peer import LocalPeer
@@ -65,7 +66,12 @@ class Team:
         with home.transaction():
             save_agent_config(home, AgentConfig(**(defaults | options)))
             homes.set_value(home, state_keys.AGENT_ADDED_AT, self.clock.wall_ms())
-            homes.set_value(home, state_keys.NEXT_TURN_AT, None)
+            sync_routines(home, self[name].settings.schedule.zone, self.clock.wall_ms())
+
+    def set_zone(self, name: str, zone: str) -> None:
+        """Change the time zone of an agent's schedules."""
+        settings = self[name].settings
+        self[name].settings = replace(settings, schedule=replace(settings.schedule, zone=zone))
 
     def run(self, rounds: int = 1, step_ms: int = 10_000) -> None:
         """Advance the clock, tick every peer and let each agent take a turn, `rounds` times."""

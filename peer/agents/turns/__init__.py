@@ -4,7 +4,7 @@ A *turn* is one run of an agent's runner in its directory, and a *cause* is the 
 model takes part in these decisions, which the modules make in this order:
 
     causes      Each tick turns new mail, alerts, goals and the like into stored causes.
-    schedule    The time of the next scheduled turn.
+    routines    Each tick also turns schedules, conditions and folders into causes.
     limits      The pauses and daily limits that keep a turn from starting.
     briefing    The data and the text that a turn is given.
     lifecycle   The beginning and the end of a turn, with the rules for failures and answers.

@@ -18,6 +18,9 @@ from peer.agents.turns.directory import read_checklist
 from peer.agents.turns.final_text import find_reader
 from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.limits import compute_remaining_budget, count_remaining_turns
+from peer.agents.turns.routines.events import unpack_event
+from peer.agents.turns.routines.runs import HEARTBEAT
+from peer.agents.turns.routines.status import list_routines
 from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel, Row, format_timestamp, one_line
@@ -29,11 +32,12 @@ from peer.trust.policy import Action, find_allowed_ids
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, RuleError, ShareError, UsageError
 from soma_protocol.page import ALL
-from soma_protocol.records import field_names, record
+from soma_protocol.records import field_names, record, replace
 
 T = TypeVar("T")
 MAX_ENTRIES = 5  # For limited sections, and the earlier messages of a thread.
 MAX_RECENT_TURNS = 3
+MAX_ROUTINES = 10
 MAX_JOURNAL_CHARS = 32_000  # Of the actions. The answers to them are not counted.
 _LINE_CHARS = 120
 _PARAGRAPH_CHARS = 400
@@ -51,7 +55,8 @@ class TurnMessage(JsonModel):
         id: Its id, for `Turn.reply`.
         sender: The sender's name.
         to: The agent's name, or `all` if the message went to the whole team.
-        kind: `note`, `question`, `answer` or `alert`.
+        kind: `note`, `question`, `answer` or `alert`, or `event` for the data and the files of a
+            routine's run. An event has the routine as its sender, and takes no reply.
         text: Its complete text.
         thread: The id of the first message of its conversation.
         authority: `owner` for the agent's user in person, `teammate` for another trusted person or
@@ -85,13 +90,17 @@ class TurnBriefing(JsonModel):
         now: The time at which the turn began, in UTC, such as `2026-11-21T09:00:00Z`.
         causes: The reasons for the turn, each with `kind`, `id` and `text`. In a continuation, the
             original message has its complete `text`, and its `TurnMessage` in `message`.
+            A routine's run has its complete `text`, its name in `routine`, `set_by` as in
+            `RoutineStatus`, `due_at`, `is_continued`, and its `trigger`: `slot`, `when`, `watch` or
+            `manual`.
         messages: The new messages, oldest first. In a continuation, these are the answers.
         open_questions: In a continuation, the original question.
         reader: The name of the peer that gets the final text, or "" if that is only logged.
         journal: The earlier turns that served the same causes, oldest first, each with `id`,
             `started_at`, `outcome`, `error`, `summary` and `actions`. An action has the fields of
             `peer.agents.turns.actions.describe_actions`, and a question also its read `replies`.
-        checklist: In a scheduled turn, the content of `HEARTBEAT.md`.
+        checklist: In a turn of the routine `heartbeat`, the content of `HEARTBEAT.md`.
+        routines: The next routines and reminders, each with the fields of a `RoutineStatus`.
         goals: The signed goals, each with `id` and `text`.
         values: The signed values.
         team: The trusted peers, each with `name`, `is_agent`, `role`, `state`, current `work`,
@@ -116,6 +125,7 @@ class TurnBriefing(JsonModel):
     reader: str
     journal: Sequence[Row]
     checklist: str
+    routines: Sequence[Row]
     goals: Sequence[Row]
     values: Sequence[str]
     team: Sequence[Row]
@@ -175,9 +185,10 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
     requests = {message.id: message for message in continued}
     reader = find_reader(peer, [cause for cause in given if cause.parent_turn is None])
     journal, omitted["journal"] = list_journal(peer, turn, before_id=turn.id)
-    is_scheduled = any(cause.kind == "schedule" for cause in given)
+    is_scheduled = any(cause.routine == HEARTBEAT for cause in given)
     checklist = read_checklist(config.directory) if is_scheduled else ""
     subjects = [message.text for message in (*messages, *continued)]
+    subjects += [cause.text for cause in given if cause.routine not in ("", HEARTBEAT)]
     subjects = subjects or [*checklist.splitlines(), *(goal.text for goal in policy.goals)]
     insights, omitted["insights"] = select_insights(peer, subjects)
     team, omitted["team"] = list_team(peer)
@@ -191,12 +202,16 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
         agent=peer.name,
         role=config.role,
         now=format_timestamp(turn.started_at),
-        causes=[_add_request(row, requests.get(row["id"])) for row in json.loads(turn.causes)],
+        causes=[
+            _add_request(row, requests.get(row["id"])) | _describe_run(peer, row)
+            for row in json.loads(turn.causes)
+        ],
         messages=messages,
         open_questions=tuple(message for message in continued if message.kind == "question"),
         reader=peer.short_name(reader.address) if reader else "",
         journal=journal,
         checklist=checklist,
+        routines=keep_first("routines", _list_coming_routines(peer), MAX_ROUTINES),
         goals=[{"id": goal.id, "text": goal.text} for goal in policy.goals],
         values=policy.values,
         team=team,
@@ -213,6 +228,43 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
 
 def _add_request(cause: Row, request: TurnMessage | None) -> Row:
     return cause | {"text": request.text, "message": request.to_json()} if request else cause
+
+
+def _describe_run(peer: LocalPeer, row: Row) -> Row:
+    """Return the further fields of a cause that is a routine's run, or else none."""
+    cause = peer.home.turns.find_cause("routine", row["id"])
+    run = peer.home.routines.find_run(row["id"])
+    if cause is None or run is None:
+        return {}
+    return {
+        "text": cause.text,
+        "set_by": run.set_by,
+        "trigger": run.trigger,
+        "due_at": format_timestamp(run.due_at),
+        "is_continued": bool(cause.is_served),
+    }
+
+
+def _list_coming_routines(peer: LocalPeer) -> list[Row]:
+    routines = [
+        routine.to_json() | {"text": one_line(routine.text, _LINE_CHARS)}
+        for routine in list_routines(peer)
+        if routine.set_by != "default"
+        if routine.next_at or routine.every or routine.set_by == "owner"
+    ]
+    return sorted(routines, key=lambda row: (row["next_at"] is None, row["next_at"] or ""))
+
+
+def _load_events(peer: LocalPeer, given: Sequence[Cause], inputs: str | None) -> list[TurnMessage]:
+    events = []
+    for cause in given:
+        if cause.routine and (run := peer.home.routines.find_run(cause.subject)) and run.data:
+            text, paths = unpack_event(peer, run, inputs)
+            event = TurnMessage(
+                run.subject, run.routine, peer.name, "event", text, run.subject, "automatic"
+            )
+            events.append(replace(event, attachments=paths))
+    return events
 
 
 def list_journal(peer: LocalPeer, turn: TurnRecord, *, before_id: int) -> tuple[list[Row], int]:
@@ -260,7 +312,7 @@ def _load_messages(
         if cause.kind in ("message", "alert") and (message := find_message(peer, cause.subject))
     ]
     shown_ids = {message.id for message in stored}
-    messages = []
+    messages = _load_events(peer, given, inputs)
     for message in sorted(stored, key=lambda entry: entry.row_id):
         thread = _keep_trusted(peer, peer.home.messages.list_thread(message.thread))
         fields = canonical.decode(message.data)

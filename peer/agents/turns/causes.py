@@ -10,14 +10,11 @@ from collections.abc import Iterable
 from hashlib import sha256
 
 from peer.agents.turns import outcomes
-from peer.agents.turns.directory import read_checklist
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.limits import find_obstacle
-from peer.agents.turns.schedule import compute_next_turn_ms
 from peer.agents.turns.states import activate_cause, apply_event
-from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row
+from peer.kernel.base.text import Row, one_line
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.mail.message import FYI_PRIORITY
 from peer.kernel.mail.sender import find_message, load_readable_head
@@ -32,6 +29,7 @@ from soma_protocol.page import ALL
 
 MESSAGE_KINDS = ("note", "question", "answer", "alert")
 _SCAN_BATCH = 500
+_TITLE_CHARS = 76
 
 
 def collect_causes(peer: LocalPeer) -> None:
@@ -39,7 +37,6 @@ def collect_causes(peer: LocalPeer) -> None:
     _follow_clock(peer)
     _collect_items(peer)
     _collect_charter_change(peer)
-    _collect_schedule(peer)
     for cause in list_happened_causes(peer):
         apply_event(peer, cause, "arrive")
     outcomes.expire_questions(peer)
@@ -108,8 +105,11 @@ def find_cause_message(peer: LocalPeer, cause: Cause) -> StoredMessage | None:
 
 
 def describe_cause(peer: LocalPeer, cause: Cause) -> Row:
-    """Return a cause's `kind`, `id` and `text`. The text quotes no other peer."""
+    """Return a cause's `kind`, `id` and `text`, and any `routine`. They quote no other peer."""
     text = cause.text.partition("\n")[0]
+    if name := cause.routine:
+        text = one_line(f"{name}: {text}", _TITLE_CHARS)
+        return {"kind": cause.kind, "id": cause.subject, "text": text, "routine": name}
     if message := find_cause_message(peer, cause):
         text = f"{message.kind} {message.id[:8]} from {peer.short_name(message.author)}"
     return {"kind": cause.kind, "id": cause.subject, "text": text}
@@ -269,47 +269,7 @@ def _collect_charter_change(peer: LocalPeer) -> None:
     peer.home.state.put(state_keys.TURN_CHARTER_DIGEST, digest)
     if previous is None:
         return
-    _restart_schedule(peer, idle_turns=0)
     store = peer.home.turns
     if not any(cause.kind == "charter" and not cause.turn_id for cause in store.list_causes()):
         text = "The goals or values have changed."
         store.save_cause(Cause("charter", digest, "pending", peer.clock.wall_ms(), text))
-
-
-def _collect_schedule(peer: LocalPeer) -> None:
-    now_ms = peer.clock.wall_ms()
-    state = peer.home.state
-    # The time is also missing after the options have changed, and wrong after the clock has.
-    if not state.has(state_keys.NEXT_TURN_AT) or state.get(state_keys.SCHEDULED_AT) > now_ms:
-        _restart_schedule(peer, idle_turns=0)
-    if not 0 < state.get(state_keys.NEXT_TURN_AT) <= now_ms:
-        return
-    _restart_schedule(peer, idle_turns=state.get(state_keys.IDLE_TURNS))
-    has_work = get_authorization(peer).policy.goals or read_checklist(
-        load_agent_config(peer.home).directory
-    )
-    store = peer.home.turns
-    if has_work and not any(cause.kind == "schedule" for cause in store.list_causes("pending")):
-        store.add_cause(Cause("schedule", str(now_ms), "pending", now_ms, "Your schedule is due."))
-
-
-def adapt_schedule(peer: LocalPeer, *, is_idle: bool) -> None:
-    """Lengthen the interval after an idle scheduled turn, or restore it. Needs a transaction."""
-    idle_turns = peer.home.state.get(state_keys.IDLE_TURNS)
-    if is_idle and not read_checklist(load_agent_config(peer.home).directory):
-        _restart_schedule(peer, idle_turns=idle_turns + 1)
-    elif idle_turns:
-        _restart_schedule(peer, idle_turns=0)
-
-
-def _restart_schedule(peer: LocalPeer, *, idle_turns: int) -> None:
-    now_ms = peer.clock.wall_ms()
-    every = load_agent_config(peer.home).every
-    next_ms = compute_next_turn_ms(every, peer.settings.schedule.zone, now_ms, idle_turns)
-    peer.home.state.put_all(
-        {
-            state_keys.NEXT_TURN_AT: next_ms or 0,
-            state_keys.SCHEDULED_AT: now_ms,
-            state_keys.IDLE_TURNS: idle_turns,
-        }
-    )

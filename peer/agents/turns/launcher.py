@@ -19,6 +19,9 @@ from peer.agents.turns.causes import collect_causes, list_happened_causes
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.limits import build_agent_status, find_obstacle, list_due_causes
 from peer.agents.turns.result import TurnResult
+from peer.agents.turns.routines.checks import list_due_checks, start_checks
+from peer.agents.turns.routines.slots import collect_runs
+from peer.agents.turns.routines.status import summarize_problems
 from peer.kernel.base import lock
 from peer.kernel.base.agent_config import find_host_folder, list_agent_folders, load_agent_config
 from peer.kernel.base.caller import TOOL_PROCESS_SUFFIX, TURN_VARIABLE
@@ -34,6 +37,8 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import open_hosted_agent
 from soma_protocol import canonical, wire
 from soma_protocol.errors import HomeError, SomaError
+from soma_protocol.peer_documents import AgentStatus
+from soma_protocol.records import replace
 
 MAX_RUNNING_TURNS = 4  # For each host.
 KEPT_TURN_FOLDERS = 20
@@ -66,8 +71,18 @@ def update_agent(peer: LocalPeer) -> None:
     with peer.home.transaction(durable=False):
         if get_authorization(peer).may_act:
             collect_causes(peer)
-        status = canonical.encode(wire.dump(build_agent_status(peer)))
+            collect_runs(peer)
+        status = canonical.encode(wire.dump(describe_agent(peer)))
         peer.home.state.put(state_keys.AGENT_STATUS, status)
+    if get_authorization(peer).may_act and peer.home.routines.has_notice():
+        from peer.agents.turns.routines.approvals import send_notices
+
+        send_notices(peer)
+
+
+def describe_agent(peer: LocalPeer) -> AgentStatus:
+    """Return the state of the local agent, with the routines that cannot run."""
+    return replace(build_agent_status(peer), stalled_routines=summarize_problems(peer) or None)
 
 
 def get_announced_state(peer: LocalPeer) -> str:
@@ -83,7 +98,9 @@ def is_idle(peer: LocalPeer) -> bool:
     return (
         get_announced_state(peer) == "idle"
         and not state.get(state_keys.AGENT_PAUSED_AT)
-        and not 0 < state.get(state_keys.NEXT_TURN_AT) <= now_ms
+        and not peer.home.routines.has_due_slot(now_ms)
+        and not peer.home.routines.has_notice()
+        and not list_due_checks(peer)
         and os.path.isdir(load_agent_config(peer.home).directory)
         and all(
             cause.state == "pending" and cause.due_at > now_ms and not cause.failures
@@ -96,10 +113,9 @@ def is_tick_needed(peer: LocalPeer) -> bool:
     """Return whether time or an awaited event has given an agent's tick something to do."""
     if not get_authorization(peer).may_act:
         return False
-    is_scheduled = 0 < peer.home.state.get(state_keys.NEXT_TURN_AT) <= peer.clock.wall_ms()
-    if is_scheduled or list_happened_causes(peer):
+    if peer.home.routines.has_due_slot(peer.clock.wall_ms()) or list_happened_causes(peer):
         return True
-    if find_dead_turn(peer) is not None:
+    if find_dead_turn(peer) is not None or list_due_checks(peer, lists_folders=False):
         return True
     return _find_queue_time(peer) is not None and _count_running_turns(peer) < MAX_RUNNING_TURNS
 
@@ -197,7 +213,8 @@ def confirm_start(peer: LocalPeer, turn_id: int) -> bool:
 
 
 def start_turn(peer: LocalPeer) -> None:
-    """Start the process of a turn if one is due. It outlives this process."""
+    """Start the processes of the turn and the checks that are due. They outlive this process."""
+    start_checks(peer)
     _started[:] = [process for process in _started if process.poll() is None]
     host_folder = find_host_folder(peer.folder)
     if host_folder is None or peer.folder is None or (since_ms := _find_queue_time(peer)) is None:

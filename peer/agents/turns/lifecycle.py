@@ -15,7 +15,8 @@ from peer.agents.turns import causes, outcomes
 from peer.agents.turns.final_text import find_reader, send_final_text, send_notice
 from peer.agents.turns.limits import find_obstacle, list_due_causes
 from peer.agents.turns.result import CANCELLED, TurnResult
-from peer.agents.turns.states import UNFINISHED_REQUEST_STATES, activate_cause, apply_event
+from peer.agents.turns.routines.reminders import set_follow_up
+from peer.agents.turns.states import UNFINISHED_REQUEST_STATES, apply_event
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secrets import mask_secrets
 from peer.kernel.base.text import one_line, truncate
@@ -128,7 +129,7 @@ def get_running_turn(peer: LocalPeer) -> TurnRecord:
 
 
 def record_summary(peer: LocalPeer, summary: str, follow_up_ms: int | None = None) -> None:
-    """Store the summary of the running turn, and optionally the time of a further turn.
+    """Store the summary of the running turn, and optionally set a reminder.
 
     Args:
         peer: The agent.
@@ -136,16 +137,14 @@ def record_summary(peer: LocalPeer, summary: str, follow_up_ms: int | None = Non
         follow_up_ms: The time from now until the follow-up, in milliseconds.
 
     Raises:
-        UsageError: No turn is running.
+        UsageError: No turn is running, or the agent has too many reminders.
     """
-    now_ms = peer.clock.wall_ms()
+    summary = _clean_summary(peer, summary)
     with peer.home.transaction():
         turn = get_running_turn(peer)
-        peer.home.turns.update_turn(turn.id, summary=_clean_summary(peer, summary))
+        peer.home.turns.update_turn(turn.id, summary=summary)
         if follow_up_ms is not None:
-            text = f"You set this follow-up in turn {turn.id}."
-            cause = Cause("follow_up", str(turn.id), "pending", now_ms, text, turn.depth)
-            activate_cause(peer, cause._replace(due_at=now_ms + follow_up_ms, is_reported=True))
+            set_follow_up(peer, turn, summary, follow_up_ms)
 
 
 def _clean_summary(peer: LocalPeer, text: str) -> str:
@@ -204,7 +203,7 @@ def _end_successful_turn(peer: LocalPeer, turn: TurnRecord, result: TurnResult) 
         row_ids = [message.row_id for message in messages if message]
         home.messages.mark_read(row_ids, peer.clock.wall_ms())
         home.state.put(state_keys.TURN_INSIGHT_CURSOR, home.state.get(state_keys.BRIEFED_ROW_ID))
-        _record_end(peer, turn, result, requests)
+        _record_end(peer, turn, result)
 
     reader = find_reader(peer, _list_requests(peer, turn))
     send_final_text(peer, turn, reader, result.text, is_waiting=is_waiting, commit=commit)
@@ -234,7 +233,7 @@ def _end_failed_turn(peer: LocalPeer, turn: TurnRecord, result: TurnResult) -> N
         if peer.home.turns.is_cancelled(turn.id):
             result = TurnResult(error=CANCELLED, is_stopped=True)
             _drop_outcomes(peer, turn.journal_id)
-        _record_end(peer, turn, result, requests)
+        _record_end(peer, turn, result)
 
 
 def _describe_failure(peer: LocalPeer, cause: Cause) -> str:
@@ -251,9 +250,7 @@ def _name_request(cause: Cause) -> str:
     return f'"{one_line(cause.text, _TITLE_CHARS)}"'
 
 
-def _record_end(
-    peer: LocalPeer, turn: TurnRecord, result: TurnResult, requests: Sequence[Cause]
-) -> None:
+def _record_end(peer: LocalPeer, turn: TurnRecord, result: TurnResult) -> None:
     home = peer.home
     now_ms = peer.clock.wall_ms()
     # Guests read the heartbeat, which may repeat the error.
@@ -275,11 +272,6 @@ def _record_end(
         home.state.put(state_keys.AGENT_RETRY_AT, max(now_ms + delay_ms, result.retry_at_ms))
     elif not result.is_stopped:
         home.state.put_all({state_keys.AGENT_OUTAGE: None, state_keys.AGENT_RETRY_DELAY_MS: None})
-    entries = home.journal.list_entries(turn.journal_id)
-    has_acted = any(entry.kind != "tool_call" for entry in entries)
-    is_scheduled = any(cause.kind == "schedule" for cause in requests)
-    if has_acted or (is_scheduled and not error):
-        causes.adapt_schedule(peer, is_idle=not has_acted)
     outcomes.continue_requests(peer)
     home.turns.prune(now_ms)
     home.journal.prune()

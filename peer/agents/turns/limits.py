@@ -71,9 +71,19 @@ def count_remaining_turns(peer: LocalPeer) -> int:
 
 
 def list_due_causes(peer: LocalPeer) -> list[Cause]:
-    """Return the pending causes whose time has come, oldest first."""
+    """Return the pending causes whose time has come, oldest first.
+
+    A routine's run waits until its earlier one has ended (ROUTINE-3).
+    """
     now_ms = peer.clock.wall_ms()
-    return [cause for cause in peer.home.turns.list_causes("pending") if cause.due_at <= now_ms]
+    causes = peer.home.turns.list_causes("pending", "waiting")
+    busy_routines = {cause.routine for cause in causes if cause.is_in_progress} - {""}
+    return [
+        cause
+        for cause in causes
+        if cause.state == "pending" and cause.due_at <= now_ms
+        if cause.is_served or cause.routine not in busy_routines
+    ]
 
 
 def find_obstacle(peer: LocalPeer) -> str:
@@ -125,8 +135,8 @@ def _describe_work(peer: LocalPeer, causes: Sequence[Cause]) -> str:
         is_serving = is_running or cause.state == "waiting"
         if phrase := _describe_awaited_work(cause):
             phrases.append(phrase)
-        elif cause.kind == "schedule" and is_running:
-            phrases.append("doing its scheduled work")
+        elif cause.routine and is_serving:
+            phrases.append(f"running its routine {cause.routine}")
         elif cause.kind == "message" and cause.parent_turn is None and is_serving:
             with suppress(NotFoundError):
                 message = peer.home.messages.get(cause.subject)

@@ -24,6 +24,8 @@ from peer.agents.turns.briefing import TurnBriefing, TurnMessage, build_briefing
 from peer.agents.turns.launcher import TURN_LOCK
 from peer.agents.turns.prompt import fit_briefing, format_briefing
 from peer.agents.turns.result import TurnResult
+from peer.agents.turns.routines import reminders
+from peer.agents.turns.routines.status import RoutineStatus, list_routines
 from peer.interfaces import reading
 from peer.interfaces.api.peer import Peer
 from peer.kernel.base import lock
@@ -135,8 +137,43 @@ class Turn:
         """
         return self.peer.announce(text, goals=goals).overlaps
 
+    def add_routine(
+        self, text: str, *, at: datetime | timedelta | str = "", every: str = ""
+    ) -> RoutineStatus:
+        """Set a reminder with `at`, or a recurring routine with `every`, and return it.
+
+        A later turn has the text in its `causes`, and its final text goes to the owner. The owner
+        must approve a recurring routine, unless the owner's message has caused this turn.
+
+        Args:
+            text: The request for that turn.
+            at: A time, which is local unless it has a zone; a delay, which is rounded up to
+                minutes; or a text such as `friday 09:00` or `2h`.
+            every: An interval such as `6h`, or a cron expression.
+
+        Raises:
+            UsageError: The time is not within the next year, or the agent has too many.
+        """
+        if isinstance(at, timedelta):
+            at = f"{-(-at // timedelta(minutes=1))}m"
+        at = at if isinstance(at, str) else at.isoformat()
+        return reminders.add_own_routine(self.peer.local, text, at=at, every=every)
+
+    def list_routines(self) -> list[RoutineStatus]:
+        """Return the agent's routines and reminders, including those that its owner has set."""
+        return list_routines(self.peer.local)
+
+    def remove_routine(self, name: str) -> None:
+        """Remove a routine or reminder that the agent has set.
+
+        Raises:
+            NotFoundError: None has this name.
+            HumanNeededError: The owner has set it.
+        """
+        reminders.remove_own_routine(self.peer.local, name)
+
     def finish(self, summary: str, follow_up: timedelta | None = None) -> None:
-        """Set the turn's summary, and optionally the time from now until a further turn.
+        """Set the turn's summary, and optionally a reminder of it after a delay.
 
         Raises:
             UsageError: The follow-up is negative or later than `MAX_FOLLOW_UP`.

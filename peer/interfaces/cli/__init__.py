@@ -64,6 +64,7 @@ _SECTIONS: dict[str, dict[str, str]] = {
     },
     "More": {
         "demo": "Watch a scripted team work in a new folder",
+        "routine": "In an agent's turn, set its own reminders and routines",
         "simulate": "Run your Python agents on a simulated clock",
     },
 }

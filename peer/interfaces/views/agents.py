@@ -13,7 +13,7 @@ from contextlib import closing, suppress
 from peer.agents.turns import launcher
 from peer.agents.turns.actions import describe_actions
 from peer.agents.turns.causes import describe_cause
-from peer.agents.turns.limits import PAUSED_BY_USER, build_agent_status
+from peer.agents.turns.limits import PAUSED_BY_USER
 from peer.agents.turns.states import MAX_CHAIN_TURNS, UNFINISHED_REQUEST_STATES
 from peer.interfaces.views.models import ActionItem, AgentSummary, make_action_item
 from peer.kernel.base.agent_config import find_host_folder, is_agent_home, list_agent_folders
@@ -108,7 +108,7 @@ def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSumma
         with closing(agent.home):
             if not is_agent_home(agent.home):
                 return None
-            status = build_agent_status(agent)
+            status = launcher.describe_agent(agent)
             if name not in get_authorization(peer).active_members:
                 status = replace(status, state="joining", reason="it is not admitted")
             elif problems := agent.home.problems.list_open("paused"):
@@ -131,6 +131,7 @@ def _summarize(name: str, machine: str, status: AgentStatus, *, is_local: bool) 
         machine=machine,
         is_local=is_local,
         reason=status.reason or "",
+        stalled_routines=status.stalled_routines or "",
         last_turn_at=None if status.last_turn_at is None else format_timestamp(status.last_turn_at),
         last_turn_cost=status.last_turn_cost / 1e6,
         daily_cost=status.daily_cost / 1e6,
@@ -142,7 +143,7 @@ def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterato
     yield from _list_pause_items(peer, agents)
     for agent in agents:
         name = agent.name
-        log = _suggest_log(agent)
+        log = _suggest_command(agent, "log")
         items = []
         if agent.failed_causes:
             count = format_count(agent.failed_causes, "message or event", "messages or events")
@@ -156,6 +157,11 @@ def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterato
             )
             remedy = f"{log}, and continue with `peer agent resume {name}`"
             items.append(make_action_item(peer, "long_chain", name, text, remedy))
+        if agent.stalled_routines:
+            text = f"{name} cannot run its routine {agent.stalled_routines}"
+            remedy = _suggest_command(agent, "show")
+            item = make_action_item(peer, "stalled_routine", name, text, remedy, severity="warn")
+            items.append(item)
         if agent.guest_messages:
             count = format_count(agent.guest_messages, "message")
             text = f"{name} is not shown {count} from untrusted peers"
@@ -174,13 +180,15 @@ def _list_pause_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterat
         first = members[0]
         subject = f"{first.name} takes" if len(members) == 1 else f"{len(members)} agents take"
         text = f"{subject} no turns: {reason}"
-        item = make_action_item(peer, "paused_agent", first.name, text, _suggest_log(first))
+        item = make_action_item(
+            peer, "paused_agent", first.name, text, _suggest_command(first, "log")
+        )
         yield replace(item, since=first.last_turn_at or item.since)
 
 
-def _suggest_log(agent: AgentSummary) -> str:
+def _suggest_command(agent: AgentSummary, verb: str) -> str:
     place = "" if agent.is_local else f"on {agent.machine}, "
-    return f"{place}see `peer agent log {agent.name}`"
+    return f"{place}see `peer agent {verb} {agent.name}`"
 
 
 def summarize_turns(peer: LocalPeer, since_ms: int) -> Iterator[Row]:

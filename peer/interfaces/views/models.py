@@ -49,6 +49,7 @@ class AgentSummary(JsonModel):
         held_causes: The number of causes that would continue a chain of turns beyond the limit.
         waiting_messages: The number of messages that wait for a turn.
         open_questions: The number of questions to it that it has not settled.
+        stalled_routines: The routines that cannot run, each with the reason, or "".
         exports_insights: Whether its insights may cross links to other clusters.
         reads_linked_insights: Whether its turns get the insights of linked clusters.
         guest_messages: The number of unread messages that only the user may see. It is 0 for an
@@ -68,6 +69,7 @@ class AgentSummary(JsonModel):
     held_causes: int
     waiting_messages: int = 0
     open_questions: int = 0
+    stalled_routines: str = ""
     exports_insights: bool = True
     reads_linked_insights: bool = False
     guest_messages: int = 0

@@ -50,7 +50,8 @@ class AgentConfig:
         engines: Each `ENGINE` or `ENGINE:MODEL`. The later ones are fallbacks.
         command: A shell command.
         function: A Python function as `FILE:NAME`. A relative path starts at `directory`.
-        every: An interval such as `6h`, a cron expression, or `never`.
+        every: The schedule of the routine `heartbeat`: an interval such as `6h`, a cron expression,
+            `never`, or None for the default.
         routines: The routines that its owner has defined.
         budget_micro_usd: The limit on the cost of any 24 hours, in millionths of a dollar.
         max_turns: The limit on the turns of any 24 hours.
@@ -70,7 +71,7 @@ class AgentConfig:
     engines: tuple[str, ...] = ()
     command: str = ""
     function: str = ""
-    every: str = "6h"
+    every: str | None = None
     routines: tuple[Routine, ...] = ()
     budget_micro_usd: int = 5_000_000
     max_turns: int = 100
@@ -102,6 +103,8 @@ def load_agent_config(home: Home) -> AgentConfig:
     if data is None:
         raise ValueError("the peer is not an agent")
     fields = canonical.decode(data)
+    if "routines" not in fields and fields.get("every") == "6h":
+        fields["every"] = None  # Version 0.5 stored the default as if the user had set it.
     fields["routines"] = [Routine(**routine) for routine in fields.get("routines", ())]
     fields |= {name: tuple(value) for name, value in fields.items() if isinstance(value, list)}
     return AgentConfig(**fields)

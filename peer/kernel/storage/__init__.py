@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     from peer.kernel.storage.mail.sent import SentStore
     from peer.kernel.storage.neighbours import NeighbourStore
     from peer.kernel.storage.problems import ProblemStore
+    from peer.kernel.storage.routines import RoutineStore
     from peer.kernel.storage.turns import TurnStore
 
 
@@ -111,6 +112,7 @@ class Home:
     relays: _LazyStore[RelayStore] = _LazyStore(".knowledge.relays", "RelayStore")
     restricted: _LazyStore[RestrictedStore] = _LazyStore(".mail.restricted", "RestrictedStore")
     retention: _LazyStore[RetentionStore] = _LazyStore(".mail.retention", "RetentionStore")
+    routines: _LazyStore[RoutineStore] = _LazyStore(".routines", "RoutineStore")
     sent: _LazyStore[SentStore] = _LazyStore(".mail.sent", "SentStore")
     state: _LazyStore[KeyValueStore] = _LazyStore(".key_value", "KeyValueStore")
     turns: _LazyStore[TurnStore] = _LazyStore(".turns", "TurnStore")

@@ -568,3 +568,47 @@ CREATE TABLE journal_entry (
     result       TEXT
 );
 CREATE INDEX journal_entry_journal ON journal_entry (journal_id);
+
+-- An agent's routines and reminders. `peer.kernel.storage.routines` describes the columns.
+CREATE TABLE routine (
+    name                TEXT PRIMARY KEY,
+    text                TEXT NOT NULL,
+    every               TEXT NOT NULL,
+    "when"              TEXT NOT NULL,
+    watch               TEXT NOT NULL,
+    set_by              TEXT NOT NULL,
+    added_at            INTEGER NOT NULL,
+    next_at             INTEGER NOT NULL,
+    computed_at         INTEGER NOT NULL,
+    zone                TEXT NOT NULL,
+    delay_ms            INTEGER NOT NULL,
+    depth               INTEGER NOT NULL,
+    is_approved         INTEGER NOT NULL,
+    poll_at             INTEGER NOT NULL,
+    check_started_at    INTEGER NOT NULL,
+    failures            INTEGER NOT NULL,
+    condition_error     TEXT NOT NULL,
+    folder_digest       TEXT NOT NULL,
+    folder_error        TEXT NOT NULL,
+    is_failure_reported INTEGER NOT NULL,
+    notice              TEXT NOT NULL
+);
+
+CREATE TABLE routine_run (
+    subject   TEXT PRIMARY KEY,
+    routine   TEXT NOT NULL,
+    set_by    TEXT NOT NULL,
+    "trigger" TEXT NOT NULL,
+    due_at    INTEGER NOT NULL,
+    data      BLOB,
+    folder    TEXT NOT NULL
+);
+CREATE INDEX routine_run_due ON routine_run (routine, due_at);
+CREATE INDEX routine_run_event ON routine_run (subject) WHERE data IS NOT NULL;
+
+-- The files that a routine has seen in its folder. A signature is a size and a modification time.
+CREATE TABLE watched_file (
+    routine   TEXT NOT NULL,
+    path      BLOB NOT NULL,
+    signature TEXT NOT NULL
+);

@@ -31,7 +31,7 @@ class Cause(NamedTuple):
         kind: One of the following, or a kind that an extension defines.
         subject: Distinguishes the causes of one kind. For `message` and `alert` it is the item's
             id, for `silence` the id of the agent's own question, for `charter` a hash of the goals
-            and values, for `follow_up` the turn that set it, and for `schedule` the due time.
+            and values, and for `routine` the routine's name, a slash and a number.
         text: The description for the briefing, unless the subject is an item.
         depth: The number of turns in the chain that led to it.
         due_at: The earliest time at which it starts a turn.
@@ -58,6 +58,16 @@ class Cause(NamedTuple):
     journal_id: int | None = None
     is_reported: bool = False
     is_served: bool = False
+
+    @property
+    def routine(self) -> str:
+        """The name of the routine or reminder of which it is a run, or ""."""
+        return self.subject.rpartition("/")[0] if self.kind == "routine" else ""
+
+    @property
+    def is_in_progress(self) -> bool:
+        """Whether it waits for outcomes, or for the turn that continues with them."""
+        return self.state == "waiting" or (self.state == "pending" and bool(self.is_served))
 
 
 class TurnRecord(NamedTuple):

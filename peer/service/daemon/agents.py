@@ -1,7 +1,7 @@
 """Tick the agents that a daemon's peer hosts, in the daemon's own process.
 
 An agent is ticked when a file arrives for it, when a peer of this machine has published something,
-when a retry or its schedule is due, and with each scheduled tick of its host.
+when a retry or a routine is due, and with each scheduled tick of its host.
 """
 
 from __future__ import annotations
@@ -10,8 +10,10 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from peer.agents.turns.launcher import is_tick_needed
+from peer.agents.turns.routines.checks import list_due_checks
 from peer.kernel.base.agent_config import list_agent_folders
 from peer.kernel.base.local_peer import LocalPeer
+from peer.service.daemon.folder_watches import FolderWatches
 from peer.service.daemon.watcher import FolderScanner
 from peer.service.ticks.agents import is_active_agent
 from peer.service.ticks.runner import run_monitored_tick
@@ -35,6 +37,7 @@ class HostedAgents:
         self._due: set[str] = set()
         self._deferred: set[str] = set()  # Another process was ticking these.
         self._feed_heads: list[object] = []
+        self._watches = FolderWatches()
         self._next_poll_ms = 0
 
     @property
@@ -91,6 +94,7 @@ class HostedAgents:
             if folder not in folders or agent.peer.is_outdated():
                 self._agents.pop(folder).peer.home.close()
         feed_heads: list[object] = [self._host.home.sent.get_feed_head()] if folders else []
+        watchers: list[tuple[str, str]] = []  # A routine's folder, and the agent's directory.
         for folder in folders:
             with suppress(SomaError):  # `peer status` reports a damaged agent.
                 peer = (self._agents.get(folder) or self._open(folder)).peer
@@ -98,11 +102,23 @@ class HostedAgents:
                     self._agents.pop(folder).peer.home.close()
                     continue
                 feed_heads.append(peer.home.sent.get_feed_head())
+                routines = peer.home.routines.list_checked()
+                watchers += [(routine.watch, folder) for routine in routines if routine.watch]
                 if is_tick_needed(peer):
                     self._due.add(folder)
+        self._poll_watches(watchers)
         if feed_heads != self._feed_heads:
             self._feed_heads = feed_heads
             self.schedule_all()
+
+    def _poll_watches(self, watchers: list[tuple[str, str]]) -> None:
+        """Note the agents in whose watched folders something has changed."""
+        now_ms = self._host.clock.monotonic_ms()
+        changed = self._watches.list_changed({watched for watched, _ in watchers}, now_ms)
+        for folder in {folder for watched, folder in watchers if watched in changed}:
+            with suppress(SomaError):
+                if list_due_checks(self._agents[folder].peer):
+                    self._due.add(folder)
 
     def _open(self, folder: str) -> _Agent:
         peer = open_hosted_agent(self._host, folder)
@@ -111,6 +127,7 @@ class HostedAgents:
         return self._agents[folder]
 
     def close(self) -> None:
-        """Close the agents' databases."""
+        """Close the agents' databases, and stop watching their folders."""
+        self._watches.close()
         while self._agents:
             self._agents.popitem()[1].peer.home.close()

@@ -23,6 +23,7 @@ from peer.agents.turns.causes import collect_causes
 from peer.agents.turns.directory import DEFINITION_FILE, NOTES_FILE
 from peer.agents.turns.launcher import TURN_LOCK, end_dead_turn
 from peer.agents.turns.limits import pause_agent
+from peer.agents.turns.routines.slots import sync_routines
 from peer.kernel.base import keys, lock
 from peer.kernel.base.agent_config import (
     HOST_FILE,
@@ -383,11 +384,10 @@ def _store_config(host: LocalPeer, database: Home, definition: Definition) -> No
         previous = load_agent_config(database) if is_agent_home(database) else None
         save_agent_config(database, config)
         state.put(state_keys.AGENT_DEFINITION, definition.content)
+        sync_routines(database, host.settings.schedule.zone, host.clock.wall_ms())
         if previous is None:
             state.put(state_keys.AGENT_ADDED_AT, host.clock.wall_ms())
             return
-        if previous.every != config.every:
-            state.delete(state_keys.NEXT_TURN_AT)
         if _get_runner(previous) != _get_runner(config):
             state.delete(state_keys.AGENT_RETRY_AT)
             state.delete(state_keys.AGENT_RETRY_DELAY_MS)

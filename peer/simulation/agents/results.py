@@ -92,6 +92,7 @@ class SimulationResult:
 
     Attributes:
         agents: The addresses of all agents.
+        omissions: A sentence for each part of the scenario that was not simulated.
     """
 
     seed: int
@@ -103,6 +104,7 @@ class SimulationResult:
     messages: Sequence[SimulatedMessage]
     insights: Sequence[SimulatedInsight]
     reputations: Sequence[SimulatedReputation]
+    omissions: Sequence[str] = ()
 
     @property
     def failed_turns(self) -> list[SimulatedTurn]:

@@ -28,7 +28,6 @@ from peer.kernel.base.agent_config import AgentConfig
 from peer.kernel.base.caller import AGENT_MARKERS
 from peer.kernel.base.clock import seed_random_module
 from peer.kernel.mail.send import build_message_body, send_items
-from peer.kernel.storage import state_keys
 from peer.kernel.tick.phases import run_tick
 from peer.kernel.tick.question_schedule import get_follow_up_ms
 from peer.simulation.agents.functions import (
@@ -202,6 +201,7 @@ class _Simulation:
             messages=[*self._recorder.messages.values()],
             insights=[*self._recorder.insights.values()],
             reputations=self._recorder.list_reputations(),
+            omissions=[text for group in self._scenario.agents for text in group.list_omissions()],
         )
 
     def close(self) -> None:
@@ -238,6 +238,7 @@ class _Simulation:
                 role=group.role,
                 function="simulated",
                 every=group.every,
+                routines=group.list_timed_routines(),
                 max_turns=group.max_turns,
                 exports_insights=group.export,
                 linked_insights=group.read_linked,
@@ -302,7 +303,7 @@ class _Simulation:
         if node.function is not None:
             if may_begin_turn(peer) and not self._outages[peer.identity.cluster]:
                 return self._now_ms + DELIVERY_MS
-            wall_times_ms.append(peer.home.state.get(state_keys.NEXT_TURN_AT))
+            wall_times_ms += [routine.next_at for routine in peer.home.routines.list_all()]
             wall_times_ms += [cause.due_at for cause in peer.home.turns.list_causes("pending")]
         times_ms = [wall_ms - START_MS for wall_ms in wall_times_ms]
         return min([self._now_ms + self._heartbeat_ms, *(t for t in times_ms if t > self._now_ms)])

@@ -12,8 +12,10 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Literal
 
+from peer.agents.turns.routines.runs import HEARTBEAT
 from peer.interfaces.api.turn import TurnFunction
-from peer.kernel.base.schedule import parse_optional_schedule
+from peer.kernel.base.agent_config import Routine
+from peer.kernel.base.schedule import parse_optional_schedule, parse_schedule
 from peer.kernel.base.validation import parse_duration_ms, validate_goal_ids, validate_text
 from soma_protocol import limits, names
 from soma_protocol.errors import RuleError, UsageError
@@ -22,6 +24,7 @@ START_MS = 1_767_571_200_000  # Monday, 5 January 2026, 00:00 UTC.
 DEFAULT_CLUSTER = "main"
 OWNER = "owner"
 BRIDGE_PREFIX = "bridge-"
+_ROUTINE_KEYS = ("text", "every", "when", "watch")
 
 Location = tuple[str | int, ...]
 
@@ -37,8 +40,10 @@ class AgentGroup:
         count: The number of agents, or None for one without a number.
         cluster: The name of their cluster.
         role: One line that tells the agents and their teammates what they are for.
-        every: The schedule: an interval, a cron expression in UTC, or `never`. It starts turns only
-            if there is a goal or a checklist.
+        every: The schedule of the heartbeat: an interval, a cron expression in UTC, or `never`. The
+            default one starts turns only if there is a goal or a checklist.
+        routines: The table of each routine by its name, as in `agent.toml`. Those parts that depend
+            on `when` or `watch` are left out.
         checklist: The content of `HEARTBEAT.md`.
         joins: The time at which the agents are added.
         read_linked: Whether their briefings have the insights of linked clusters.
@@ -51,12 +56,30 @@ class AgentGroup:
     count: int | None = None
     cluster: str = DEFAULT_CLUSTER
     role: str = ""
-    every: str = "6h"
+    every: str | None = None
     checklist: str = ""
     joins: str = "0m"
     read_linked: bool = False
     export: bool = True
     max_turns: int = 100
+    routines: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+
+    def list_timed_routines(self) -> tuple[Routine, ...]:
+        """Return the routines that run on a schedule alone."""
+        return tuple(
+            Routine(name=name, text=table["text"], every=parse_schedule(table["every"]))
+            for name, table in self.routines.items()
+            if "every" in table and "when" not in table
+        )
+
+    def list_omissions(self) -> list[str]:
+        """Return a sentence for each `when` and `watch`, which are not simulated."""
+        return [
+            f"`{key}` of {self.name}'s routine {name} is not simulated, and starts no turn"
+            for name, table in self.routines.items()
+            for key in ("when", "watch")
+            if key in table
+        ]
 
     def list_names(self) -> list[str]:
         """Return the short names of the group's agents."""
@@ -283,9 +306,22 @@ def _validate_group(scenario: Scenario, index: int, group: AgentGroup) -> None:
     with locate_errors("agents", index, "role"):
         _check_line(group.role)
     with locate_errors("agents", index, "every"):
-        parse_optional_schedule(group.every)
+        if group.every is not None:
+            parse_optional_schedule(group.every)
+    for name, table in group.routines.items():
+        _validate_routine(("agents", index, "routines", name), name, table)
     with locate_errors("agents", index, "joins"):
         _check_time(scenario, group.joins)
+
+
+def _validate_routine(location: Location, name: str, table: Mapping[str, str]) -> None:
+    for key, value in table.items():
+        with locate_errors(*location, key):
+            _require(key in _ROUTINE_KEYS, "unknown key", f"use {' or '.join(_ROUTINE_KEYS)}")
+            (parse_schedule if key == "every" else validate_text)(value)
+    with locate_errors(*location):
+        _require(name != HEARTBEAT, "this routine is built in", "set the agent's `every` instead")
+        _require("text" in table, "it has no text", "add one")
 
 
 def _claim_names(group: AgentGroup, taken: set[str]) -> None:

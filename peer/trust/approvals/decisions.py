@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from peer.kernel.base.caller import get_agent_name, require_user
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
-from peer.trust.approvals.kinds import APPROVAL_KINDS, load_kind
+from peer.trust.approvals.kinds import APPROVAL_KINDS, list_kind_names, load_kind
 from peer.trust.approvals.mailbox import list_signed_requests
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.policy import is_hidden_from_caller
@@ -22,7 +22,7 @@ _OUTDATED = "this content is no longer requested; list the current requests with
 def list_approvals(peer: LocalPeer) -> list[Approval]:
     """Return the open and the decided approvals of all kinds that the caller may see."""
     approvals = list_signed_requests(peer)
-    for name in APPROVAL_KINDS.list_names():
+    for name in list_kind_names():
         current = {request.id: request for request in load_kind(peer, name).list_requests()}
         approvals += current.values()
         approvals += [

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 from peer.kernel.base.caller import get_agent_name, require_user
 from peer.kernel.base.text import Row, format_timestamp
 from peer.kernel.extension_points import ExtensionPoint
+from peer.kernel.manifest import import_member
 from peer.trust.approvals.store import Approval, ApprovalStore
 from soma_protocol import canonical
 from soma_protocol.records import replace
@@ -69,11 +70,18 @@ class ApprovalKind:
 
 
 APPROVAL_KINDS = ExtensionPoint[type[ApprovalKind]]("approval_kinds")
+_CORE_KINDS = {"routine": "peer.agents.turns.routines.approvals:RoutineApprovals"}
+
+
+def list_kind_names() -> list[str]:
+    """Return the names of the core's kinds and of the extensions', without importing any."""
+    return [*_CORE_KINDS, *APPROVAL_KINDS.list_names()]
 
 
 def load_kind(peer: LocalPeer, name: str) -> ApprovalKind:
     """Return the kind with a name. If its extension was removed, that kind has no subjects."""
-    return (APPROVAL_KINDS.load(name) or ApprovalKind)(peer)
+    kind = import_member(_CORE_KINDS[name]) if name in _CORE_KINDS else APPROVAL_KINDS.load(name)
+    return (kind or ApprovalKind)(peer)
 
 
 def build_request(

@@ -66,13 +66,13 @@ def test_new_runner_ends_an_outage_and_new_schedule_is_recomputed(laptop: Machin
     laptop.add_agent("research")
     far_ms = 2**50
     with laptop.open("research") as agent:
-        times = (state_keys.AGENT_RETRY_AT, state_keys.NEXT_TURN_AT)
-        for key in times:
-            homes.set_value(agent, key, far_ms)
+        homes.set_value(agent, state_keys.AGENT_RETRY_AT, far_ms)
         laptop(*ADD, "research", "--role", "Reads", "--yes")
         assert homes.get_value(agent, state_keys.AGENT_RETRY_AT) == far_ms
-        laptop(*ADD, "research", "--run", "tac", "--every", "never", "--yes")
-        assert [homes.get_value(agent, key) for key in times] == [0, 0]
+        laptop(*ADD, "research", "--run", "tac", "--every", "0 9 29 2 *", "--yes")
+        assert homes.get_value(agent, state_keys.AGENT_RETRY_AT) == 0
+    [heartbeat] = laptop("routine", "list", "--as", "research", "--json").json
+    assert "-02-" in heartbeat["next_at"]
 
 
 @pytest.mark.costly

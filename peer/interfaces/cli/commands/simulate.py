@@ -56,6 +56,8 @@ def command(invocation: Invocation, scenario: str, seed: int) -> None:
     report.write_report(result, Path(scenario).name, report_path)
     value = result.to_json() | {"report": str(report_path)}
     output.print_result(invocation, value, lambda: _format_summary(result, report_path))
+    for omission in result.omissions:
+        output.print_warning(omission)
 
 
 def _show_progress(progress: Progress, shown: set[int], fraction: float, turns: int) -> None:

@@ -1,8 +1,9 @@
-"""`peer agent log`, `cancel`, `pause` and `resume`: follow and control this machine's turns."""
+"""`peer agent log`, `run`, `cancel`, `pause` and `resume`: control this machine's turns."""
 
 from __future__ import annotations
 
 import os
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Annotated
@@ -12,10 +13,13 @@ from peer.agents.turns.actions import format_action
 from peer.agents.turns.causes import describe_cause
 from peer.agents.turns.lifecycle import Cancellation, cancel_turn
 from peer.agents.turns.limits import pause_agent, resume_agent
+from peer.agents.turns.routines.reminders import remove_routine
+from peer.agents.turns.routines.runs import MAX_EVENT_BYTES, list_open_runs, run_by_hand
+from peer.agents.turns.routines.status import find_agent_problem
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.operation import Result, operation
-from peer.interfaces.parameters import Param
+from peer.interfaces.parameters import Param, parse_path
 from peer.interfaces.views.agents import TurnSummary, list_agent_turns, list_agents, read_turn_files
 from peer.kernel.base.agent_config import list_agent_folders
 from peer.kernel.base.clock import sleep_ms
@@ -59,17 +63,69 @@ def show_log(
     return Result(turns, _format_turns(name, turns), warnings)
 
 
-@operation("agent cancel", examples=["peer agent cancel research"])
-def cancel(peer: LocalPeer, name: str) -> Result[Row]:
-    """End an agent's turn for good.
+@operation(
+    "agent run",
+    examples=["peer agent run books report", "peer agent run books orders --file order.json"],
+)
+def run(
+    peer: LocalPeer,
+    name: str,
+    routine: str,
+    *,
+    file: Annotated[str, Param(metavar="FILE", is_path=True)] = "",
+) -> Result[Row]:
+    """Run one of an agent's routines now.
 
-    This is the running turn, or else the latest one that waits for answers or would be repeated.
-    Its sender is told, and its actions so far are not undone. The agent goes on to its other work.
+    The run is stored at once, and starts when the agent is free. The routine's condition is not
+    run, and its schedule does not change. The agent's final text comes to your inbox.
+
+    Args:
+        file: Give the run this file as its data; `-` reads standard input.
 
     Raises:
-        NotFoundError: The agent has no such turn.
+        NotFoundError: The agent has no such routine.
+        UsageError: The file cannot be read, or is larger than 1 MB.
     """
     [agent] = _open_agents(peer, name, is_all=False)
+    subject = run_by_hand(agent, routine, _read_event(file) if file else b"")
+    problem = find_agent_problem(agent)
+    lines = [f"{routine} is queued for {output.bold(name)}; follow it with `peer agent log {name}`"]
+    value = {"name": name, "routine": routine, "id": subject}
+    warnings = [f"it waits, because {problem}"] if problem else []
+    return Result(value, lines, warnings, on_shown=lambda: _announce([agent]))
+
+
+def _read_event(path: str) -> bytes:
+    try:
+        if path == "-":
+            return sys.stdin.buffer.read(MAX_EVENT_BYTES + 1)
+        with open(parse_path(path), "rb") as file:
+            return file.read(MAX_EVENT_BYTES + 1)
+    except OSError as error:
+        raise UsageError(f"cannot read {path} ({error.strerror})", "name another file") from error
+
+
+@operation(
+    "agent cancel", examples=["peer agent cancel research", "peer agent cancel books reminder-12"]
+)
+def cancel(peer: LocalPeer, name: str, routine: str | None = None) -> Result[Row]:
+    """End an agent's turn for good, or remove a routine that it has set.
+
+    The turn is the running one, or else the latest that waits for answers or would be repeated.
+    Its sender is told, and its actions so far are not undone. The agent goes on to its other work.
+
+    ROUTINE is the name of a routine or reminder, as `peer agent show` lists it.
+
+    Raises:
+        NotFoundError: The agent has no such turn or routine.
+        HumanNeededError: The routine is one of the owner's, which `agent.toml` defines.
+    """
+    [agent] = _open_agents(peer, name, is_all=False)
+    if routine is not None:
+        remove_routine(agent, routine)
+        remark = f"a run has begun, and goes on; `peer agent cancel {name}` ends the latest turn"
+        remarks = [remark] if list_open_runs(agent, routine) else []
+        return Result({"name": name, "routine": routine}, [f"{routine} is removed"], remarks)
     cancellation = cancel_turn(agent)
     turn_id = cancellation.turn.id
     _wait_for_stop(agent, turn_id)

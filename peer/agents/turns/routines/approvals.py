@@ -1,0 +1,96 @@
+"""Tell the owner about routines, and ask for the approval of those that an agent has set.
+
+The request is stored in the home of the agent's host, as which the user runs `peer approve`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from functools import partial
+
+from peer.agents.turns.final_text import find_owner
+from peer.agents.turns.routines.reminders import remove_routine
+from peer.agents.turns.routines.slots import schedule_after
+from peer.kernel.base.agent_config import find_host_folder, list_agent_folders
+from peer.kernel.base.local_peer import LocalPeer, open_peer
+from peer.kernel.base.schedule import describe_schedule
+from peer.kernel.mail.send import send_items
+from peer.kernel.storage.paths import read_identity
+from peer.kernel.storage.routines import StoredRoutine
+from peer.trust.approvals.kinds import ApprovalKind, build_request, require_approval, store_decision
+from peer.trust.approvals.store import Approval
+from peer.trust.governance.home_peers import open_host
+from soma_protocol.errors import HomeError, SomaError
+from soma_protocol.messages import Note
+
+
+def send_notices(peer: LocalPeer) -> None:
+    """Send the stored notices of an agent's routines to its owner, each once."""
+    store = peer.home.routines
+    for routine in store.list_all():
+        if not routine.notice:
+            continue
+        with suppress(SomaError):  # The next tick tries again.
+            if not routine.is_approved and find_host_folder(peer.folder):
+                with open_host(peer) as host:
+                    require_approval(host, _build_request(host, peer, routine))
+            note = Note(text=routine.notice)
+            clear = partial(_clear_notice, peer, routine)
+            send_items(peer, [find_owner(peer)], [note], depth=1, in_transaction=clear)
+
+
+def _clear_notice(peer: LocalPeer, routine: StoredRoutine) -> None:
+    current = peer.home.routines.find(routine.name)
+    if current is None or current.notice != routine.notice:
+        raise SomaError("another process has sent this notice")  # This takes the message back.
+    peer.home.routines.update(routine.name, notice="")
+
+
+def _build_request(host: LocalPeer, agent: LocalPeer, routine: StoredRoutine) -> Approval:
+    return build_request(
+        host,
+        "routine",
+        f"{agent.name}/{routine.name}",
+        f"{agent.name} wants to run a routine {describe_schedule(routine.every)}",
+        routine.text,
+        content=[routine.every, routine.added_at],
+    )
+
+
+class RoutineApprovals(ApprovalKind):
+    """The recurring routines that a peer's agents have set. A denial removes the routine."""
+
+    def list_requests(self) -> Iterator[Approval]:
+        """Yield a request for each routine that waits for one, or that the user has approved."""
+        for _, routine, request in self._list_subjects():
+            if not routine.is_approved or request.state != "open":
+                yield request
+
+    def decide(self, approval: Approval) -> None:
+        """Start or remove the routine. A request that outlives that is withdrawn by a tick."""
+        for agent, routine, request in self._list_subjects():
+            if request.id != approval.id:
+                continue
+            if approval.state != "approved":
+                remove_routine(agent, routine.name)
+                continue
+            with agent.home.transaction():
+                current = agent.home.routines.find(routine.name)
+                if current is not None and not current.is_approved:
+                    approved = current._replace(is_approved=True)
+                    now_ms = agent.clock.wall_ms()
+                    agent.home.routines.save(schedule_after(agent.home, approved, now_ms))
+        store_decision(self.peer, approval)
+
+    def _list_subjects(self) -> Iterator[tuple[LocalPeer, StoredRoutine, Approval]]:
+        for folder in list_agent_folders(self.peer.folder):
+            try:
+                identity = read_identity(folder)
+                agent = open_peer(folder, identity, clock=self.peer.clock, defer_key=True)
+            except HomeError:
+                continue  # `peer status` reports a damaged agent.
+            with closing(agent.home):
+                for routine in agent.home.routines.list_all():
+                    if routine.set_by == "agent" and routine.every:
+                        yield agent, routine, _build_request(self.peer, agent, routine)

@@ -1,0 +1,89 @@
+"""Start the process that runs a routine's condition, or collects the files of its folder.
+
+A *check* has a process of its own, so that neither a slow command nor a large file delays a tick.
+It holds a lock, and only its last transaction marks it as done. So a killed check is repeated.
+"""
+
+from __future__ import annotations
+
+import os
+from subprocess import Popen
+
+from peer.agents.turns.limits import find_obstacle
+from peer.agents.turns.routines.folders import list_folder
+from peer.agents.turns.routines.runs import list_open_runs
+from peer.kernel.base import lock
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.version import python_command
+from peer.kernel.storage.paths import get_home_root
+from peer.kernel.storage.routines import StoredRoutine
+from peer.service.environment import start_user_process
+from peer.trust.governance.authorization import get_authorization
+
+RESTART_DELAY_MS = 12_000  # It is also the time that a new process has to take its lock.
+_started: list[Popen[bytes]] = []  # A daemon must reap its children.
+
+
+def get_lock_name(name: str) -> str:
+    """Return the name of the lock that the check of a routine holds."""
+    return f"check-{name}.lock"
+
+
+def get_event_folder(name: str) -> str:
+    """Return the directory for a routine's events, relative to the agent's identity directory."""
+    return os.path.join("events", name)
+
+
+def may_check(peer: LocalPeer) -> bool:
+    """Return whether an agent could take a turn for an event. A paused or halted one cannot."""
+    return get_authorization(peer).may_act and not find_obstacle(peer)
+
+
+def is_poll_due(peer: LocalPeer, routine: StoredRoutine) -> bool:
+    """Return whether a condition must run. Before its last event is served, it could repeat it."""
+    return bool(routine.poll_at) and not any(
+        each.cause.state in ("pending", "waiting") for each in list_open_runs(peer, routine.name)
+    )
+
+
+def has_folder_changed(routine: StoredRoutine) -> bool:
+    """Return whether a routine watches a folder that has changed since its last check."""
+    return bool(routine.watch) and list_folder(routine.watch).digest != routine.folder_digest
+
+
+def list_due_checks(peer: LocalPeer, *, lists_folders: bool = True) -> list[StoredRoutine]:
+    """Return the routines whose checks must start now.
+
+    Args:
+        peer: The agent.
+        lists_folders: Whether to look for changes in the watched folders.
+    """
+    now_ms = peer.clock.wall_ms()
+    due = [
+        routine
+        for routine in peer.home.routines.list_checked()
+        if not 0 <= now_ms - routine.check_started_at < RESTART_DELAY_MS
+        if not lock.is_held(peer.folder, get_lock_name(routine.name))
+        if is_poll_due(peer, routine)
+        or (routine.watch and routine.check_started_at)
+        or (lists_folders and has_folder_changed(routine))
+    ]
+    return due if due and may_check(peer) else []
+
+
+def start_checks(peer: LocalPeer) -> None:
+    """Start the process of each check that is due. It outlives this process."""
+    _started[:] = [process for process in _started if process.poll() is None]
+    if peer.folder is None:
+        return
+    store = peer.home.routines
+    for routine in list_due_checks(peer):
+        with peer.home.transaction(durable=False):
+            store.update(routine.name, check_started_at=peer.clock.wall_ms())
+        command = [*python_command("peer.agents.runner.check"), peer.folder, routine.name]
+        try:
+            _started.append(start_user_process(get_home_root(peer.folder), command, peer.folder))
+        except OSError as error:
+            column = "condition_error" if routine.poll_at else "folder_error"
+            with peer.home.transaction(durable=False):
+                store.update(routine.name, **{column: f"its check cannot start: {error.strerror}"})

@@ -1,0 +1,83 @@
+"""List the files in a watched folder and below it, without following any link (ROUTINE-5)."""
+
+from __future__ import annotations
+
+import os
+import stat
+from hashlib import sha256
+from typing import NamedTuple
+
+MAX_ENTRIES = 10_000
+# Browsers, editors and synchronisation programs use these for files that are not finished.
+_TEMPORARY_PREFIXES = (".", "~")
+_TEMPORARY_SUFFIXES = (".part", ".partial", ".crdownload", ".download", ".tmp", "~")
+
+
+class FolderListing(NamedTuple):
+    """The state of a watched folder. Paths are relative to it.
+
+    Attributes:
+        signatures: The size and the modification time of each regular file, by path.
+        skipped: The reason why each other entry is left out, by path.
+        error: The reason why the folder cannot be watched, or "". It then has no entries.
+        digest: A hash that changes with all of these, and with the permissions of a file.
+    """
+
+    signatures: dict[str, str]
+    skipped: dict[str, str]
+    error: str
+    digest: str
+
+
+def list_folder(root: str) -> FolderListing:
+    """Return the state of the folder at an absolute path."""
+    statuses: dict[str, os.stat_result] = {}
+    skipped: dict[str, str] = {}
+    try:
+        error = _walk(root, statuses, skipped)
+    except FileNotFoundError:
+        error = "is missing"
+    except OSError as failure:
+        error = f"cannot be read ({failure.strerror})"
+    if error:
+        return FolderListing({}, {}, error, error)
+    signatures = {path: format_signature(statuses[path]) for path in sorted(statuses)}
+    access = [(statuses[path].st_mode, statuses[path].st_nlink) for path in signatures]
+    state = ascii([signatures, access, sorted(skipped.items())])
+    return FolderListing(signatures, skipped, "", sha256(state.encode()).hexdigest()[:32])
+
+
+def format_signature(status: os.stat_result) -> str:
+    """Return a text that changes when a file is written, but not when it is moved or remounted."""
+    return f"{status.st_size} {status.st_mtime_ns}"
+
+
+def _walk(root: str, statuses: dict[str, os.stat_result], skipped: dict[str, str]) -> str:
+    """Fill in the entries below a folder, and return the reason why that is impossible, or ""."""
+    if os.path.islink(root):
+        return "is a link, which is not followed"
+    paths = _list_paths(root, "")
+    for path in paths:  # The list grows with each subfolder.
+        if len(paths) > MAX_ENTRIES:
+            return f"has more than {MAX_ENTRIES} entries"
+        try:
+            status = os.lstat(os.path.join(root, path))
+            if stat.S_ISDIR(status.st_mode):
+                paths.extend(_list_paths(root, path))
+            elif stat.S_ISREG(status.st_mode):
+                statuses[path] = status
+            else:
+                skipped[path] = "is a link or not a regular file"
+        except FileNotFoundError:
+            continue
+        except OSError as error:
+            skipped[path] = f"cannot be read ({error.strerror})"
+    return ""
+
+
+def _list_paths(root: str, folder: str) -> list[str]:
+    return [
+        os.path.join(folder, name)
+        for name in os.listdir(os.path.join(root, folder))
+        if not (name.startswith(_TEMPORARY_PREFIXES) or name.endswith(_TEMPORARY_SUFFIXES))
+    ]

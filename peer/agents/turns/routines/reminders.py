@@ -1,0 +1,253 @@
+"""Let a turn set and remove the agent's own routines and reminders (ROUTINE-6).
+
+Each change is an entry of the journal, so a repeated turn does not make it again.
+"""
+
+from __future__ import annotations
+
+import re
+from datetime import date, datetime, time, timedelta
+from itertools import chain, count
+
+from peer.agents.turns import causes
+from peer.agents.turns.routines import runs
+from peer.agents.turns.routines.slots import schedule_after
+from peer.agents.turns.routines.status import RoutineStatus, describe_routine, format_local_time
+from peer.kernel.base.journal import find_calling_turn, record_action, replay_action
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.schedule import describe_schedule, load_zone, parse_schedule
+from peer.kernel.base.secrets import mask_secrets
+from peer.kernel.base.text import one_line
+from peer.kernel.base.validation import parse_duration_ms, validate_text
+from peer.kernel.mail.sender import load_readable_head
+from peer.kernel.storage.mail.messages import StoredMessage
+from peer.kernel.storage.routines import StoredRoutine
+from peer.kernel.storage.turns import TurnRecord
+from soma_protocol import DAY_MS, HOUR_MS
+from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.page import ALL
+
+MAX_ROUTINES = 10
+MAX_REMINDERS = 100
+MAX_TEXT_CHARS = 4_000
+MAX_DELAY_MS = 366 * DAY_MS
+NEW_CHAIN_DELAY_MS = HOUR_MS
+DEFAULT_TIME = time(9)
+_KIND = "routine"  # The kind of journal entry.
+_LINE_CHARS = 120
+_WEEKDAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
+_TIME_FORMS = "use a local time such as 'friday 14:30' or '2027-03-05 09:00', or a delay such as 2h"
+
+
+def add_own_routine(peer: LocalPeer, text: str, *, at: str = "", every: str = "") -> RoutineStatus:
+    """Store a reminder or a recurring routine for the calling turn's agent, and return it.
+
+    Args:
+        peer: The agent.
+        text: The request for its turns.
+        at: For a reminder, the argument of `parse_time_ms`.
+        every: For a routine, an interval or a cron expression.
+
+    Raises:
+        UsageError: The caller is no turn, an argument is invalid, or the agent has too many.
+    """
+    if bool(at) == bool(every):
+        raise UsageError(
+            "give either `at` for one time, or `every` for a schedule",
+            "for example, at 'friday 09:00' or every '0 9 * * mon'",
+        )
+    if len(validate_text(text)) > MAX_TEXT_CHARS:
+        raise UsageError(f"the text is longer than {MAX_TEXT_CHARS} characters", "shorten it")
+    arguments = ["add", text, at, every]
+    routine = StoredRoutine("", mask_secrets(text.strip(), peer), every and parse_schedule(every))
+    with peer.home.transaction():
+        turn = _get_calling_turn(peer)
+        if entry := replay_action(peer, turn, _KIND, arguments):
+            ended = routine._replace(name=entry.result or "", set_by="agent")
+            return describe_routine(peer, peer.home.routines.find(ended.name) or ended)
+        if every:
+            routine = _add_recurring(peer, turn, routine)
+        else:
+            due_ms, delay_ms = parse_time_ms(peer, at)
+            name = _choose_name(peer, f"reminder-{turn.id}")
+            routine = routine._replace(name=name, next_at=due_ms, delay_ms=delay_ms)
+            routine = _add_reminder(peer, turn, routine)
+        record_action(peer, turn, _KIND, arguments, result=routine.name, text=_title(peer, routine))
+    return describe_routine(peer, routine)
+
+
+def set_follow_up(peer: LocalPeer, turn: TurnRecord, summary: str, delay_ms: int) -> None:
+    """Set the one reminder that a turn and its repeats have. Requires a transaction.
+
+    Raises:
+        UsageError: The agent has too many reminders.
+    """
+    first_id = turn.id
+    for earlier in reversed(peer.home.turns.list_journal_turns(turn.journal_id)):
+        if earlier.outcome == "done":
+            break
+        first_id = earlier.id
+    name = f"follow-up-{first_id}"
+    arguments = [name, delay_ms]
+    if replay_action(peer, turn, _KIND, arguments) is None:
+        text = f"Follow up on turn {turn.id}: {summary}"
+        due_ms = peer.clock.wall_ms() + delay_ms
+        routine = StoredRoutine(name, text, next_at=due_ms, delay_ms=max(delay_ms, 1))
+        routine = _add_reminder(peer, turn, routine)
+        record_action(peer, turn, _KIND, arguments, result=name, text=_title(peer, routine))
+
+
+def _get_calling_turn(peer: LocalPeer) -> TurnRecord:
+    if (turn := find_calling_turn(peer)) is None:
+        raise UsageError(
+            "only an agent's turn can do this",
+            "ask the agent in a message, or edit the routines in its agent.toml",
+        )
+    return turn
+
+
+def _choose_name(peer: LocalPeer, stem: str) -> str:
+    names = chain([stem], (f"{stem}-{number}" for number in count(2)))
+    return next(name for name in names if peer.home.routines.find(name) is None)
+
+
+def _claim_place(peer: LocalPeer, routine: StoredRoutine) -> StoredRoutine:
+    """Return a routine as the agent's own, or raise `UsageError` if it has too many of its kind."""
+    limit, noun = (MAX_ROUTINES, "routines") if routine.every else (MAX_REMINDERS, "reminders")
+    others = [
+        other
+        for other in peer.home.routines.list_all()
+        if other.set_by == "agent" and bool(other.every) == bool(routine.every)
+        if other.name != routine.name
+    ]
+    if len(others) >= limit:
+        raise UsageError(f"you already have {limit} {noun} of your own", "remove one first")
+    now_ms = peer.clock.wall_ms()
+    zone = peer.settings.schedule.zone
+    return routine._replace(set_by="agent", added_at=now_ms, computed_at=now_ms, zone=zone)
+
+
+def _add_reminder(peer: LocalPeer, turn: TurnRecord, routine: StoredRoutine) -> StoredRoutine:
+    delay_ms = routine.delay_ms or routine.next_at - peer.clock.wall_ms()
+    depth = 0 if delay_ms >= NEW_CHAIN_DELAY_MS else turn.depth
+    routine = _claim_place(peer, routine)._replace(depth=depth)
+    peer.home.routines.save(routine)
+    return routine
+
+
+def _add_recurring(peer: LocalPeer, turn: TurnRecord, routine: StoredRoutine) -> StoredRoutine:
+    for other in peer.home.routines.list_all():
+        if (other.set_by, other.text, other.every) == ("agent", routine.text, routine.every):
+            return other  # A model may take a routine's own text for a request to add it.
+    routine = _claim_place(peer, routine._replace(name=_choose_name(peer, f"routine-{turn.id}")))
+    routine = routine._replace(is_approved=_is_caused_by_owner(peer, turn))
+    routine = schedule_after(peer.home, routine, routine.added_at)
+    if routine.is_approved:
+        step = f"To remove it, run `peer agent cancel {peer.name} {routine.name}`."
+    else:
+        step = "It runs only after you approve it; see `peer approve` on the agent's machine."
+    schedule = describe_schedule(routine.every)
+    notice = f"{peer.name} has set itself a routine, {schedule}:\n{routine.text}\n{step}"
+    peer.home.routines.save(routine._replace(notice=notice))
+    return routine
+
+
+def _is_caused_by_owner(peer: LocalPeer, turn: TurnRecord) -> bool:
+    """Return whether each request that has woken a turn is a message of the owner in person."""
+    authorities = set()
+    for cause in peer.home.turns.list_causes("pending"):
+        message = causes.find_cause_message(peer, cause)
+        if cause.turn_id == turn.id and not (message and _is_context(message)):
+            authorities.add(causes.get_authority(peer, message) if message else "")
+    return authorities == {"owner"}
+
+
+def _is_context(message: StoredMessage) -> bool:
+    """Return whether a message has only joined a turn that another cause has started."""
+    head = load_readable_head(message)
+    is_news = message.audience == ALL and message.kind == "note"
+    return head is not None and (is_news or causes.is_passive(message, head))
+
+
+def _title(peer: LocalPeer, routine: StoredRoutine) -> str:
+    if routine.every:
+        occasion = describe_schedule(routine.every)
+    else:
+        occasion = f"for {format_local_time(peer, routine.next_at)}"
+    return f"added {routine.name} {occasion}: {one_line(routine.text, _LINE_CHARS)}"
+
+
+def remove_own_routine(peer: LocalPeer, name: str) -> None:
+    """Remove a routine or reminder of the calling turn's agent. See `remove_routine`."""
+    arguments = ["remove", name]
+    with peer.home.transaction():
+        turn = _get_calling_turn(peer)
+        if replay_action(peer, turn, _KIND, arguments) is None:
+            remove_routine(peer, name)
+            record_action(peer, turn, _KIND, arguments, result=name, text=f"removed {name}")
+
+
+def remove_routine(peer: LocalPeer, name: str) -> None:
+    """Remove a routine or reminder that an agent has set, with its slot unless that has begun.
+
+    Raises:
+        NotFoundError: There is none with that name.
+        HumanNeededError: It is one of the owner's.
+    """
+    store = peer.home.routines
+    with peer.home.db.atomic(durable=True):
+        if runs.get_routine(peer, name).set_by != "agent":
+            edit = "--every never" if name == runs.HEARTBEAT else "after editing its agent.toml"
+            raise HumanNeededError(
+                f"{peer.name} has not set the routine {name} itself",
+                f"only its owner can remove it, with `peer agent add {peer.name}` {edit}",
+            )
+        store.delete(name)
+        runs.replace_old_slots(peer, {routine.name: routine for routine in store.list_all()})
+
+
+def parse_time_ms(peer: LocalPeer, text: str) -> tuple[int, int]:
+    """Return the wall-clock time that a text names, and its delay if it is one, or else 0.
+
+    Args:
+        peer: The agent, whose clock and time zone apply.
+        text: A delay such as `2h`, a time in ISO 8601, or a day and a time of day. The day is a
+            date, `today`, `tomorrow` or a weekday. Without a time of day it is `DEFAULT_TIME`.
+            A weekday or a time of day alone means its next occurrence.
+
+    Raises:
+        UsageError: The text is none of these, or the time is not within the next year.
+    """
+    now_ms = peer.clock.wall_ms()
+    if re.fullmatch(r"\d+[A-Za-z]+", text.strip()) and not text.lower().endswith(("am", "pm")):
+        delay_ms = parse_duration_ms(text, "the time")
+        return now_ms + delay_ms, delay_ms
+    zone = load_zone(peer.settings.schedule.zone)
+    now = datetime.fromtimestamp(now_ms // 1000, zone).replace(tzinfo=None)
+    try:
+        moment = _parse_local_time(text.strip(), now)
+        due_ms = int(moment.replace(tzinfo=moment.tzinfo or zone).timestamp()) * 1000
+    except (ValueError, OverflowError, OSError) as error:
+        raise UsageError(f"{text[:80]!r} is not a time", _TIME_FORMS) from error
+    if not now_ms < due_ms <= now_ms + MAX_DELAY_MS:
+        raise UsageError(
+            f"{text[:80]!r} is not within the next year",
+            f"it is now {format_local_time(peer, now_ms)}",
+        )
+    return due_ms, 0
+
+
+def _parse_local_time(text: str, now: datetime) -> datetime:
+    match = re.fullmatch(r"([a-z]+|\d{4}-\d\d-\d\d)?,? ?(?:(\d\d?):(\d\d))?", text.lower())
+    if match is None or not text:
+        return datetime.fromisoformat(text)
+    day = match[1] or ""
+    clock = time(int(match[2]), int(match[3])) if match[2] else DEFAULT_TIME
+    week = [datetime.combine(now.date() + timedelta(days), clock) for days in range(8)]
+    if day in ("today", "tomorrow"):
+        return week[day == "tomorrow"]
+    for moment in week:
+        weekday = _WEEKDAYS[moment.weekday()]
+        if moment > now and day in ("", weekday, weekday[:3]):
+            return moment
+    return datetime.combine(date.fromisoformat(day), clock)

@@ -1,0 +1,183 @@
+"""Follow an agent's configuration, and store the slots of its routines as they come (ROUTINE-1).
+
+An interval counts from the time when its routine was added, so late ticks do not shift it. Of
+several slots that have passed, only the last runs. After the clock was set back, the slots are
+computed again, without those that have already run.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+
+from peer.agents.turns.routines import runs
+from peer.agents.turns.routines.folders import list_folder
+from peer.kernel.base.agent_config import load_agent_config
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.schedule import NEVER, Schedule
+from peer.kernel.platform.deletion import delete_tree
+from peer.kernel.storage import Home
+from peer.kernel.storage.routines import StoredRoutine
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol import DAY_MS, HOUR_MS
+
+DEFAULT_HEARTBEAT = "6h"
+MAX_BACKOFF_MS = 7 * DAY_MS
+EVENT_RETENTION_MS = 7 * DAY_MS  # A late answer may continue an event's turn.
+_DEFAULT_HEARTBEAT_MS = 6 * HOUR_MS
+_HEARTBEAT_TEXT = "Do your regular work."
+_SCANNED_TURNS = 50
+
+
+def sync_routines(home: Home, zone: str, now_ms: int) -> None:
+    """Make the stored routines match an agent's configuration. Requires a transaction.
+
+    A routine keeps its slots unless its schedule has changed. The files that a folder has when it
+    is first watched are not new.
+
+    Args:
+        home: The agent's database.
+        zone: The setting `schedule.zone`.
+        now_ms: The wall-clock time.
+    """
+    store = home.routines
+    stored = {routine.name: routine for routine in store.list_all()}
+    defined = _list_defined_routines(home)
+    for name, routine in stored.items():
+        if name not in defined and routine.set_by != "agent":
+            store.delete(name)
+    for name, wanted in defined.items():
+        old = stored.get(name, StoredRoutine(name))
+        routine = old._replace(text=wanted.text, set_by=wanted.set_by, is_approved=True)
+        if wanted.every != old.every:
+            routine = routine._replace(every=wanted.every, added_at=now_ms, zone=zone, poll_at=0)
+            routine = schedule_after(home, routine, now_ms)
+        if wanted.when != old.when:
+            routine = routine._replace(
+                when=wanted.when, failures=0, condition_error="", is_failure_reported=False
+            )
+            routine = routine._replace(poll_at=routine.poll_at if wanted.when else 0)
+        if wanted.watch != old.watch:
+            store.save_files(name, list_folder(wanted.watch).signatures if wanted.watch else {})
+            routine = routine._replace(watch=wanted.watch, folder_digest="", folder_error="")
+        if routine != stored.get(name):
+            store.save(routine)
+
+
+def _list_defined_routines(home: Home) -> dict[str, StoredRoutine]:
+    config = load_agent_config(home)
+    defined = [
+        StoredRoutine(each.name, each.text, each.every, each.when, each.watch)
+        for each in config.routines
+    ]
+    heartbeat = StoredRoutine(runs.HEARTBEAT, _HEARTBEAT_TEXT, config.every or DEFAULT_HEARTBEAT)
+    if config.every != NEVER:
+        defined.insert(0, heartbeat if config.every else heartbeat._replace(set_by="default"))
+    return {routine.name: routine for routine in defined}
+
+
+def schedule_after(home: Home, routine: StoredRoutine, after_ms: int) -> StoredRoutine:
+    """Return a routine whose `next_at` is its first slot after a time that has not run."""
+    next_ms = 0
+    if routine.every not in ("", NEVER) and routine.is_approved:
+        schedule = _get_schedule(routine)
+        next_ms = schedule.next_ms(after_ms)
+        while home.routines.has_slot(routine.name, next_ms):
+            next_ms = schedule.next_ms(next_ms)
+    return routine._replace(next_at=next_ms, computed_at=after_ms)
+
+
+def _get_schedule(routine: StoredRoutine) -> Schedule:
+    is_cron = " " in routine.every
+    return Schedule(routine.every, routine.zone, None if is_cron else routine.added_at)
+
+
+def collect_runs(peer: LocalPeer) -> None:
+    """Store the slots that have come, and drop what has been replaced. Requires a transaction."""
+    store = peer.home.routines
+    now_ms = peer.clock.wall_ms()
+    sync_routines(peer.home, peer.settings.schedule.zone, now_ms)
+    for stored in store.list_all():
+        routine = _follow_clock(peer, stored) if stored.next_at else stored
+        if 0 < routine.next_at <= now_ms:
+            routine = _take_slot(peer, routine)
+        if routine != stored:
+            store.save(routine)
+        if routine.is_reminder and not (routine.next_at or runs.list_open_runs(peer, routine.name)):
+            store.delete(routine.name)
+    runs.replace_old_slots(peer, {routine.name: routine for routine in store.list_all()})
+    for folder in store.release_events(now_ms - EVENT_RETENTION_MS):
+        delete_tree(os.path.join(peer.folder or "", folder))
+
+
+def _follow_clock(peer: LocalPeer, routine: StoredRoutine) -> StoredRoutine:
+    """Compute the next time again if the clock was set back, or the time zone has changed."""
+    now_ms = peer.clock.wall_ms()
+    zone = peer.settings.schedule.zone
+    if routine.computed_at <= now_ms and routine.zone == zone:
+        return routine
+    after_ms = min(routine.computed_at, now_ms)
+    if not routine.is_reminder:
+        return schedule_after(peer.home, routine._replace(zone=zone), after_ms)
+    if routine.delay_ms:
+        routine = routine._replace(next_at=min(routine.next_at, now_ms + routine.delay_ms))
+    return routine._replace(computed_at=after_ms, zone=zone)
+
+
+def _take_slot(peer: LocalPeer, routine: StoredRoutine) -> StoredRoutine:
+    """Store the last slot that has passed, and return the routine with its next one."""
+    now_ms = peer.clock.wall_ms()
+    if routine.is_reminder:
+        runs.add_slot(peer, routine, routine.next_at)
+        return routine._replace(next_at=0)
+    slot_ms = _find_last_slot_ms(_get_schedule(routine), routine.next_at, now_ms)
+    if peer.home.routines.has_slot(routine.name, slot_ms):
+        slot_ms = routine.next_at  # The later one has run while the clock was ahead.
+    if routine.when:
+        routine = routine._replace(poll_at=routine.poll_at or slot_ms)
+    elif find_run_ms(peer, routine, slot_ms) == slot_ms:
+        runs.add_slot(peer, routine, slot_ms)
+    return schedule_after(peer.home, routine, now_ms)
+
+
+def _find_last_slot_ms(schedule: Schedule, first_ms: int, now_ms: int) -> int:
+    """Return the last slot up to `now_ms`, given one. A long sleep costs only a few more steps."""
+    slot_ms, end_ms = first_ms, now_ms
+    while schedule.next_ms(slot_ms) <= now_ms:
+        middle_ms = (slot_ms + end_ms) // 2
+        if (later_ms := schedule.next_ms(middle_ms)) <= now_ms:
+            slot_ms = later_ms
+        else:
+            end_ms = middle_ms
+    return slot_ms
+
+
+def find_run_ms(peer: LocalPeer, routine: StoredRoutine, slot_ms: int) -> int:
+    """Return the first slot from `slot_ms` on at which a routine runs, or 0 if there is none.
+
+    Only the default heartbeat without a checklist skips slots. It needs a goal, and each of its
+    turns that does nothing doubles its interval, until that has grown by `MAX_BACKOFF_MS`.
+    """
+    if not runs.is_idle_heartbeat(peer, routine):
+        return slot_ms
+    if not get_authorization(peer).policy.goals:
+        return 0
+    idle_times_ms = _list_idle_heartbeats(peer)
+    if not idle_times_ms:
+        return slot_ms
+    backoff_ms = min(_DEFAULT_HEARTBEAT_MS * ((1 << len(idle_times_ms)) - 1), MAX_BACKOFF_MS)
+    return max(slot_ms, _get_schedule(routine).next_ms(idle_times_ms[0] + backoff_ms))
+
+
+def _list_idle_heartbeats(peer: LocalPeer) -> list[int]:
+    """Return the starts of the heartbeats since the last action or new goal, newest first."""
+    times_ms = []
+    for turn in peer.home.turns.list_turns(_SCANNED_TURNS):
+        causes = json.loads(turn.causes)
+        is_goal_new = any(cause["kind"] == "charter" for cause in causes)
+        entries = peer.home.journal.list_entries(turn.journal_id)
+        if is_goal_new or any(entry.kind != "tool_call" for entry in entries):
+            break
+        if turn.outcome == "done" and any(each.get("routine") == runs.HEARTBEAT for each in causes):
+            times_ms.append(turn.started_at)
+    return times_ms

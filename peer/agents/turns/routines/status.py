@@ -1,0 +1,159 @@
+"""Describe an agent's routines, with the reason why one cannot run (ROUTINE-7)."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import UTC, datetime
+
+from peer.agents.turns.limits import find_obstacle
+from peer.agents.turns.routines.runs import OpenRun, is_idle_heartbeat, list_open_runs
+from peer.agents.turns.routines.slots import find_run_ms
+from peer.kernel.base.agent_config import find_host_folder
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.schedule import describe_schedule, load_zone
+from peer.kernel.base.text import JsonModel, Row, format_timestamp, one_line
+from peer.kernel.storage.routines import StoredRoutine
+from peer.service import marks
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol import limits
+from soma_protocol.records import record
+
+MAX_LATENESS_MS = 3 * marks.JOB_INTERVAL_MS
+_LINE_CHARS = 120
+_UNAPPROVED = "it waits for the owner's approval; see `peer approve`"
+_SET_ASIDE = "a run has been set aside"
+
+
+@record
+class RoutineStatus(JsonModel):
+    """A routine or a reminder of an agent. Times are in UTC, such as `2026-11-21T09:00:00Z`.
+
+    Attributes:
+        name: Its name.
+        text: The request for its turns.
+        every: Its interval or cron expression, or "".
+        when: Its condition, or "".
+        watch: The folder that it watches, or "".
+        set_by: `owner`, `agent`, or `default` for the heartbeat that nobody has set. A reminder is
+            set by the agent and has no `every`.
+        next_at: The time of its next run or poll, or None. The default heartbeat has none without a
+            goal or a checklist.
+        last_run_at: The start of its latest turn, or None.
+        problem: The reason why it cannot run, with the fix, or "".
+    """
+
+    name: str
+    text: str
+    every: str
+    when: str
+    watch: str
+    set_by: str
+    next_at: str | None
+    last_run_at: str | None
+    problem: str
+
+
+def list_routines(agent: LocalPeer) -> list[RoutineStatus]:
+    """Return the routines and reminders of an agent of this machine, sorted by name."""
+    return [describe_routine(agent, routine) for routine in agent.home.routines.list_all()]
+
+
+def describe_routine(agent: LocalPeer, routine: StoredRoutine) -> RoutineStatus:
+    """Return the status of one routine or reminder."""
+    next_ms = routine.next_at and find_run_ms(agent, routine, routine.next_at)
+    last_ms = agent.home.routines.get_last_run_ms(routine.name)
+    open_runs = list_open_runs(agent, routine.name)
+    problem = ""
+    if not routine.is_approved:
+        problem = _UNAPPROVED
+    elif next_ms or open_runs or routine.watch:
+        problem = find_agent_problem(agent) or _find_own_problem(routine, open_runs)
+        if any(each.cause.state in ("failed", "held") for each in open_runs):
+            problem = problem or f"{_SET_ASIDE}; retry it with `peer agent resume {agent.name}`"
+        problem = problem or _find_scheduler_problem(agent, routine)
+    return RoutineStatus(
+        name=routine.name,
+        text=routine.text,
+        every=routine.every,
+        when=routine.when,
+        watch=routine.watch,
+        set_by=routine.set_by,
+        next_at=format_timestamp(next_ms) if next_ms else None,
+        last_run_at=format_timestamp(last_ms) if last_ms else None,
+        problem=problem,
+    )
+
+
+def find_agent_problem(agent: LocalPeer) -> str:
+    """Return why none of an agent's routines can run now, or ""."""
+    if not get_authorization(agent).may_act:
+        return "the agent is halted or not admitted; see `peer status`"
+    obstacle = find_obstacle(agent)
+    return obstacle and f"the agent takes no turns: {obstacle}"
+
+
+def _find_own_problem(routine: StoredRoutine, open_runs: Sequence[OpenRun]) -> str:
+    """Return a problem of one routine. Its first clause quotes no output and no file's name."""
+    if routine.condition_error:
+        return f"its condition fails: {routine.condition_error}"
+    if routine.folder_error:
+        return routine.folder_error
+    is_due = routine.poll_at or any(
+        each.cause.state == "pending" and not each.is_active for each in open_runs
+    )
+    if is_due and any(each.is_active for each in open_runs):
+        return "it is due, but its last run has not ended"
+    return ""
+
+
+def _find_scheduler_problem(agent: LocalPeer, routine: StoredRoutine) -> str:
+    host_folder = find_host_folder(agent.folder)
+    if host_folder is None or not (routine.next_at or routine.watch):
+        return ""
+    if not (marks.has_mark(host_folder, marks.SCHEDULED) or marks.is_served(host_folder)):
+        return "no scheduler starts it; run `peer config schedule 5m`"
+    if 0 < routine.next_at < agent.clock.wall_ms() - MAX_LATENESS_MS:
+        return "it is overdue, because no tick has run; see `peer doctor`"
+    return ""
+
+
+def summarize_problems(agent: LocalPeer) -> str:
+    """Return one line about the routines that cannot run, or "". Every member may read it.
+
+    It leaves out the problems that have their own report: approvals, and runs that are set aside.
+    """
+    open_runs = list_open_runs(agent)
+    names: dict[str, list[str]] = {}
+    for routine in agent.home.routines.list_all():
+        own_runs = [each for each in open_runs if each.run.routine == routine.name]
+        problem = _find_own_problem(routine, own_runs).partition(": ")[0]
+        is_due = routine.poll_at or any(each.cause.state == "pending" for each in own_runs)
+        if is_due and not any(each.is_active for each in own_runs) and find_obstacle(agent):
+            problem = "it is due, but the agent takes no turns"
+        if routine.set_by != "default":
+            problem = problem or _find_scheduler_problem(agent, routine).partition(";")[0]
+        if problem and not is_idle_heartbeat(agent, routine):
+            names.setdefault(problem, []).append(routine.name)
+    lines = [f"{', '.join(group)} ({problem})" for problem, group in names.items()]
+    return one_line("; ".join(lines), limits.line_chars_max)
+
+
+def format_local_time(agent: LocalPeer, timestamp: str | int) -> str:
+    """Format a UTC timestamp, or wall-clock milliseconds, as `Friday, 2026-11-20 09:00 CET`."""
+    if isinstance(timestamp, str):
+        moment = datetime.fromisoformat(timestamp)
+    else:
+        moment = datetime.fromtimestamp(timestamp // 1000, UTC)
+    return f"{moment.astimezone(load_zone(agent.settings.schedule.zone)):%A, %Y-%m-%d %H:%M %Z}"
+
+
+def format_routine(agent: LocalPeer, row: Row) -> str:
+    """Return one line for a model, given the JSON of a `RoutineStatus`. It must be quoted."""
+    details = [
+        "yours" if row["set_by"] == "agent" else "your owner's",
+        row["every"] and describe_schedule(row["every"]),
+        row["next_at"] and f"next on {format_local_time(agent, row['next_at'])}",
+        row["problem"],
+    ]
+    text = one_line(row["text"], _LINE_CHARS)
+    return f"{row['name']} ({', '.join(filter(None, details))}): {text}"

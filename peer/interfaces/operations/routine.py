@@ -1,0 +1,96 @@
+"""`peer routine`: the commands and tools with which an agent keeps its own appointments."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Annotated
+
+from peer.agents.turns.routines import reminders
+from peer.agents.turns.routines.status import (
+    RoutineStatus,
+    format_local_time,
+    format_routine,
+    list_routines,
+)
+from peer.interfaces.operation import Result, Tool, operation
+from peer.interfaces.parameters import Param, Text
+from peer.kernel.base.agent_config import is_agent_home
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import Row
+from peer.kernel.base.untrusted import quote_untrusted
+from soma_protocol.errors import UsageError
+
+
+@operation(
+    "routine add",
+    callers=("agent",),
+    tools=[
+        Tool(
+            ["turn"],
+            "add_routine",
+            "Set a reminder, or recurring work. You are woken with `text` alone, so make it a"
+            " complete instruction; your final text then goes to your owner. Give either `at`"
+            " (once, local time: 'friday 09:00', '2027-03-05 14:30', or a delay: 30m, 2d) or"
+            " `every` (6h, or cron in local time: '0 9 * * mon').",
+        )
+    ],
+    examples=[
+        'peer routine add "Remind Kay of the rent." --at "friday 09:00"',
+        'peer routine add "Report the sales." --every "0 9 * * mon"',
+    ],
+)
+def add_routine(
+    peer: LocalPeer,
+    text: Text,
+    *,
+    at: Annotated[str, Param(metavar="TIME")] = "",
+    every: Annotated[str, Param(metavar="SCHEDULE")] = "",
+) -> Result[RoutineStatus]:
+    """In an agent's turn, set a reminder or a recurring routine.
+
+    The agent is then woken with TEXT, and its final text goes to its owner. The owner must approve
+    a recurring routine, unless the owner's message has caused this turn.
+
+    Args:
+        at: A local time such as "friday 09:00" or "2027-03-05 14:30", or a delay such as 2h.
+        every: An interval such as 6h, or a cron expression.
+    """
+    routine = reminders.add_own_routine(peer, text, at=at, every=every)
+    return Result(routine, _format_added(peer, routine))
+
+
+def _format_added(peer: LocalPeer, routine: RoutineStatus) -> Iterator[str]:
+    if routine.next_at:
+        yield f"Added {routine.name}. It next runs on {format_local_time(peer, routine.next_at)}."
+    elif not routine.problem:
+        yield f"An earlier attempt has added {routine.name}, and it has run or was removed."
+    if routine.problem:
+        yield f"{routine.name} cannot run yet: {routine.problem}"
+
+
+@operation(
+    "routine list",
+    callers=("agent",),
+    tools=[Tool(["turn"], "list_routines", "List your routines and reminders, with their names.")],
+    is_query=True,
+    examples=["peer routine list"],
+)
+def list_own_routines(peer: LocalPeer) -> Result[Sequence[RoutineStatus]]:
+    """In an agent's turn, list its routines and reminders."""
+    if not is_agent_home(peer.home):
+        raise UsageError(f"{peer.name} is not an agent", "see `peer agent show NAME`")
+    routines = list_routines(peer)
+    lines = [quote_untrusted(format_routine(peer, routine.to_json())) for routine in routines]
+    return Result(routines, lines or ["No routines or reminders"])
+
+
+@operation(
+    "routine remove",
+    callers=("agent",),
+    tools=[Tool(["turn"], "remove_routine", "Remove a routine or reminder that you have set.")],
+    examples=["peer routine remove reminder-12"],
+)
+def remove_routine(peer: LocalPeer, name: str) -> Result[Row]:
+    """In an agent's turn, remove a routine or reminder that it has set."""
+    reminders.remove_own_routine(peer, name)
+    return Result({"removed": name}, [f"Removed {name}."])

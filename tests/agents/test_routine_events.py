@@ -1,0 +1,198 @@
+"""Conditions and watched folders, whose checks run in this process."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from peer import Turn
+from peer.agents.turns.launcher import is_idle
+from peer.agents.turns.limits import pause_agent, resume_agent
+from peer.agents.turns.routines import checks, conditions, files
+from peer.agents.turns.routines.events import MAX_TEXT_BYTES, unpack_event
+from peer.agents.turns.routines.runs import run_by_hand
+from peer.agents.turns.routines.status import list_routines, summarize_problems
+from peer.kernel.base.agent_config import Routine
+from peer.service import marks
+from tests.support.turns import OWNER, Team
+
+pytestmark = [pytest.mark.posix, pytest.mark.integration]
+
+MINUTE_MS = 60_000
+
+
+def read_files(turn: Turn) -> str:
+    paths = [Path(path) for message in turn.messages for path in message.attachments]
+    return " ".join(f"{path.name}={path.read_text()}" for path in paths)
+
+
+@pytest.fixture
+def team(make_team) -> Team:
+    team: Team = make_team(books=read_files)
+    marks.set_mark(team.network.folder(OWNER), marks.SCHEDULED)
+    return team
+
+
+def poll(team: Team, times: int = 1) -> None:
+    for _ in range(times):
+        team.run(1, MINUTE_MS)
+        for routine in checks.list_due_checks(team["books"]):
+            conditions.poll_condition(team["books"], routine)
+        team.run(1, 0)
+
+
+def set_condition(team: Team, script: str) -> None:
+    routine = Routine(name="orders", text="Check.", every="1m", when=script)
+    team.configure("books", every="never", routines=(routine,))
+
+
+def watch(team: Team, folder: Path) -> None:
+    routine = Routine(name="scans", text="Book.", watch=str(folder))
+    team.configure("books", every="never", routines=(routine,))
+
+
+def check_folder(team: Team, meanwhile: Callable[[], object] = lambda: None) -> None:
+    for routine in checks.list_due_checks(team["books"]):
+        files.collect_files(team["books"], routine.name, lambda _: meanwhile())
+    team.run(2)
+
+
+def list_reports(team: Team) -> list[str]:
+    return [turn.summary for turn in team.list_turns("books")]
+
+
+def test_only_output_starts_a_turn_and_a_paused_agent_polls_nothing(team, tmp_path: Path) -> None:
+    """ROUTINE-4."""
+    set_condition(team, f"pwd >>{tmp_path}/polls; cat {tmp_path}/event 2>/dev/null; echo")
+    poll(team, 2)
+    assert team.list_turns("books") == []
+    (tmp_path / "event").write_text("order 77")
+    pause_agent(team["books"])
+    poll(team, 2)
+    assert (tmp_path / "polls").read_text().split() == [os.path.realpath(Path.home())] * 2
+    resume_agent(team["books"])
+    poll(team)
+    assert team.list_texts("books") == [["order 77\n"]]
+    assert "\n| order 77" in team.prompts["books"][0]
+
+
+def test_condition_waits_until_its_last_event_is_served(team) -> None:
+    """ROUTINE-3."""
+    team.functions["books"] = lambda turn: turn.ask(OWNER, "Refund it?")
+    set_condition(team, "echo order 77")
+    poll(team, 3)
+    assert team.list_texts("books") == [["order 77\n"]]
+    assert checks.list_due_checks(team["books"]) == []
+    assert "orders" in summarize_problems(team["books"])
+
+
+def test_output_survives_a_kill_of_its_check(team, tmp_path: Path, monkeypatch) -> None:
+    """ROUTINE-4."""
+    (tmp_path / "event").write_text("order 77")
+    set_condition(team, f"cd {tmp_path}; cat event && rm event; true")
+    with monkeypatch.context() as patched:
+        patched.delattr(conditions, "add_event")
+        with pytest.raises(NameError):
+            poll(team)
+    poll(team, 2)
+    assert team.list_texts("books") == [["order 77"]]
+
+
+@pytest.mark.parametrize("script", ["echo private >&2; exit 3", "yes", "sleep 600"])
+def test_failing_condition_is_reported_once(team, monkeypatch, script: str) -> None:
+    """ROUTINE-4, ROUTINE-7."""
+    if "sleep" in script:
+        monkeypatch.setattr(conditions, "TIMEOUT_MS", -1)
+    set_condition(team, script)
+    poll(team, 5)
+    assert (len(team.read_inbox()), team.list_turns("books")) == (1, [])
+    assert list_routines(team["books"])[0].problem
+    assert "orders" in summarize_problems(team["books"])
+    assert "private" not in summarize_problems(team["books"])
+    monkeypatch.undo()
+    set_condition(team, "true")
+    poll(team)
+    assert summarize_problems(team["books"]) == ""
+
+
+def test_new_and_changed_files_arrive_once_when_they_are_complete(team, tmp_path: Path) -> None:
+    """ROUTINE-5."""
+    scans = tmp_path / "scans"
+    (scans / "done").mkdir(parents=True)
+    (scans / "old").write_text("0")
+    watch(team, scans)
+    for name in ("a", "b", ".hidden", "c.part"):
+        (scans / name).write_text("1")
+    team.run()
+    assert not is_idle(team["books"])
+    check_folder(team, lambda: (scans / "b").write_text("12"))
+    check_folder(team)
+    (scans / "a").rename(scans / "done/a")
+    (scans / "old").write_text("34")
+    check_folder(team)
+    check_folder(team)
+    assert list_reports(team) == ["a=1", "b=12", "old=34"]
+    assert is_idle(team["books"])
+
+
+def test_file_is_kept_for_its_turn_and_many_are_split(team, tmp_path: Path) -> None:
+    """ROUTINE-5."""
+    scans = tmp_path / "scans"
+    watch(team, scans)
+    scans.mkdir()
+    for number in range(files.MAX_FILES_PER_EVENT + 1):
+        (scans / f"{number:0250}").write_text("1")
+    files.collect_files(team["books"], "scans", lambda _: None)
+    for path in scans.iterdir():
+        path.unlink()
+    team.run(3)
+    counts = [len(entry.messages[0].attachments) for entry in team.briefings["books"]]
+    assert counts == [files.MAX_FILES_PER_EVENT, 1]
+    assert {turn.outcome for turn in team.list_turns("books")} == {"done"}
+
+
+def test_links_and_large_files_are_left_out_and_reported(team, tmp_path: Path, monkeypatch) -> None:
+    """ROUTINE-5, ROUTINE-7."""
+    monkeypatch.setattr(files, "MAX_FILE_BYTES", 10)
+    scans, private = tmp_path / "scans", tmp_path / "private"
+    scans.mkdir()
+    private.mkdir()
+    (private / "key").write_text("secret")
+    watch(team, scans)
+    (scans / "soft").symlink_to(private / "key")
+    (scans / "folder").symlink_to(private)
+    (scans / "hard").hardlink_to(private / "key")
+    (scans / "large").write_text("x" * 11)
+    (scans / "sound").write_text("1")
+    check_folder(team)
+    (scans / "later").write_text("2")
+    check_folder(team)
+    assert list_reports(team) == ["sound=1", "later=2"]
+    assert len(team.read_inbox()) == 3
+    assert "4 files" in summarize_problems(team["books"])
+    assert "large" not in summarize_problems(team["books"])
+
+
+def test_missing_folder_is_reported_and_its_return_repeats_nothing(team, tmp_path: Path) -> None:
+    """ROUTINE-7."""
+    scans = tmp_path / "scans"
+    scans.mkdir()
+    (scans / "old").write_text("0")
+    watch(team, scans)
+    scans.rename(tmp_path / "away")
+    check_folder(team)
+    assert "scans" in summarize_problems(team["books"])
+    (tmp_path / "away").rename(scans)
+    check_folder(team)
+    assert (summarize_problems(team["books"]), list_reports(team)) == ("", [])
+
+
+@pytest.mark.parametrize("data", [b"%PDF\xff\0", b"x" * (MAX_TEXT_BYTES + 1)], ids=len)
+def test_long_or_binary_data_is_also_a_file(team, tmp_path: Path, data: bytes) -> None:
+    set_condition(team, "true")
+    run = team["books"].home.routines.find_run(run_by_hand(team["books"], "orders", data))
+    _, [path] = unpack_event(team["books"], run, str(tmp_path))
+    assert Path(path).read_bytes() == data
