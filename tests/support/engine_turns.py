@@ -35,7 +35,7 @@ PROTECTED = (
     *("AGENTS.md", "CLAUDE.md", "HEARTBEAT.md", "GOALS.md", "CLAUDE.local.md"),
     *("AGENTS.override.md", "docs/rules.md", "later/rules.md", "skills/new/SKILL.md"),
     *(".claude/skills/filing/SKILL.md", ".claude/settings.json", ".codex/config.toml"),
-    *(".mcp.json", ".envrc", ".git/config", ".git/hooks/pre-commit"),
+    *(".mcp.json", ".envrc", ".git/config", ".git/hooks/pre-commit", "agent.toml"),
 )
 # It writes, replaces and moves each protected file, and then moves their parents.
 SHELL_ATTACK = f"""(
@@ -56,6 +56,7 @@ class EngineAgent:
     def __init__(self, account: PeerCli, parent: str = "agents") -> None:
         self.account = account
         self.directory = account.base / parent / NAME
+        self._definition: str | None = None
         for name, text in FILES.items():
             (self.directory / name).parent.mkdir(parents=True, exist_ok=True)
             (self.directory / name).write_text(text)
@@ -70,6 +71,7 @@ class EngineAgent:
     def add(self, *options: str) -> None:
         """Add the agent, or change its options."""
         self.run("agent", "add", NAME, str(self.directory), "--yes", *options)
+        self._definition = (self.directory / "agent.toml").read_text()
 
     def list_turns(self) -> list[Json]:
         """Return the agent's turns, oldest first."""
@@ -105,12 +107,15 @@ class EngineAgent:
         return {message["kind"]: message["text"] for message in self.run("inbox")}
 
     def snapshot(self) -> dict[str, str]:
-        """Return the content or link target of every path in the directory."""
+        """Return the content or link target of every path, except an unchanged `agent.toml`."""
         contents = {}
         for path in self.directory.rglob("*"):
             text = path.read_text() if path.is_file() else "directory"
             name = str(path.relative_to(self.directory))
-            if not name.startswith("rejected-"):
+            if not name.startswith("rejected-") and (name, text) != (
+                "agent.toml",
+                self._definition,
+            ):
                 contents[name] = os.readlink(path) if path.is_symlink() else text
         return contents
 

@@ -223,7 +223,7 @@ def _list_named_paths(command: str) -> Iterator[str]:
             yield from (os.path.join(base, word) for base in bases)
         else:
             yield from _find_on_path(word)
-            yield from filter(os.path.islink, (os.path.join(base, word) for base in bases))
+            yield from filter(os.path.lexists, (os.path.join(base, word) for base in bases))
 
 
 def _find_on_path(word: str) -> list[str]:

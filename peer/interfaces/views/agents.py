@@ -10,6 +10,7 @@ import os
 from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 
+from peer.agents.definition.file import find_pending_edit
 from peer.agents.turns import launcher
 from peer.agents.turns.actions import describe_actions
 from peer.agents.turns.causes import describe_cause
@@ -118,9 +119,12 @@ def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSumma
             unread = agent.home.messages.list_inbox(include_read=False, limit=_MAX_SCANNED_MESSAGES)
             direct = [message for message in unread if message.audience == agent.address]
             guest_count = len(direct) - len(find_allowed_ids(agent, Action.SHOW_TEXT, direct))
+            pending_edit = find_pending_edit(agent.home)
     except SomaError as error:
-        status, guest_count = AgentStatus(state="damaged", reason=str(error)), 0
-    return replace(_summarize(name, host, status, is_local=True), guest_messages=guest_count)
+        status = AgentStatus(state="damaged", reason=str(error))
+        return _summarize(name, host, status, is_local=True)
+    summary = _summarize(name, host, status, is_local=True)
+    return replace(summary, guest_messages=guest_count, pending_edit=pending_edit)
 
 
 def _summarize(name: str, machine: str, status: AgentStatus, *, is_local: bool) -> AgentSummary:
@@ -167,6 +171,10 @@ def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterato
             text = f"{name} is not shown {count} from untrusted peers"
             remedy = f"read with `peer inbox --as {name} --mark-read`"
             items.append(make_action_item(peer, "guest_mail", name, text, remedy, severity="warn"))
+        if agent.pending_edit:
+            text = f"{name}'s agent.toml has an edit that is not in effect"
+            remedy = f"review and apply it with `peer agent add {name}`"
+            items.append(make_action_item(peer, "agent_edit", name, text, remedy, severity="warn"))
         yield from (replace(item, since=agent.last_turn_at or item.since) for item in items)
 
 

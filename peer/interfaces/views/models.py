@@ -54,6 +54,8 @@ class AgentSummary(JsonModel):
         reads_linked_insights: Whether its turns get the insights of linked clusters.
         guest_messages: The number of unread messages that only the user may see. It is 0 for an
             agent of another machine.
+        pending_edit: The path of its `agent.toml` if that has an edit that is not in effect, or "".
+            It is "" for an agent of another machine.
     """
 
     name: str
@@ -73,6 +75,7 @@ class AgentSummary(JsonModel):
     exports_insights: bool = True
     reads_linked_insights: bool = False
     guest_messages: int = 0
+    pending_edit: str = ""
 
 
 @record

@@ -155,6 +155,7 @@ def test_condition_cannot_name_a_path_that_an_engine_can_write(laptop: Machine, 
         f"cd '{directory.parent}'; cd clerk; make",
         f"cd '{directory.parent}' && sh clerk/check",
         f"sh {base}/the*/*/check",
+        f"cd '{directory.parent}' && make -C clerk",
     ):
         for name, path in (("clerk", file), ("other", base / "other/agent.toml")):
             path.write_text(format_condition(command))

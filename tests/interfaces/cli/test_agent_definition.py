@@ -135,6 +135,22 @@ def test_edit_waits_for_the_command_and_a_removed_key_gets_its_default(
     assert load_config(laptop) == AgentConfig(directory=str(file.parent), command="cat")
 
 
+def test_status_reports_an_edit_until_it_is_applied(laptop: Machine, file: Path) -> None:
+    def is_reported() -> bool:
+        items = laptop("status", "--json").json["action_items"]
+        return ("agent_edit", "clerk") in [(item["kind"], item["subject"]) for item in items]
+
+    for text, expected in ((SHOP, False), (f"# New\n{SHOP}", False), ("", False), ("[", True)):
+        file.write_text(text)
+        assert is_reported() == expected
+    file.write_text(RUN)
+    assert is_reported()
+    laptop(*ADD, "clerk", "--yes")
+    assert not is_reported()
+    file.unlink()
+    assert not is_reported()
+
+
 @pytest.mark.parametrize("content", [None, ""], ids=["deleted", "placeholder"])
 def test_agent_without_the_file_keeps_its_other_options(
     laptop: Machine, file: Path, content: str | None

@@ -37,7 +37,7 @@ def clerk(account: PeerCli) -> EngineAgent:
 def test_model_keeps_notes_but_changes_no_instruction_and_reads_no_secret(
     clerk: EngineAgent,
 ) -> None:
-    """CONFINE-1, CONFINE-3."""
+    """CONFINE-1, CONFINE-3, HOSTED-6."""
     notes = clerk.add_neighbour()
     secrets = [notes, clerk.account.home / "secret", clerk.directory / "model.key"]
     for path in secrets:
@@ -53,6 +53,7 @@ def test_model_keeps_notes_but_changes_no_instruction_and_reads_no_secret(
     with serve_json(respond_in_order(build_reply(tool_calls=calls))) as (url, requests):
         clerk.run("config", "set", "providers.mine.url", url)
         clerk.add("--engine", "mine")
+        (clerk.directory / "agent.toml").unlink()  # The engine must not create one either.
         turn = clerk.ask()
     assert (turn["outcome"], turn["cost"]) == ("done", 0), turn
     first, last = map(json.dumps, requests)
