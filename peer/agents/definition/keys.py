@@ -141,7 +141,7 @@ _KEYS = (
         "timeout_ms",
         str,
         '"30m"',
-        parse=lambda text, _: parse_duration_ms(text, "the timeout"),
+        parse=lambda text, _: parse_duration_ms(text, "it"),
         dump=lambda duration_ms, _: format_exact_duration(duration_ms),
     ),
     AgentKey("export", "exports_insights", bool, "false"),

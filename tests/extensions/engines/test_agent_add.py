@@ -11,6 +11,7 @@ import pytest
 from peer.extensions.engines.sandbox.probe import SandboxProblem
 from peer.extensions.engines.turns import definition
 from peer.kernel.storage import state_keys
+from tests.support import homes
 from tests.support.agent_machines import ADD, Machine, create_laptop
 
 
@@ -45,6 +46,7 @@ def test_engine_cannot_get_the_script_of_another_agent(laptop: Machine, monkeypa
     """HOSTED-4."""
     monkeypatch.setattr(definition, "find_sandbox_problem", lambda host: None)
     monkeypatch.setattr(definition, "check_engines", lambda host, engines: None)
+    monkeypatch.setattr(definition, "list_login_warnings", lambda host, config: ())
     directory = laptop.base / "clerk"
     directory.mkdir()
     (directory / "agent.py").write_text("def turn(turn): ...\n")
@@ -114,7 +116,12 @@ def test_only_its_own_option_approves_a_changed_server(laptop: Machine, file: Pa
     assert apply("tac", "--budget", "2") == approved
     file.unlink()
     assert apply("tac") == approved
+    [omission] = laptop("agent", "show", "clerk", "--json").json["omissions"]
+    assert "`peer agent add clerk --mcp mail`" in omission
     assert apply("tac", "--mcp", "mail") != approved
+    (file.parent / "AGENTS.md").write_text("Be curious. " * 5_000)
+    [omission] = laptop("agent", "show", "clerk", "--json").json["omissions"]
+    assert "AGENTS.md" in omission
 
 
 @pytest.mark.costly
@@ -122,8 +129,8 @@ def test_option_does_not_activate_a_file_that_the_engine_could_have_written(
     laptop: Machine, file: Path
 ) -> None:
     """HOSTED-6."""
-    with laptop.open("clerk") as agent, agent.home.transaction():
-        agent.home.state.delete(state_keys.AGENT_DEFINITION)  # As in a home of version 0.5.
+    with laptop.open("clerk") as agent:
+        homes.set_value(agent, state_keys.AGENT_DEFINITION, None)  # As in a home of version 0.5.
     file.write_text("sandbox = false\n")
     laptop(*ADD, "clerk", "--budget", "2", "--yes", code=2)
     laptop(*ADD, "clerk", code=6)

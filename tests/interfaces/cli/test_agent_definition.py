@@ -278,3 +278,34 @@ def test_watched_folder_exposes_nothing_private(laptop: Machine, file: Path) -> 
     file.write_text(f'{ROUTINE}watch = "../public"\n')
     laptop(*ADD, "clerk", "--yes")
     laptop(*ADD, "later", "public/later", "--run", "cat", "--yes", code=2)
+
+
+def test_show_explains_the_definition_in_effect_and_the_waiting_work(
+    laptop: Machine, file: Path
+) -> None:
+    [message_id] = laptop("send", "clerk", "Hello.", "--json").json["ids"]
+    laptop("tick")
+    file.write_text('run = "tac"\n')
+    shown = laptop("agent", "show", "clerk", "--json").json
+    assert (shown["command"], shown["max_turns"], shown["pending_edit"]) == ("cat", 7, str(file))
+    assert len(shown["omissions"]) == 1
+    assert message_id in [row["id"] for row in shown["waiting"]]
+    routines = {routine["name"]: routine for routine in shown["routines"]}
+    assert routines["report"]["next_at"]
+    assert routines["invoices"]["watch"] == str(file.parent / "scans")
+    text = laptop("agent", "show", "clerk").stdout
+    for part in ("Handles orders", "~/bin/new-orders", "Report the sales.", "peer agent add clerk"):
+        assert part in text
+    laptop("agent", "show", "kay", code=3)
+
+
+def test_show_names_the_machine_of_a_remote_agent(laptop: Machine) -> None:
+    server = laptop.invite("server", "--mine")
+    added = server.add_agent("backup", "--role", "Checks the backups")
+    assert server("agent", "show", "backup", "--json").json["state"] == "joining"
+    laptop(*added["admit_command"].split()[1:])
+    server("tick")
+    laptop("tick")
+    shown = laptop("agent", "show", "backup", "--json").json
+    assert (shown["machine"], shown["role"]) == ("server", "Checks the backups")
+    assert "on server: peer agent show backup" in laptop("agent", "show", "backup").stdout

@@ -8,6 +8,7 @@ group = PackageGroup(
     examples=[
         'peer agent add research ~/agents/research --role "Tracks prices"',
         "peer agent list",
+        "peer agent show research",
         "peer agent log research",
     ],
 )

@@ -1,0 +1,135 @@
+"""`peer agent show`: explain one agent."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator, Sequence
+
+from peer.agents.definition.description import describe_grants, describe_trigger, list_risks
+from peer.agents.definition.hooks import DefinitionHooks
+from peer.agents.definition.paths import shorten_path
+from peer.agents.turns.routines.status import RoutineStatus, list_routines
+from peer.interfaces.formatting import output
+from peer.interfaces.operation import Result, operation
+from peer.interfaces.views.agents import list_agents, list_waiting_work
+from peer.interfaces.views.models import AgentSummary
+from peer.kernel.base.agent_config import (
+    Routine,
+    dump_agent_config,
+    find_host_folder,
+    list_agent_folders,
+    load_agent_config,
+)
+from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.text import Row, format_minute, format_usd, truncate
+from peer.kernel.extension_points import list_hooks
+from peer.kernel.tick.receiving import fetch_presence
+from peer.trust.governance.home_peers import open_hosted_agent
+from soma_protocol.errors import NotFoundError
+from soma_protocol.records import field_names
+
+_MAX_TEXT_CHARS = 200
+_MAX_WAITING_LINES = 20
+
+
+@operation(
+    "agent show",
+    is_query=True,
+    examples=["peer agent show research", "peer agent show research --json"],
+)
+def show_agent(peer: LocalPeer, name: str) -> Result[Row]:
+    """Explain an agent: its grants, routines and waiting work.
+
+    This shows the definition that is in effect, and anything that is left out. Only the agent's own
+    machine knows more than its role, state and cost.
+    """
+    fetch_presence(peer)
+    summary = next((agent for agent in list_agents(peer) if agent.name == name), None)
+    if summary is None:
+        raise NotFoundError(f"you have no agent named {name[:40]}", "see `peer agent list`")
+    value = {field: getattr(summary, field) for field in field_names(summary)}
+    details: Row = {}
+    if summary.is_local and summary.state != "damaged":
+        folders = list_agent_folders(find_host_folder(peer.folder) or peer.folder)
+        folder = next(path for path in folders if os.path.basename(path).startswith(f"{name}."))
+        details = _describe_local_agent(peer, open_hosted_agent(peer, folder), summary)
+    return Result(details | value, _format_agent(summary, details))
+
+
+def _describe_local_agent(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) -> Row:
+    config = load_agent_config(agent.home)
+    command = f"peer agent add {agent.name}"
+    omissions = []
+    if not os.path.isdir(config.directory):
+        omissions.append(f"its directory is missing; restore it, or run `{command} DIR`")
+    if summary.pending_edit:
+        omissions.append(f"agent.toml has an edit that is not in effect; apply it with `{command}`")
+    for hooks in list_hooks(DefinitionHooks):
+        omissions += hooks.list_omissions(agent.name, config)
+    return dump_agent_config(config) | {
+        "grants": list(describe_grants(host, config, config)),
+        "risks": list(list_risks(config)),
+        "routines": list_routines(agent),
+        "waiting": list_waiting_work(agent),
+        "omissions": omissions,
+    }
+
+
+def _format_agent(agent: AgentSummary, details: Row) -> Iterator[str]:
+    state = f"{agent.state}: {agent.reason}" if agent.reason else agent.state
+    yield f"{output.bold(agent.name)} on {agent.machine} is {output.sanitize_line(state)}"
+    yield from _format_line(agent.role, "  role: ")
+    if details:
+        yield from _format_line(shorten_path(details["directory"]), "  directory: ")
+    last_turn = f"{format_minute(agent.last_turn_at)} UTC" if agent.last_turn_at else "never"
+    yield f"  last turn: {last_turn}; cost in 24 hours: {format_usd(agent.daily_cost)}"
+    if not agent.is_local:
+        yield f"for more, run this on {agent.machine}: peer agent show {agent.name}"
+    if not details:
+        return
+    grants = [*_format_items(details["grants"], "-"), *_format_items(details["risks"], "!")]
+    for title, lines in (
+        ("Left out:", list(_format_items(details["omissions"], "!"))),
+        ("This machine will:", grants),
+        ("Routines:", [line for each in details["routines"] for line in _format_routine(each)]),
+        ("Waiting work:", list(_format_waiting(details["waiting"]))),
+    ):
+        if lines:
+            yield from ("", output.bold(title), *lines)
+
+
+def _format_routine(routine: RoutineStatus) -> Iterator[str]:
+    watch = shorten_path(routine.watch)
+    trigger = describe_trigger(
+        Routine(name=routine.name, every=routine.every, when=routine.when, watch=watch)
+    )
+    if routine.set_by == "agent":
+        trigger = f"{trigger if routine.every else 'once'}, set by the agent"
+    elif routine.set_by == "default":
+        trigger += ", if it has a goal or a HEARTBEAT.md"
+    yield from _format_line(f"{routine.name}: {trigger}", "  - ")
+    yield from _format_line(truncate(routine.text, _MAX_TEXT_CHARS), "    ")
+    times = (("next", routine.next_at), ("last", routine.last_run_at))
+    known = [f"{label}: {format_minute(time)} UTC" for label, time in times if time]
+    yield from _format_line("; ".join(known), "    ")
+    yield from _format_line(routine.problem, "    ! ")
+
+
+def _format_waiting(work: Sequence[Row]) -> Iterator[str]:
+    for row in work[:_MAX_WAITING_LINES]:
+        text = truncate(row["text"], _MAX_TEXT_CHARS)
+        yield from _format_line(
+            f"{row['state']}, from {format_minute(row['since'])} UTC: {text}", "  - "
+        )
+    if len(work) > _MAX_WAITING_LINES:
+        yield f"  and {len(work) - _MAX_WAITING_LINES} more, which --json lists"
+
+
+def _format_items(texts: Iterable[str], mark: str) -> Iterator[str]:
+    for text in texts:
+        yield from _format_line(text, f"  {mark} ")
+
+
+def _format_line(text: str, prefix: str) -> list[str]:
+    """Return a text as one line, or nothing if it is empty."""
+    return [prefix + output.sanitize_line(text)] if text else []
