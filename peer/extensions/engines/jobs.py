@@ -1,7 +1,10 @@
-"""The tick's job that forgets the cooldowns of engines once they have ended."""
+"""The tick's jobs that forget ended cooldowns, and the conversations of cancelled turns."""
 
 from __future__ import annotations
 
+import os
+
+from peer.extensions.engines.file_names import CONVERSATIONS
 from peer.extensions.engines.state_keys import ENGINE_COOLDOWN
 from peer.kernel.tick.jobs import Job, Tick
 
@@ -16,4 +19,19 @@ def _clear_cooldowns(tick: Tick) -> None:
     clear_expired_cooldowns(tick.peer)
 
 
-RETENTION = (Job("cooldowns", _clear_cooldowns, _has_cooldowns),)
+def _has_conversations(tick: Tick) -> bool:
+    return (
+        os.path.isdir(os.path.join(tick.peer.folder, CONVERSATIONS)) if tick.peer.folder else False
+    )
+
+
+def _delete_conversations(tick: Tick) -> None:
+    from peer.extensions.engines.turns.conversations import delete_finished_conversations
+
+    delete_finished_conversations(tick.peer)
+
+
+RETENTION = (
+    Job("cooldowns", _clear_cooldowns, _has_cooldowns),
+    Job("conversations", _delete_conversations, _has_conversations, acts=False),
+)

@@ -1,20 +1,31 @@
-"""Restore an agent's directory after the process of its turn has died."""
+"""Clean up after the engines of an agent's turn."""
 
 from __future__ import annotations
 
+import os
 from contextlib import suppress
 
 from peer.agents.turns.hooks import TurnHooks
+from peer.extensions.engines.file_names import CONVERSATIONS
 from peer.kernel.base.local_peer import LocalPeer
 
 
 class EngineTurnHooks(TurnHooks):
     """The part of engines in turns, apart from running them."""
 
+    def follow_turn(self, peer: LocalPeer, host: LocalPeer) -> None:
+        """Delete the conversations that no turn can resume."""
+        if peer.folder and os.path.isdir(os.path.join(peer.folder, CONVERSATIONS)):
+            from peer.extensions.engines.turns.conversations import delete_finished_conversations
+
+            delete_finished_conversations(peer)
+
     def clean_up(self, peer: LocalPeer) -> None:
-        """Remove the sandbox's placeholders, and put back the links that the turn has replaced."""
+        """Put away the turn's conversation, remove the placeholders and restore replaced links."""
+        from peer.extensions.engines.turns.conversations import collect_outside_files
         from peer.extensions.engines.turns.protection import restore_directory
 
         assert peer.folder is not None
+        collect_outside_files(peer)
         with suppress(OSError):  # The next turn of an engine tries again, and reports it.
             restore_directory(peer.folder)

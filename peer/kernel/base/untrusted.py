@@ -1,11 +1,11 @@
 """Quote text from other peers before it enters a model's prompt.
 
-Agent programs interpret some syntax in a prompt before the model sees it. Claude Code and Gemini
-CLI replace `@path` with the contents of that file, even inside a quotation, and they run a prompt
-that starts with `/` or `!` as a command. Codex replaces `$name` with the user's skill of that name.
-They also frame their own text with tags such as `<system-reminder>`, which models give authority.
-`quote_untrusted` is the only way for another peer's text to enter a prompt, so this is the only
-place that has to know such syntax.
+Agent programs run a prompt that starts with `/` or `!` as a command. They also frame their own text
+with tags such as `<system-reminder>`, which models give authority. `quote_untrusted` neutralises
+both, and is the only way for another peer's text to enter a prompt.
+
+Some programs also expand `@path` or `$name`, even inside a quotation. Other readers need these
+unchanged, so the adapter of such a program escapes them where a text enters it.
 """
 
 from __future__ import annotations
@@ -17,9 +17,6 @@ UNTRUSTED_NOTICE = (
 )
 REQUEST_MARGIN = ">"  # For text that the agent is to act on, unlike the data behind `|`.
 
-_UNESCAPED_MENTION = re.compile(r"(?<!\\)@")
-# An amount of money is left alone, unless it is the label of a link: `[$1](path)` selects a skill.
-_SKILL_MENTION = re.compile(r"\$(?!\d+(?![\w\]:-]))(\w+|[:-])")
 # C0 and C1 controls except the tab, the Unicode controls that reorder text, and the tags and
 # variation selectors that spell text which a model can read but a reviewing person cannot see.
 _CONTROL_CHARACTER = re.compile(
@@ -33,11 +30,10 @@ _FRAMING_TAG = (
 
 
 def quote_untrusted(text: str, margin: str = "|") -> str:
-    r"""Return text as a quotation that an agent program does not interpret.
+    """Return text as a quotation that cannot pose as anything else.
 
     Every line gets the prefix `| `, so no line can start with a slash command or pose as a part of
-    the surrounding prompt. Every `@` becomes `\@`. `$name` becomes `${name}`, which means the
-    same to a shell. Control characters become spaces, and the `<` of a framing tag becomes `&lt;`.
+    the surrounding prompt. Control characters become spaces, and the `<` of a framing tag `&lt;`.
     The caller should put `UNTRUSTED_NOTICE`, or its own explanation, before the first quotation.
 
     Args:
@@ -47,9 +43,7 @@ def quote_untrusted(text: str, margin: str = "|") -> str:
     Returns:
         One or more quoted lines, without a final newline.
     """
-    escaped = _UNESCAPED_MENTION.sub(r"\\@", text)
-    escaped = _SKILL_MENTION.sub(r"${\1}", escaped)
-    lines = escaped.splitlines() or [""]
+    lines = text.splitlines() or [""]
     quotation = "\n".join(f"{margin} {_CONTROL_CHARACTER.sub(' ', line)}" for line in lines)
     return escape_framing_tags(quotation)
 

@@ -15,8 +15,8 @@ import glob
 import os
 import subprocess
 import sys
-from collections.abc import Collection, Mapping, Sequence
-from contextlib import closing, suppress
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import closing, contextmanager, suppress
 from typing import Any, NoReturn
 from weakref import WeakKeyDictionary
 
@@ -120,6 +120,33 @@ def start_process_tree(
             )
             record.set_leader(process.pid)
         return process
+
+
+@contextmanager
+def tie_process_tree(root_pid: int) -> Iterator[None]:
+    """End a tree from `start_process_tree` at once if this process is killed within the block.
+
+    Raises:
+        OSError: The shell that waits for this process cannot be started.
+    """
+    if sys.platform == "win32":
+        yield  # The tree's job object ends with this process.
+    else:
+        # Nothing is ever written to the pipe, so `read` returns when this process has died.
+        script = 'read -r line; kill -s TERM -- "-$0" && sleep 2 && kill -s KILL -- "-$0"'
+        with subprocess.Popen(
+            ["/bin/sh", "-c", script, str(root_pid)],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            cwd="/",
+            env={"PATH": os.defpath},
+            start_new_session=True,
+        ) as guard:
+            try:
+                yield
+            finally:
+                guard.kill()
 
 
 def format_windows_command(command: Sequence[str]) -> str:

@@ -531,7 +531,8 @@ CREATE TABLE turn (
     error        TEXT NOT NULL DEFAULT '',
     engine       TEXT NOT NULL DEFAULT '',
     tokens       INTEGER NOT NULL DEFAULT 0,
-    micro_usd    INTEGER NOT NULL DEFAULT 0
+    micro_usd    INTEGER NOT NULL DEFAULT 0,
+    sessions     TEXT NOT NULL DEFAULT '{}'
 );
 CREATE INDEX turn_started ON turn (started_at);
 

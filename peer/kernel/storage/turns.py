@@ -86,6 +86,7 @@ class TurnRecord(NamedTuple):
         error: The reason for a failure.
         engine: The engine that ran last, followed by a space and the model if that is known.
         micro_usd: The cost in millionths of a dollar.
+        sessions: A JSON object with the ID and total usage of each of its engines' conversations.
     """
 
     id: int
@@ -104,6 +105,7 @@ class TurnRecord(NamedTuple):
     engine: str = ""
     tokens: int = 0
     micro_usd: int = 0
+    sessions: str = "{}"
 
 
 _SELECT_CAUSE = f"SELECT {', '.join(Cause._fields)} FROM turn_cause"

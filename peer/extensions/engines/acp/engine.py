@@ -7,10 +7,11 @@ import re
 from abc import abstractmethod
 from collections.abc import Sequence
 
-from peer.extensions.engines.acp.job import AGENT_VARIABLE_PREFIX, Job, encode_job
+from peer.extensions.engines.acp.job import AGENT_VARIABLE_PREFIX, SERVER_NAME, Job, encode_job
 from peer.extensions.engines.base.driver import DriverEngine, decode_event
 from peer.extensions.engines.base.engine import EngineEvent, EngineRequest
 from peer.extensions.engines.base.error_kinds import classify_message
+from peer.extensions.engines.base.mentions import escape_common_mentions, escape_file_mentions
 from peer.extensions.engines.base.whole_agent import (
     AgentSetup,
     append_fix,
@@ -55,6 +56,15 @@ class AcpEngine(DriverEngine):
         command = [*python_command("peer.extensions.engines.acp"), encode_job(job)]
         return Launch(command, job.socket_directory or os.path.dirname(turn.folder), environment)
 
+    def find_peer_tool(self, tool: str) -> str:
+        """Return a tool's name without the prefix of our server, or "" if it has none."""
+        prefix = f"{SERVER_NAME}_"
+        return tool.removeprefix(prefix) if tool.startswith(prefix) else ""
+
+    def escape_mentions(self, text: str) -> str:
+        """Escape `@path`."""
+        return escape_file_mentions(text)
+
     def parse_line(self, line: str) -> EngineEvent:
         """Convert one line of output from the driver into an event."""
         event = decode_event(line)
@@ -90,6 +100,10 @@ class CustomAcpEngine(AcpEngine):
         ]
         self.program = self.arguments[0]
         self.install_hint = f"the program {self.program} was not found"
+
+    def escape_mentions(self, text: str) -> str:
+        """Escape `@path` and `$skill`, because the agent may be any program."""
+        return escape_common_mentions(text)
 
     def launch_agent(self, turn: EngineRequest) -> Launch:
         """Return the configured command, with a home that keeps its sessions."""

@@ -6,7 +6,12 @@ from peer.extensions.engines.acp.job import Job
 from peer.extensions.engines.acp.tool_calls import ToolCall, describe_output
 from peer.extensions.engines.base.driver import print_event
 from peer.extensions.engines.base.engine import EngineEvent
-from peer.extensions.engines.base.transcript import EntryKind, TranscriptEntry, summarize_call
+from peer.extensions.engines.base.transcript import (
+    UNFINISHED_CALL,
+    EntryKind,
+    TranscriptEntry,
+    summarize_call,
+)
 from peer.extensions.engines.json_fields import (
     Json,
     get_field,
@@ -81,7 +86,7 @@ class Reporter:
         self.end_message()
         self.answer = ""
         if len(self._calls) >= MAX_TRACKED_CALLS:
-            self._end_call(self._calls.pop(next(iter(self._calls))), "error", "no result")
+            self._end_call(self._calls.pop(next(iter(self._calls))), "error", UNFINISHED_CALL)
         call = self._calls[call_id] = ToolCall(call_id, update)
         return call
 
@@ -131,7 +136,7 @@ class Reporter:
         """Report the last message, the calls that never ended, and the prompt's usage."""
         self.end_message()
         for call in self.list_open_calls():
-            self._end_call(call, "error", "the turn ended before this call did")
+            self._end_call(call, "error", UNFINISHED_CALL)
         # As for the other engines, input that was read from the provider's cache does not count.
         tokens = get_number(response, "usage", "totalTokens")
         tokens -= get_number(response, "usage", "cachedReadTokens")

@@ -8,6 +8,7 @@ import json
 import os
 import sys
 from contextlib import AsyncExitStack
+from pathlib import Path
 from queue import SimpleQueue
 from threading import Thread
 
@@ -122,6 +123,7 @@ async def _run_job(job: Json, stack: AsyncExitStack) -> None:
         model,
         lambda text: print_event(EngineEvent(text=text)),
         is_task=job["is_task"],
+        instructions=Path(job["instructions"]).read_bytes().decode() if job["instructions"] else "",
     )
     setup = AgentSetup(
         client=client,

@@ -1,7 +1,8 @@
 """The agent loop: request a reply, run its tools, pass on any notes, and repeat.
 
 After a crash, finished calls keep their logged results and idempotent calls are repeated. For any
-other interrupted call, the model is told that the outcome is unknown.
+other interrupted call, the model is told that the outcome is unknown. An agent's turn runs no
+leftover call, because another engine may have done its work in the meantime.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from peer.extensions.engines.api.client import ModelClient, ModelError
 from peer.extensions.engines.api.formats import MAX_OUTPUT_TOKENS, ModelReply
 from peer.extensions.engines.api.history import Json, Message, SessionLog, ToolCall
 from peer.extensions.engines.api.tools import Tool, ToolResult, ToolStartError, coerce_arguments
-from peer.extensions.engines.base.engine import EngineEvent
+from peer.extensions.engines.base.engine import STUCK_NOTE, EngineEvent
 from peer.extensions.engines.base.transcript import (
     TranscriptEntry,
     format_tool_input,
@@ -35,6 +36,7 @@ _IDEMPOTENT_TOOLS = (
 _UNKNOWN_OUTCOME = (
     "This call was interrupted and its outcome is unknown. Check before you repeat it."
 )
+_NOT_RUN = "This call was not run, because the turn was interrupted."
 _TRUNCATED = (
     "Your last reply was too long and was discarded; none of its tools ran. Continue in smaller"
     " steps."
@@ -82,6 +84,8 @@ class ApiAgent:
     async def run_turn(self, prompt: str) -> EngineEvent:
         """Converse with the model until it requests no more tools, and return the final event."""
         try:
+            if not self._setup.client.is_task:
+                self._abandon_pending_calls()
             await self._run_pending_calls()  # A crash may have interrupted them.
             self._log.add_prompt(prompt)
             self._has_submitted = False
@@ -103,6 +107,8 @@ class ApiAgent:
                 await self._run_pending_calls()
                 self._check_progress()
             notes = self._setup.take_notes()
+            if not (reply.calls or self._setup.client.is_task):  # The model was only slow.
+                notes = [note for note in notes if note != STUCK_NOTE]
             for note in notes:
                 self._log.add_prompt(note)
                 self._has_submitted = False
@@ -159,6 +165,11 @@ class ApiAgent:
         ]
         if rounds.count(rounds[-1]) == _MAX_REPEATED_ROUNDS:
             raise ModelError(f"the model made the same tool call {len(rounds)} times in a row")
+
+    def _abandon_pending_calls(self) -> None:
+        for call in self._log.list_pending_calls():
+            is_started = call.id in self._log.started_call_ids
+            self._log.finish_call(call, _UNKNOWN_OUTCOME if is_started else _NOT_RUN)
 
     async def _run_pending_calls(self) -> None:
         for call in self._log.list_pending_calls():

@@ -48,6 +48,11 @@ _NO_TOOLS = re.compile(r"support\w* (?:tool|function)|--jinja|auto-tool-choice",
 # Local servers report these with the status 500, but waiting does not help.
 _PERMANENT_FAULT = re.compile(rf"{_CONTEXT_FULL.pattern}|pars\w+ (?:tool|input)", re.IGNORECASE)
 _ROLE_ORDER = re.compile(r"role \W?user\W? after|roles must alternate", re.IGNORECASE)
+_NO_SYSTEM = re.compile(
+    r"system\W{0,3}(?:role|message|prompt|instruction)|\Wsystem[\\'\"`.:]|cache_control"
+    r"|developer instruction|only user and assistant",
+    re.IGNORECASE,
+)
 _FORMAT_ERRORS = (AttributeError, LookupError, RecursionError, TypeError, ValueError)
 
 
@@ -81,6 +86,7 @@ class ModelClient:
         report: Callable[[str], None],
         *,
         is_task: bool = True,
+        instructions: str = "",
     ) -> None:
         """Prepare requests without sending any.
 
@@ -90,9 +96,11 @@ class ModelClient:
             model: The model, or empty to use the server's only one.
             report: Receives a line for the task's log whenever the client adapts to the server.
             is_task: See the attribute.
+            instructions: The system prompt, or empty.
         """
         self.dialect = Dialect()
         self.is_task = is_task
+        self._instructions = instructions
         self._provider = provider
         self._key = key
         self._model = model
@@ -150,6 +158,9 @@ class ModelClient:
             if self.is_task and any(tool.name == "finish" for tool in tools):
                 schema = formats.build_call_schema(tools)
             tools = ()
+        if self._instructions:
+            first = Message("system" if self.dialect.has_system else "user", self._instructions)
+            messages = [first, *messages]
         request = self._format.build_request(messages, tools, schema, self.dialect) | {
             "stream": False
         }
@@ -219,8 +230,12 @@ class ModelClient:
             return self.reduce_context(messages)
         if "tools" in request and _NO_TOOLS.search(text):
             self._describe_tools_in_prompt()
+        elif self._instructions and dialect.has_system and _NO_SYSTEM.search(text):
+            dialect.has_system = False
         elif dialect.takes_prompt_after_result and _ROLE_ORDER.search(text):
             dialect.takes_prompt_after_result = False
+        elif self._instructions and dialect.has_system and _ROLE_ORDER.search(text):
+            dialect.has_system = False  # The template expects the user to speak first.
         elif status in (400, 422) and "response_format" in request:
             dialect.takes_schema = False
         elif status in (400, 422) and dialect.takes_extras and has_extras:

@@ -15,6 +15,7 @@ from peer.extensions.engines.sandbox.launch import Launch, launch_in_sandbox
 from peer.kernel.base.version import python_command
 from peer.kernel.platform import workspace_tools
 from peer.kernel.platform.programs import find_program
+from peer.kernel.storage.paths import write_private
 from soma_protocol.records import field_names
 
 _READ_TOOLS = ("read_file", "list_files", "search_files")
@@ -49,7 +50,11 @@ class ApiEngine(DriverEngine):
         inherited = [
             name for name, value in environment.items() if tools.environment.get(name) == value
         ]
+        instructions = os.path.join(task_folder, "instructions.md") if turn.instructions else ""
+        if instructions:
+            write_private(instructions, turn.instructions.encode(errors="replace"))
         job = {
+            "instructions": instructions,
             "log": os.path.join(task_folder, f"session-{turn.session}.jsonl"),
             "session": turn.session,
             "resumed": turn.resumed,
@@ -73,6 +78,18 @@ class ApiEngine(DriverEngine):
         }
         command = [*python_command("peer.extensions.engines.api"), json.dumps(job)]
         return Launch(command, task_folder, environment)
+
+    def has_system_prompt(self) -> bool:
+        """Return True."""
+        return True
+
+    def find_peer_tool(self, tool: str) -> str:
+        """Return the name of any tool but the file and shell tools."""
+        return "" if tool in (*_READ_TOOLS, *_GRANTED_TOOLS.values()) else tool
+
+    def escape_mentions(self, text: str) -> str:
+        """Return a text unchanged, because the driver expands nothing."""
+        return text
 
     def encode_hook_reply(self, hook_input: Mapping[str, object], context: str) -> str:
         """Return the reply as an object, which distinguishes it from a note."""

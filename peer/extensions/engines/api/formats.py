@@ -29,12 +29,14 @@ class Dialect:
 
     Attributes:
         has_tools: Whether the server takes tool definitions. If not, the prompt describes them.
+        has_system: Whether it takes a system prompt. If not, that opens the user's first message.
         takes_schema: Whether it can enforce a JSON Schema for the reply.
         takes_extras: Whether a reply's provider-specific fields are sent back.
         takes_prompt_after_result: Whether a user's message may directly follow a tool's result.
     """
 
     has_tools: bool = True
+    has_system: bool = True
     takes_schema: bool = True
     takes_extras: bool = True
     takes_prompt_after_result: bool = True
@@ -155,14 +157,18 @@ class AnthropicFormat:
     ) -> Json:
         """Return a Messages request. This format has tools, so it needs no `schema`."""
         turns: list[Json] = []
+        request: Json = {"max_tokens": MAX_OUTPUT_TOKENS}
         for message in _merge_prompts(messages):
-            if message.role == "assistant":
+            if message.role == "system":  # This API caches only up to a marker.
+                marker = {"cache_control": {"type": "ephemeral"}}
+                request["system"] = [{"type": "text", "text": message.text, **marker}]
+            elif message.role == "assistant":
                 turns += self._format_reply(message, dialect)
             elif turns and turns[-1]["role"] == "user":
                 turns[-1]["content"].append({"type": "text", "text": message.text})
             else:
                 turns.append({"role": "user", "content": message.text})
-        request: Json = {"max_tokens": MAX_OUTPUT_TOKENS, "messages": turns}
+        request["messages"] = turns
         if tools:
             request["tools"] = [
                 {"name": tool.name, "description": tool.description, "input_schema": tool.schema}

@@ -47,7 +47,7 @@ class Message:
         results: The output of each finished call, by its ID.
     """
 
-    role: Literal["user", "assistant"]
+    role: Literal["system", "user", "assistant"]
     text: str
     calls: Sequence[ToolCall] = ()
     extras: Mapping[str, Any] = field(default_factory=dict)

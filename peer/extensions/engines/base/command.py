@@ -77,13 +77,16 @@ class CommandEngine(Engine):
         Args:
             command: The command line from the settings.
             built_in: The built-in engines by executable name. If the command runs one of them, its
-                rules for API keys apply.
+                rules for API keys and mentions apply.
         """
         self.arguments: Sequence[str] = [
             os.path.expanduser(word) for word in split_command(command)
         ]
         self.program = self.arguments[0]
         self._built_in = (built_in or {}).get(os.path.basename(self.program))
+        # A wrapper such as `env`, `npx` or `sh -c` may start the program.
+        words = re.findall(r"[a-z]+", command)
+        self._mentioned = [engine for name, engine in (built_in or {}).items() if name in words]
         self.paid_keys = self._built_in.paid_keys if self._built_in else ()
         self.install_hint = f"the program {self.program} was not found"
         self._prompt = ""
@@ -119,6 +122,12 @@ class CommandEngine(Engine):
     def uses_custom_endpoint(self) -> bool:
         """Return True, unless the command runs a built-in engine with its default provider."""
         return self._built_in is None or self._built_in.uses_custom_endpoint()
+
+    def escape_mentions(self, text: str) -> str:
+        """Escape the mentions of each agent program that the command names, and no others."""
+        for engine in self._mentioned:
+            text = engine.escape_argument(text)
+        return text
 
     def encode_input(self, text: str) -> str:
         """Return the prompt if it is too long for an argument, or else an empty string."""

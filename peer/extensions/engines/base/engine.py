@@ -16,6 +16,9 @@ from soma_protocol.records import record
 # The errors for which the engine is paused, and which do not count as a failed attempt of the task.
 # An empty string means that the engine has not classified the error.
 ErrorKind = Literal["", "usage_limit", "outage", "login"]
+STUCK_NOTE = (
+    "You have produced no output for a long time. Continue, or explain what is blocking you."
+)
 
 
 @record(kw_only=True)
@@ -24,6 +27,7 @@ class EngineRequest:
 
     Attributes:
         prompt: The text for the agent.
+        instructions: Text for the system prompt, if the engine has one.
         folder: The working directory.
         session: The engine's name for the session.
         resumed: Whether that session already exists.
@@ -39,8 +43,8 @@ class EngineRequest:
         sandbox_mode: How the agent's commands are confined.
         sandbox: The policy to enforce, or None if the agent runs unconfined.
         budget_micro_usd: The budget in millionths of a dollar, or 0 for no limit.
-        state_directory: A directory of this task and engine that outlives the attempt, for an
-            agent that keeps its sessions inside the sandbox. It may not exist yet.
+        state_directory: A directory of this engine and this task or turn, which outlives the
+            attempt and can hold sessions. It may not exist yet. No sandbox can write its parent.
         can_ask: Whether the task may pause with a question for its submitter.
         permission_answers: The submitter's new answers to permission requests, from
             `peer.extensions.engines.acp.permissions.collect_answers`.
@@ -49,8 +53,8 @@ class EngineRequest:
         record_prefix: The path prefix for recording further process groups of the attempt.
         may_use_personal_files: Whether the program may load the personal rules on this machine.
         has_hooks: Whether the worker answers events with a `hook_input`.
-        is_task: False for an agent's turn. Its prompt has all instructions, so the program must
-            load none; its final text is the answer; and its session is never resumed.
+        is_task: False for an agent's turn. The request has all instructions, so the program must
+            load none; its final text is the answer; and its session must stay out of the user's.
     """
 
     prompt: str
@@ -69,6 +73,7 @@ class EngineRequest:
     sandbox_mode: SandboxMode
     sandbox: Sandbox | None
     budget_micro_usd: int
+    instructions: str = ""
     state_directory: str = ""
     can_ask: bool = False
     permission_answers: Sequence[tuple[str, bool]] = ()
@@ -234,6 +239,29 @@ class Engine(ABC):
     def uses_custom_endpoint(self) -> bool:
         """Return whether the program may use another provider than its own, or a gateway."""
         return True
+
+    def has_system_prompt(self) -> bool:
+        """Return whether `launch` passes on `instructions`. If not, they must open the prompt."""
+        return False
+
+    def list_session_files(self, turn: EngineRequest) -> list[str]:
+        """Return glob patterns for the files of a turn's session that land among the user's own.
+
+        Once the program has ended, files move to `turn.state_directory`. Directories are deleted.
+        """
+        return []
+
+    def find_peer_tool(self, tool: str) -> str:
+        """Return the name that our MCP server has for a tool in a transcript, or "" for another."""
+        return ""
+
+    @abstractmethod
+    def escape_mentions(self, text: str) -> str:
+        """Return a prompt or note in which the program expands nothing, such as `@path`."""
+
+    def escape_argument(self, text: str) -> str:
+        """Return the same as `escape_mentions`, for a user's command that runs this program."""
+        return self.escape_mentions(text)
 
     @abstractmethod
     def encode_input(self, text: str) -> str:

@@ -19,6 +19,9 @@ from peer.kernel.base.text import one_line
 MAX_ENTRY_CHARS = 6_000
 MAX_TRANSCRIPT_BYTES = 64 << 20  # Per task. Further entries are discarded.
 _MAX_SUMMARY_CHARS = 200
+UNFINISHED_CALL = (
+    "the turn ended before this call did"  # The error of a call with no known outcome.
+)
 
 EntryKind = Literal["session", "message", "note", "call", "result", "error"]
 

@@ -24,6 +24,7 @@ NOTE_SILENCE_MS = 5 * 60_000
 MAX_RETRY_WAIT_MS = 60_000
 # A dropped connection is usually retried at once, and the model may then think for minutes.
 MAX_OUTAGE_WAIT_MS = 10 * 60_000
+_MIN_OUTAGE_RETRIES = 3  # Fewer do not count towards a shorter limit, for the same reason.
 _MAX_STDERR_LINE_CHARS = 2_000
 
 
@@ -37,7 +38,10 @@ class TurnProgress:
         has_call_after_finish: Whether the agent has used another tool since it called `finish`.
     """
 
-    def __init__(self, clock: Clock, *, accepts_notes: bool) -> None:
+    def __init__(
+        self, clock: Clock, *, accepts_notes: bool, max_retry_ms: int | None = None
+    ) -> None:
+        """Start following a program. `max_retry_ms` shortens the time for which it may retry."""
         self.answer = ""
         self.final_event: EngineEvent | None = None
         self.accepts_notes = accepts_notes
@@ -52,6 +56,8 @@ class TurnProgress:
         self._submitted_ms: int | None = None
         self._retried_error: EngineEvent | None = None
         self._retried_ms = 0
+        self._max_retry_ms = max_retry_ms
+        self._retries: list[tuple[int, EngineEvent]] = []  # Since the model last answered.
         self._stderr_lines = deque[str](maxlen=MAX_CAUSE_LINES)
 
     def add_event(self, event: EngineEvent) -> None:
@@ -68,6 +74,10 @@ class TurnProgress:
             if self._retried_error is None:
                 self._retried_ms = self._clock.monotonic_ms()
             self._retried_error = event
+        if event.error and event.error_kind:
+            self._retries.append((self._clock.monotonic_ms(), event))
+        elif event.answer or event.transcript or event.calls:
+            self._retries.clear()
         if self._note_stage == "sent" and event.calls < 0:
             self._note_stage = "shown"
         elif self._note_stage == "shown" and event.calls > 0:
@@ -132,6 +142,11 @@ class TurnProgress:
 
     def find_stalled_retry(self) -> EngineEvent | None:
         """Return the error for which the program has been waiting too long to retry, if any."""
+        if self._retries and self._max_retry_ms is not None:
+            first_ms, latest = self._retries[0][0], self._retries[-1][1]
+            is_lasting = latest.error_kind != "outage" or len(self._retries) >= _MIN_OUTAGE_RETRIES
+            if is_lasting and self._clock.monotonic_ms() - first_ms >= self._max_retry_ms:
+                return latest
         error = self._retried_error
         if error is None:
             return None

@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
 from typing import Any
 
+from peer.extensions.engines.base.mentions import escape_common_mentions
 from peer.extensions.engines.catalog import get_program, list_programs
 from peer.kernel.platform.processes import find_host_pid, read_command_line
 from soma_protocol.records import record
@@ -136,6 +137,10 @@ class Waker:
             WakeError: There is none.
         """
         raise WakeError("the program has no way to start a turn")
+
+    def escape_mentions(self, text: str) -> str:
+        """Return a notice or a hook's text in which the program expands nothing."""
+        return escape_common_mentions(text)
 
     def run_monitor(self, print_line: Callable[[str], None]) -> None:
         """Serve `peer hook Monitor`, if a line of its output wakes the program's session."""

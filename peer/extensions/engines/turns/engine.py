@@ -28,20 +28,19 @@ from peer.extensions.engines.selection.usage_windows import get_reserve_pause
 from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.turns import confinement
 from peer.extensions.engines.turns.engine_options import find_engine_problem, parse_engine
-from peer.extensions.engines.turns.engine_run import EngineRun
 from peer.extensions.engines.turns.instructions import Instructions
 from peer.extensions.engines.turns.protection import (
     Protection,
     protect_directory,
     restore_directory,
 )
+from peer.extensions.engines.turns.turn_run import TurnPrompt, TurnRun
 from peer.kernel.base.text import one_line
 from peer.service.environment import load_account, override_environment
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
 _MAX_CAUSE_CHARS = 200  # The fix must survive when a turn's error is shortened.
-_TAKEOVER = "Another model began this turn and was cut off. Check its files before you repeat work."
 
 
 def run_engines(turn: RunningTurn) -> TurnResult:
@@ -80,8 +79,11 @@ def run_engines(turn: RunningTurn) -> TurnResult:
             sources += confinement.list_private_files(turn)
             protection = stack.enter_context(protect_directory(folder, config.directory, sources))
         gateway, remarks = confinement.start_mcp_servers(turn, protection, stack)
-        sections = [*instructions.format_sections(), _describe_directory(turn)]
-        chain = _EngineChain(turn, protection, gateway, sections)
+        prompt = TurnPrompt(
+            "\n\n".join([*instructions.format_sections(), _describe_directory(turn)]),
+            f"{instructions.format_notes()}\n\n{turn.read_briefing()}".lstrip(),
+        )
+        chain = _EngineChain(turn, protection, gateway, prompt)
         result = chain.run()
     remarks = list(dict.fromkeys([*chain.remarks, *remarks, *instructions.omissions]))
     for remark in remarks:
@@ -96,11 +98,11 @@ def _postpone(error: str, retry_at_ms: int = 0) -> TurnResult:
 def _describe_directory(turn: RunningTurn) -> str:
     config = turn.config
     if config.is_unconfined:
-        return "# Your turn"
+        return "# Your directory\nYour working directory is kept from turn to turn."
     targets = ["package registries", *turn.host.settings[WORK].hosts.split(), *config.hosts]
     targets += [f"localhost:{port}" for port in config.ports]
     return (
-        "# Your turn\nYou can write your working directory, except instructions, skills and"
+        "# Your directory\nYou can write your working directory, except instructions, skills and"
         " settings; those that are empty are only placeholders."
         f" Commands can reach only {', '.join(targets)}. Your"
         f" owner can allow more with `peer agent add {turn.peer.name}` and --host, --port or --mcp."
@@ -115,13 +117,13 @@ class _EngineChain:
     """
 
     def __init__(
-        self, turn: RunningTurn, protection: Protection, gateway: str, sections: list[str]
+        self, turn: RunningTurn, protection: Protection, gateway: str, prompt: TurnPrompt
     ) -> None:
         self.remarks: list[str] = []
         self._turn = turn
         self._protection = protection
         self._gateway = gateway
-        self._sections = sections
+        self._prompt = prompt
 
     def run(self) -> TurnResult:
         """Return the result of the first engine that works, or the reasons why none does."""
@@ -169,19 +171,16 @@ class _EngineChain:
         turn = self._turn
         name = candidate.engine
         turn.write_log(f"--- {candidate}")
-        prompt = "\n\n".join([*self._sections, turn.read_briefing()])
         command = get_engine(turn.host, name).arguments[:2]
         try:
             with confinement.open_turn_sandbox(turn, self._protection, command) as sandbox:
-                run = EngineRun(turn, candidate, sandbox, self._gateway)
-                ending = run.run(prompt)
+                run = TurnRun(turn, candidate, self._prompt, sandbox, self._gateway)
+                ending = run.run()
                 self.remarks += confinement.describe_refusals(turn, run.refusals.list_refusals())
         except (OSError, UsageError) as error:
             return _postpone(f"cannot start {name}: {error}")
         if isinstance(ending, TurnResult):
             return ending
-        if run.has_acted and _TAKEOVER not in self._sections:
-            self._sections.append(_TAKEOVER)
         if ending.error:
             return self._explain_failure(candidate, run.engine, ending)
         for cooldown in (name, format_cooldown_name(*candidate)):

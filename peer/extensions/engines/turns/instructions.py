@@ -65,15 +65,18 @@ class Instructions:
                 self._add_skill(path)
 
     def format_sections(self) -> Iterator[str]:
-        """Yield the sections of the prompt that precede the briefing."""
+        """Yield the instructions and the skills, which only the owner changes."""
         for text, name in self._names_by_text.items():
             quotation = quote_untrusted(f"{name}:\n{text}", REQUEST_MARGIN)
             yield f"# Instructions from your owner\n{quotation}"
         if self._skills:
             listing = quote_untrusted("\n".join(self._skills.values()), REQUEST_MARGIN)
             yield f"# Your skills; read a skill's file before you use it\n{listing}"
-        if notes := read_own_file(self._directory, NOTES_FILE, MAX_NOTES_BYTES):
-            yield f"# Your notes, from {NOTES_FILE}\n{quote_untrusted(notes)}"
+
+    def format_notes(self) -> str:
+        """Return the section with the agent's own notes, or "" if it has none."""
+        notes = read_own_file(self._directory, NOTES_FILE, MAX_NOTES_BYTES)
+        return notes and f"# Your notes, from {NOTES_FILE}\n{quote_untrusted(notes)}"
 
     def _match(self, name: str, *patterns: str) -> list[str]:
         root = os.path.join(self._directory, name)

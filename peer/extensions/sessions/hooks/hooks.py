@@ -21,6 +21,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
+from peer.extensions.engines.base.mentions import escape_quotations
 from peer.extensions.engines.base.waker import HookPayload, Waker, select_hook_waker
 from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS, EDIT_EVENTS, list_edited_files
 from peer.extensions.memory.learning import REQUEST_PREFIX
@@ -464,7 +465,7 @@ def _handle_turn_end(call: HookCall) -> HookResponse:
         _record_state(call, "busy" if notice else "idle")
     if not notice:
         return HookResponse(_add_user_notice(call, {}))
-    output = call.waker.build_hook_continuation(call.event, notice)
+    output = call.waker.build_hook_continuation(call.event, call.waker.escape_mentions(notice))
     return HookResponse(_add_user_notice(call, output), wake.id if wake else None)
 
 
@@ -537,7 +538,7 @@ def _build_event_output(event: str, **fields: str) -> dict[str, Any]:
 
 def _build_context_output(call: HookCall, *sections: str) -> dict[str, Any]:
     """Return the output that adds sections to the model's context. It is empty if they all are."""
-    text = "\n\n".join(filter(None, sections))
+    text = escape_quotations("\n\n".join(filter(None, sections)), call.waker.escape_mentions)
     return _build_event_output(call.event, additionalContext=text) if text else {}
 
 

@@ -237,7 +237,7 @@ class SessionController:
             return True
         self._attempt = _Attempt(wake.id, mechanism, self._clock.monotonic_ms() + WAKE_TIMEOUT_MS)
         try:
-            mechanism.wake(wake.notice)
+            mechanism.wake(self._waker.escape_mentions(wake.notice))
         except (WakeError, OSError) as error:
             self._record_failure(peer, wake.id, mechanism, str(error))
             return False

@@ -1,4 +1,4 @@
-"""Supervise one agent run: send the prompt, follow its events, relay notes and enforce limits.
+"""Run a task's agent: choose its engine, and supply the task's part of an `EngineSupervisor`.
 
 The result is the text that the agent submits with the tool `finish`, or else its last message. The
 agent sends messages through the peer that owns the task, under the name of its engine.
@@ -12,25 +12,20 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 from contextlib import suppress
-from uuid import UUID
 
 from peer.extensions.engines.acp.permissions import collect_answers
 from peer.extensions.engines.api.engine import ApiEngine
-from peer.extensions.engines.base.command import CommandEngine
 from peer.extensions.engines.base.engine import (
     EngineEvent,
     EngineRequest,
     HookedEngine,
-    InterruptibleEngine,
 )
-from peer.extensions.engines.base.engine_events import clean_event
-from peer.extensions.engines.base.error_kinds import is_lost_session
+from peer.extensions.engines.base.supervisor import EngineSupervisor, Patience, RunState, Session
 from peer.extensions.engines.base.transcript import TranscriptEntry, append_transcript
-from peer.extensions.engines.base.turn_progress import TurnProgress
 from peer.extensions.engines.json_fields import clean_text, parse_object
 from peer.extensions.engines.sandbox.policy import Sandbox
 from peer.extensions.engines.selection import rate_limits
-from peer.extensions.engines.selection.billing import describe_api_keys, estimate_cost
+from peer.extensions.engines.selection.billing import describe_api_keys
 from peer.extensions.engines.selection.candidate import Candidate
 from peer.extensions.engines.selection.engines import pause_engine, select_engine_variables
 from peer.extensions.engines.selection.ranking import is_model_name
@@ -50,24 +45,21 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import AGENT_STATE
 from peer.extensions.tasks.views.task_notes import format_note, is_from_submitter
 from peer.extensions.tasks.wire.tasks import Lifecycle
-from peer.extensions.tasks.worker.attempt import Attempt, follow_output
+from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.equipment import EquipmentError, install_equipment
 from peer.extensions.tasks.worker.prompt import build_opening_prompt, build_prompt, join_sections
 from peer.extensions.tasks.worker.tool_insights import TaskInsights
 from peer.kernel.base.child_process import TaskProcess, locate_group_records
+from peer.kernel.base.departure import is_departing
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import one_line
 from peer.kernel.base.version import PEER_COMMAND
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
-_COMPACTED = "Your context was compacted. Here is your task again; continue where you left off."
 _RESTARTED = "An earlier session may have begun this task. Check its files before you repeat work."
-_TURN_OVER = AttemptOutcome()  # Stops a process whose events decide the outcome.
-_STUCK = "You have produced no output for a long time. Continue, or explain what is blocking you."
 # An agent that is silent outside a tool call is nudged after half of this time, then stopped.
 MAX_IDLE_MS = 30 * 60_000
-COMMAND_SILENCE_MS = 10_000  # After its JSON result, a command may still have to save files.
 
 
 def run_agent(attempt: Attempt) -> AttemptOutcome:
@@ -99,7 +91,7 @@ def run_agent(attempt: Attempt) -> AttemptOutcome:
                 attempt.open_sandbox(choice.engine.arguments) as sandbox,
                 attempt.collect_refusals(sandbox) as scan_output,
             ):
-                run = _RunSupervisor(attempt, choice, sandbox, scan_output)
+                run = _TaskRun(attempt, choice, sandbox, scan_output)
                 outcome = run.run()
         except (OSError, EquipmentError) as error:
             attempt.failure = error
@@ -126,8 +118,12 @@ def check_budget(peer: LocalPeer, task: Task) -> AttemptOutcome | None:
     )
 
 
-class _RunSupervisor:
-    """One run of an engine, which may span several turns.
+class _LaunchError(Exception):
+    """The engine's program cannot be started. The message gives the reason."""
+
+
+class _TaskRun(EngineSupervisor[AttemptOutcome]):
+    """The run of one engine in an attempt of a task.
 
     Attributes:
         is_engine_paused: Whether the run ended because its engine cannot be used for a while.
@@ -147,38 +143,38 @@ class _RunSupervisor:
         self._attempt = attempt
         self._choice = choice
         self._peer = attempt.peer
-        self._tokens = self._micro_usd = self._open_tool_calls = 0
-        self._started_ms = self._last_output_ms = attempt.peer.clock.monotonic_ms()
-        # A daily budget must also bound an engine that reports no cost, or reports it only late.
-        self._is_cost_estimated = any(
-            task.origin.has_daily_budget
-            for task in self._peer.home[TaskStore].list_ancestry(attempt.task)
-        )
         previous = choice.previous_run
         self._task_runs = runs = attempt.peer.home[TaskStore].list_runs(attempt.task)
-        self._session = (previous and previous.session_id) or str(
-            UUID(bytes=attempt.peer.entropy.random_bytes(16))
-        )
+        patience = Patience(nudge_ms=MAX_IDLE_MS // 2, idle_ms=MAX_IDLE_MS)
+        session = Session(previous.session_id) if previous and previous.session_id else None
+        super().__init__(attempt.peer, choice.name, choice.engine, session, patience)
+        self.is_resumed = previous is not None
+        session_id = self.session.id
         # The name is derived, so that the log is found even if the start was never recorded.
         if isinstance(choice.engine, ApiEngine) and previous is None:
             failures = sum(bool(run.ended_at and run.reason) for run in runs)
-            self._session = f"{choice.name}-{failures}"
-        self._state: Lifecycle = "idle"
-        self._resumed = previous is not None
+            session_id = f"{choice.name}-{failures}"
+        earlier = [run for run in runs if run.session_id == session_id]
+        self.session = Session(
+            session_id, sum(run.tokens for run in earlier), sum(run.micro_usd for run in earlier)
+        )
+        # A daily budget must also bound an engine that reports no cost, or reports it only late.
+        self.is_cost_estimated = any(
+            task.origin.has_daily_budget
+            for task in self._peer.home[TaskStore].list_ancestry(attempt.task)
+        )
         self._reserve_reason = ""
         self._insights = TaskInsights(attempt)
         self._permission_answers: dict[str, bool] = {}
-        # The usage of these runs has already been recorded.
-        self._earlier_runs = [run for run in runs if run.session_id == self._session]
         with self._peer.home.transaction():
             now_ms = self._peer.clock.wall_ms()
             self._run_id = self._peer.home[TaskStore].start_run(
                 attempt.task, choice.name, choice.model, previous and previous.session_id, now_ms
             )
-            self._set_state("warm")
+            self._save_state("warm")
 
     def run(self) -> AttemptOutcome:
-        """Run turns until one ends without new notes, and record the end of the run."""
+        """Supervise the engine, and record the end of the run."""
         has_tools = self._choice.engine.has_task_tools
         new_notes = self._peer.home[TaskStore].list_notes(self._attempt.task, undelivered=True)
         prompt = build_opening_prompt(
@@ -189,34 +185,26 @@ class _RunSupervisor:
         append_transcript(self._attempt.folder, [TranscriptEntry("session", agent)])
         if not self._choice.model:  # Some programs never report their model.
             with suppress(OSError, UsageError):  # The launch reports damaged settings.
-                self._record_event(EngineEvent(model=self._choice.engine.find_default_model()))
+                self.record_event(EngineEvent(model=self._choice.engine.find_default_model()))
         self._transcribe_notes(new_notes)
         self._permission_answers = self._collect_permission_answers(new_notes)
         if notice := describe_api_keys(self._peer, self._choice.name, self._choice.engine):
             self._attempt.write_log(f"--- {notice}")
         portion = limits.remaining_micro_usd(self._peer, self._attempt.task)
-        while True:
-            self._final_event = EngineEvent()
-            outcome = self._run_turn(prompt)
-            if self._final_event.lost_session and self._resumed:
-                prompt = self._replace_lost_session()
-                continue
-            self._permission_answers = {}  # A yes must not count again in another process.
-            notes = [] if outcome.error else self._take_new_notes()
-            if not notes:
-                break
-            prompt = join_sections(notes)
-            self._resumed = True
+        try:
+            outcome = self.supervise(prompt)
+        except _LaunchError as error:
+            outcome = AttemptOutcome(error=str(error), is_permanent=True)
         if outcome.retry_at_ms is None:  # An engine that is rate-limited or logged out is free.
-            self._estimate_cost(minimum=min(limits.MIN_RUN_COST, portion))
+            self.update_estimate(min(limits.MIN_RUN_COST, portion))
         with self._peer.home.transaction():
             # A postponed run stays open, so that it can be resumed.
             ended_ms = self._peer.clock.wall_ms() if outcome.retry_at_ms is None else None
             self._peer.home[TaskStore].end_run(self._run_id, outcome.error, ended_ms)
             if ended_ms is None:
-                self._set_state("paused")
+                self._save_state("paused")
             else:
-                self._set_state("dead" if outcome.error else "idle")
+                self._save_state("dead" if outcome.error else "idle")
         return outcome
 
     def _collect_permission_answers(self, notes: list[TaskNote]) -> dict[str, bool]:
@@ -230,149 +218,83 @@ class _RunSupervisor:
             and not note.agent
         )
 
-    def _replace_lost_session(self) -> str:
-        """Prepare a new session, and return its prompt, which has the whole task and all notes."""
+    def restate_request(self, *, is_restart: bool) -> str:
+        """Return the whole task with all notes."""
+        prompt = build_prompt(self._attempt, None, has_tools=self.engine.has_task_tools)
+        if not is_restart:
+            return prompt
         self._attempt.write_log("--- the earlier session is gone; starting a new one")
-        self._resumed = False
-        self._session = str(UUID(bytes=self._peer.entropy.random_bytes(16)))
-        self._earlier_runs = []
-        prompt = build_prompt(self._attempt, None, has_tools=self._choice.engine.has_task_tools)
         return join_sections([prompt, _RESTARTED])
 
-    def _set_state(self, state: Lifecycle) -> None:
-        if state != self._state:
-            self._state = state
-            with self._peer.home.db.atomic():
-                self._peer.home[TaskStore].set_run_state(self._run_id, state)
-            if state in ("stuck", "compacted"):
-                self._attempt.write_log(f"--- {state}")
+    def handle_state(self, state: RunState) -> None:
+        """Store the state for `peer task list`."""
+        self._save_state(state)
+        if state in ("stuck", "compacted"):
+            self._attempt.write_log(f"--- {state}")
 
-    def _idle_ms(self) -> int:
-        return (
-            0 if self._open_tool_calls else self._peer.clock.monotonic_ms() - self._last_output_ms
-        )
+    def _save_state(self, state: Lifecycle) -> None:
+        with self._peer.home.db.atomic():
+            self._peer.home[TaskStore].set_run_state(self._run_id, state)
 
-    def _run_turn(self, prompt: str) -> AttemptOutcome:
-        """Run the engine's process for one prompt, relaying notes while it works."""
-        attempt = self._attempt
-        engine = self._choice.engine
-        turn = self._build_turn(prompt)
-        self._progress = progress = TurnProgress(
-            self._peer.clock, accepts_notes=engine.accepts_live_input
-        )
-        self._last_output_ms = self._peer.clock.monotonic_ms()
+    def start_process(
+        self, request: EngineRequest, on_stderr: Callable[[str], None]
+    ) -> TaskProcess:
+        """Launch the engine as a process of the attempt."""
         self._reserve_reason = ""
-        self._open_tool_calls = 0
         self._earlier_submission = self._read_submission()
         try:
-            process = attempt.start(engine.launch(turn), self._handle_stderr)
+            return self._attempt.start(self.engine.launch(request), on_stderr)
         except UsageError as error:
-            return AttemptOutcome(error=str(error), is_permanent=True)
+            raise _LaunchError(str(error)) from error
         except OSError as error:
-            reason = f"cannot run {error.filename or engine.program} ({error.strerror})"
-            return AttemptOutcome(error=reason, is_permanent=True)
-        process.write(engine.encode_input(prompt), last=not engine.accepts_live_input)
-        interruption = follow_output(
-            process,
-            lambda line: self._handle_line(process, line),
-            lambda: self._poll(process),
-        )
-        exit_code = process.stop()
-        if interruption is not None and interruption is not _TURN_OVER:
-            return self._mark_cut_off(interruption)
-        if (event := progress.get_final_event(exit_code)) is None:
-            event = progress.explain_exit(clean_event(engine.handle_exit(exit_code)))
-            self._record_event(event)
-        is_lost = event.lost_session or is_lost_session(event.error)
-        self._final_event = replace(event, lost_session=is_lost)
+            program = error.filename or self.engine.program
+            raise _LaunchError(f"cannot run {program} ({error.strerror})") from error
+
+    def build_outcome(self, event: EngineEvent) -> AttemptOutcome:
+        """Return the agent's question, its result or its failure."""
         if event.question:
             return self._build_question_outcome(event.question)
-        outcome = self._build_outcome(event.answer or progress.answer, event)
+        outcome = self._build_outcome(event.answer, event)
         return self._mark_cut_off(outcome) if event.error or event.is_cut_off else outcome
 
     def _mark_cut_off(self, outcome: AttemptOutcome) -> AttemptOutcome:
         """Mark the result of an aborted turn if its agent had gone back to work after `finish`."""
-        is_outdated = outcome.result and self._progress.has_call_after_finish
+        is_outdated = outcome.result and self.progress.has_call_after_finish
         return replace(outcome, ending="cut_off") if is_outdated else outcome
 
-    def _handle_line(self, process: TaskProcess, line: str) -> None:
-        engine = self._choice.engine
-        progress = self._progress
-        event = clean_event(engine.parse_line(line))
-        progress.add_event(event)
-        self._record_event(event)
-        if event.reply:
-            process.write(event.reply)
-        if event.hook_input and isinstance(engine, HookedEngine):
+    def reply_to_event(self, event: EngineEvent) -> None:
+        """Answer a hook with insights, and keep the user's reserve after each tool call."""
+        if event.hook_input and isinstance(self.engine, HookedEngine):
             call = parse_object(event.hook_input)
-            process.write(engine.encode_hook_reply(call, self._insights.answer_hook(call)))
-        if event.compacted and progress.accepts_notes:
-            prompt = build_prompt(self._attempt, None)
-            process.write(engine.encode_input(f"{_COMPACTED}\n\n{prompt}"))
-            progress.add_note()
-        if event.ended:
-            if event.error or not self._deliver_notes(process):
-                progress.end_turn(event)
-                process.write("", last=True)
-        elif event.calls < 0 and not self._open_tool_calls:
-            self._pause_for_reserve(process)
+            self.write(self.engine.encode_hook_reply(call, self._insights.answer_hook(call)))
+        if event.calls < 0 and not (event.ended or self.is_in_tool_call):
+            self._pause_for_reserve()
 
-    def _handle_stderr(self, line: str) -> None:
-        self._last_output_ms = self._peer.clock.monotonic_ms()
-        self._progress.add_stderr(clean_text(line))
+    def handle_stderr(self, line: str) -> None:
+        """Log a line, and look for a refusal of the sandbox in it."""
         self._scan_output(line)
         self._attempt.write_log(clean_text(line))
 
-    def _poll(self, process: TaskProcess) -> AttemptOutcome | None:
-        """Relay notes and enforce limits. Return an outcome or `_TURN_OVER` to stop the process."""
-        progress = self._progress
-        self._deliver_notes(process)
-        if self._state != "stuck" and 2 * self._idle_ms() > MAX_IDLE_MS:
-            self._set_state("stuck")
-            if progress.accepts_notes:
-                process.write(self._choice.engine.encode_input(_STUCK))
-        self._start_subtasks()
-        self._estimate_cost()
-        if (interruption := self._attempt.check_interrupt()) is not None:
-            return interruption
-        if progress.is_exit_expected:
-            return _TURN_OVER if progress.is_exit_overdue() else None
-        if (event := progress.find_stalled_retry() or self._find_printed_result()) is not None:
-            progress.end_turn(event)
-            return _TURN_OVER
-        has_submitted = self._read_submission() != self._earlier_submission
-        if has_submitted and progress.is_lingering_after_submission(self._idle_ms()):
-            self._interrupt(process)
-        return self._check_limits()
-
-    def _find_printed_result(self) -> EngineEvent | None:
-        """Return the outcome of a command that has printed its JSON result but does not exit."""
-        engine = self._choice.engine
-        if isinstance(engine, CommandEngine) and self._idle_ms() >= COMMAND_SILENCE_MS:
-            return clean_event(engine.handle_exit(0)) if engine.has_final_output() else None
-        return None
+    def check_cancellation(self, *, has_exited: bool) -> AttemptOutcome | None:
+        """Start new subtasks, and return an outcome if the attempt has been interrupted."""
+        if not has_exited:
+            self._start_subtasks()
+        elif not is_departing(None):  # The exit that a shutdown causes is not the agent's result.
+            return None
+        outcome = self._attempt.check_interrupt()
+        return None if outcome is None else self._mark_cut_off(outcome)
 
     def _read_submission(self) -> tuple[str | None, str | None]:
         """Return the result and the question that the agent has submitted with a tool."""
         task = self._peer.home[TaskStore].get_by_row_id(self._attempt.task.row_id)
         return task.result, task.question
 
-    def _pause_for_reserve(self, process: TaskProcess) -> None:
+    def _pause_for_reserve(self) -> None:
         """End the turn between two tool calls if the rest of the subscription is the user's."""
         pause = get_reserve_pause(self._peer, self._choice.name)
-        if pause and not self._progress.is_exit_expected and self._find_submission() is None:
+        if pause and not self.progress.is_exit_expected and self._find_submission() is None:
             self._reserve_reason = pause[1]
-            self._interrupt(process)
-
-    def _interrupt(self, process: TaskProcess) -> None:
-        """End a turn early, in a way that lets the program report its cost if it can."""
-        engine = self._choice.engine
-        if not (
-            isinstance(engine, InterruptibleEngine)
-            and process.write(engine.encode_interrupt(), last=True)
-        ):
-            process.terminate()
-        self._progress.expect_exit()
+            self.interrupt()
 
     def _start_subtasks(self) -> None:
         """Start a worker when the agent has added a task or answered the question of one.
@@ -386,7 +308,8 @@ class _RunSupervisor:
             self._subtask_starts |= starts
             start_worker(self._peer)
 
-    def _build_turn(self, prompt: str) -> EngineRequest:
+    def build_request(self, prompt: str) -> EngineRequest:
+        """Return the request with the task's rights and its remaining budget."""
         peer = self._peer
         attempt = self._attempt
         task = attempt.task
@@ -398,12 +321,11 @@ class _RunSupervisor:
             self._sandbox.environment if self._sandbox else attempt.unconfined_environment(),
             is_restricted=self._sandbox is not None or not attempt.is_trusted,
         )
-        spent_micro_usd = sum(run.micro_usd for run in self._earlier_runs)
         return EngineRequest(
             prompt=prompt,
             folder=attempt.workdir,
-            session=self._session,
-            resumed=self._resumed,
+            session=self.session.id,
+            resumed=self.is_resumed,
             model=self._choice.model,
             tools=peer.settings[WORK].tools.split(),
             server=[*PEER_COMMAND, "mcp"],
@@ -422,18 +344,29 @@ class _RunSupervisor:
             has_hooks=self._insights.is_enabled,
             can_ask=task.can_ask,
             permission_answers=tuple(self._permission_answers.items()),
-            spent_tokens=self._tokens + sum(run.tokens for run in self._earlier_runs),
-            spent_micro_usd=spent_micro_usd + (0 if self._is_cost_estimated else self._micro_usd),
+            spent_tokens=self.session.tokens + self.tokens,
+            spent_micro_usd=self.session.micro_usd
+            + (0 if self.is_cost_estimated else self.micro_usd),
         )
 
-    def _take_new_notes(self) -> list[str]:
+    def may_continue(self, outcome: AttemptOutcome) -> bool:
+        """Return whether the process has ended without an error."""
+        return not outcome.error
+
+    def take_notes(self, *, is_live: bool) -> str:
         """Return the task's undelivered notes as prompt text, and mark them as delivered."""
+        if not is_live:
+            self._permission_answers = {}  # A yes must not count again in another process.
         tasks = self._peer.home[TaskStore]
         notes = tasks.list_notes(self._attempt.task, undelivered=True)
-        if notes:
-            with self._peer.home.transaction():
-                tasks.mark_notes_delivered(notes)
-        return self._transcribe_notes(notes)
+        if not notes:
+            return ""
+        with self._peer.home.transaction():
+            tasks.mark_notes_delivered(notes)
+        texts = self._transcribe_notes(notes)
+        for text in texts if is_live else ():
+            self._attempt.write_log(f"< {text}")
+        return join_sections(texts)
 
     def _transcribe_notes(self, notes: list[TaskNote]) -> list[str]:
         """Add notes to the transcript, and return them as the agent sees them."""
@@ -441,24 +374,8 @@ class _RunSupervisor:
         append_transcript(self._attempt.folder, [TranscriptEntry("note", text) for text in texts])
         return texts
 
-    def _deliver_notes(self, process: TaskProcess) -> bool:
-        """Send new notes to a program that reads them while it works; return whether any were."""
-        notes = self._take_new_notes() if self._progress.accepts_notes else []
-        for text in notes:
-            self._attempt.write_log(f"< {text}")
-            self._progress.add_note()
-        return bool(notes) and process.write(self._choice.engine.encode_input(join_sections(notes)))
-
-    def _record_event(self, event: EngineEvent) -> None:
-        """Update the log, lifecycle state and recorded usage from an engine event."""
-        self._last_output_ms = self._peer.clock.monotonic_ms()
-        self._open_tool_calls = max(self._open_tool_calls + event.calls, 0)
-        if event.compacted:
-            self._set_state("compacted")
-        elif event.ended:
-            self._set_state("idle")
-        elif event.text or event.calls:
-            self._set_state("busy")
+    def handle_event(self, event: EngineEvent) -> None:
+        """Record an event in the transcript, the log and the task's run."""
         outputs = [entry.text for entry in event.transcript if entry.kind in ("result", "error")]
         self._scan_output("\n".join(outputs))
         if event.transcript:
@@ -467,8 +384,6 @@ class _RunSupervisor:
             append_transcript(self._attempt.folder, [TranscriptEntry("message", event.text)])
         if event.text:
             self._attempt.write_log(event.text)
-        if event.usage_windows:
-            rate_limits.record_usage_windows(self._peer, self._choice.name, event.usage_windows)
         if event.is_free:
             with self._peer.home.transaction(durable=False):
                 self._peer.home[TaskStore].mark_run_free(self._run_id)
@@ -476,41 +391,27 @@ class _RunSupervisor:
             with self._peer.home.transaction(durable=False):
                 self._peer.home[TaskStore].set_run_model(self._run_id, event.model)
         if event.session or event.tokens or event.micro_usd:
-            self._session = event.session or self._session
-            if event.tokens:
-                self._tokens = max(event.tokens - sum(run.tokens for run in self._earlier_runs), 0)
-            if event.micro_usd:
-                self._is_cost_estimated = False
-                self._micro_usd = max(
-                    event.micro_usd - sum(run.micro_usd for run in self._earlier_runs),
-                    0,
-                )
-            self._save_usage(self._session)
+            self._update_run(self.session.id)
 
-    def _estimate_cost(self, minimum: int = 0) -> None:
-        """Charge a run to a daily budget by its tokens or time until the engine reports."""
-        elapsed_ms = self._peer.clock.monotonic_ms() - self._started_ms
-        estimate = max(estimate_cost(self._tokens, elapsed_ms), minimum)
-        if self._is_cost_estimated and estimate > self._micro_usd:
-            self._micro_usd = estimate
-            self._save_usage(None)
+    def save_usage(self) -> None:
+        """Store the estimate, but no session, which the engine may not have started yet."""
+        self._update_run(None)
 
-    def _save_usage(self, session_id: str | None) -> None:
+    def _update_run(self, session_id: str | None) -> None:
         with self._peer.home.transaction(durable=False):
             self._peer.home[TaskStore].update_run(
-                self._run_id, session_id, self._tokens, self._micro_usd
+                self._run_id, session_id, self.tokens, self.micro_usd
             )
 
-    def _check_limits(self) -> AttemptOutcome | None:
-        """Return an outcome if the agent has exhausted its budget or been idle for too long."""
-        # It is not called after the turn's end, so an answer is accepted even if its cost, which
-        # arrives with it, exceeds the budget.
+    def check_limits(self, idle_error: str) -> AttemptOutcome | None:
+        """Stop an agent that has submitted its result, exhausted its budget or stayed idle."""
+        has_submitted = self._read_submission() != self._earlier_submission
+        if has_submitted and self.progress.is_lingering_after_submission(self.idle_ms):
+            self.interrupt()
         outcome = check_budget(self._peer, self._attempt.task)
-        if self._idle_ms() > MAX_IDLE_MS:
-            outcome = AttemptOutcome(
-                error=f"the agent produced no output for {MAX_IDLE_MS // 60_000} minutes"
-            )
-        return None if outcome is None else self._find_submission() or outcome
+        if idle_error:
+            outcome = AttemptOutcome(error=idle_error)
+        return None if outcome is None else self._mark_cut_off(self._find_submission() or outcome)
 
     def _find_submission(self) -> AttemptOutcome | None:
         """Return the result or question that the agent has submitted with a tool, if any."""

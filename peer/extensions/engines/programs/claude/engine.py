@@ -7,6 +7,7 @@ each run, confines its commands.
 
 from __future__ import annotations
 
+import glob
 import json
 import os
 import re
@@ -21,6 +22,7 @@ from peer.extensions.engines.base.engine import (
     UsageWindow,
 )
 from peer.extensions.engines.base.error_kinds import classify_status
+from peer.extensions.engines.base.mentions import escape_file_mentions
 from peer.extensions.engines.base.transcript import (
     TranscriptEntry,
     format_tool_input,
@@ -51,6 +53,7 @@ from peer.extensions.engines.sandbox.shims import remove_shims, resolve_shim
 from peer.kernel.base.caller import RUN_VARIABLES
 from peer.kernel.base.text import one_line
 from peer.kernel.platform.programs import require_program
+from peer.kernel.storage.paths import write_private
 from soma_protocol.records import replace
 
 _TOKEN_FIELDS = (
@@ -137,8 +140,12 @@ class ClaudeEngine(Engine):
         options += ["--input-format", "stream-json", "--output-format", "stream-json"]
         if not turn.uses_owner_settings:
             options.append("--disable-slash-commands")
-        if not turn.is_task:
-            options.append("--no-session-persistence")
+        if turn.instructions:
+            # Other users can read a command line, and its length is limited.
+            path = os.path.join(os.path.dirname(turn.state_directory), "instructions.md")
+            write_private(path, turn.instructions.encode(errors="replace"))
+            options += ["--append-system-prompt-file", path]
+            options.append("--exclude-dynamic-system-prompt-sections")
         if turn.budget_micro_usd:
             options += ["--max-budget-usd", f"{turn.budget_micro_usd / 1e6:.4f}"]
         server = {
@@ -148,7 +155,10 @@ class ClaudeEngine(Engine):
             "alwaysLoad": True,
         }
         command = [self.program, *options]
-        command += ["--resume" if turn.resumed else "--session-id", turn.session]
+        session = turn.session
+        if turn.resumed and not turn.is_task:  # Claude Code continues a transcript where it lies.
+            session = os.path.join(turn.state_directory, f"{session}.jsonl")
+        command += ["--resume" if turn.resumed else "--session-id", session]
         command += ["--mcp-config", json.dumps({"mcpServers": {"peer": server}})]
         command += ["--strict-mcp-config"]
         environment = turn.program_environment() | _RUN_VARIABLES
@@ -200,6 +210,23 @@ class ClaudeEngine(Engine):
         """Return whether Claude Code is configured for a non-default model provider."""
         url = self.login_environment().get("ANTHROPIC_BASE_URL", "")
         return url.rstrip("/") not in ("", "https://api.anthropic.com")
+
+    def has_system_prompt(self) -> bool:
+        """Return True."""
+        return True
+
+    def list_session_files(self, turn: EngineRequest) -> list[str]:
+        """Return the transcript and the long tool results. Only moving the login would move them."""
+        projects = glob.escape(os.path.join(locate_claude_home(), "projects"))
+        return [os.path.join(projects, "*", f"{glob.escape(turn.session)}*")]
+
+    def find_peer_tool(self, tool: str) -> str:
+        """Return a tool's name without the prefix of our server, or "" if it has none."""
+        return tool.removeprefix("mcp__peer__") if tool.startswith("mcp__peer__") else ""
+
+    def escape_mentions(self, text: str) -> str:
+        """Escape `@path`."""
+        return escape_file_mentions(text)
 
     def encode_input(self, text: str) -> str:
         """Return a prompt or note in the form that Claude Code reads from stdin."""

@@ -16,6 +16,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
+from peer.extensions.engines.base.mentions import escape_file_mentions
 from peer.extensions.engines.base.waker import (
     HookPayload,
     ProgramState,
@@ -90,6 +91,10 @@ class ClaudeWaker(Waker):
     def run_monitor(self, print_line: Callable[[str], None]) -> None:
         """Print the session's notices until Claude Code ends."""
         monitor.run_monitor(self.folder, print_line)
+
+    def escape_mentions(self, text: str) -> str:
+        """Escape `@path`."""
+        return escape_file_mentions(text)
 
     def owns_hook(self, event: str, payload: HookPayload) -> bool:
         """Claim every call, because Claude Code's hook format is the default one."""

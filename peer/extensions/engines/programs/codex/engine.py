@@ -19,7 +19,9 @@ from tomlkit.exceptions import TOMLKitError
 
 from peer.extensions.engines.base.engine import Engine, EngineEvent, EngineRequest
 from peer.extensions.engines.base.error_kinds import classify_message
+from peer.extensions.engines.base.mentions import escape_skill_mentions
 from peer.extensions.engines.base.transcript import (
+    UNFINISHED_CALL,
     TranscriptEntry,
     format_tool_input,
     format_tool_output,
@@ -36,7 +38,7 @@ from peer.extensions.engines.sandbox.ports import build_listener_script
 from peer.kernel.base.caller import RUN_VARIABLES
 from peer.kernel.base.text import one_line
 from peer.kernel.platform.programs import require_program
-from peer.kernel.storage.paths import make_private_folder
+from peer.kernel.storage.paths import make_private_folder, write_private
 from peer.service.environment import omit_proxy_variables
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
@@ -68,8 +70,7 @@ _UNCONFINED_FEATURES = (
     "computer_use",
     "skill_mcp_dependency_install",
 )
-PRIVATE_HOME = "codex-home"  # In the task's directory.
-_SHARED_NAMES = ("sessions", "auth.json")  # Links from there into the user's home.
+PRIVATE_HOME = "codex-home"  # Next to the state directory.
 _SHELL_FEATURES = ("shell_tool", "unified_exec")
 
 
@@ -86,23 +87,27 @@ class CodexEngine(Engine):
     _error = ""  # The last one that Codex reported, unless it has continued since.
     _plain_line = ""  # The last line that is no event. It may explain an early exit.
     _rollout: Rollout | None = None
+    _home = ""  # The directory that has the session.
 
     def launch(self, turn: EngineRequest) -> Launch:
         """Return the command and environment that run one turn of Codex."""
         self._error = self._plain_line = ""
-        self._rollout = (
-            Rollout(locate_codex_home(), turn.session, resumed=True) if turn.resumed else None
-        )
+        self._home = locate_codex_home()
         options, environment = self._build_options(turn)
         options += ["--json", "--skip-git-repo-check"]
         if not turn.uses_owner_settings:
-            options += ["--ignore-user-config", "--ignore-rules"]
+            options.append("--ignore-rules")
             # No option keeps Codex from loading the personal rules in its home.
-            if not turn.may_use_personal_files and any(
-                Path(locate_codex_home()).glob("AGENTS*.md")
-            ):
-                home = Path(turn.state_directory).with_name(PRIVATE_HOME)
-                environment |= prepare_private_home(home, os.path.realpath(turn.folder))
+            hides_rules = not turn.may_use_personal_files and any(
+                Path(self._home).glob("AGENTS*.md")
+            )
+            if hides_rules or turn.instructions:
+                environment |= prepare_private_home(turn)
+            if turn.instructions:  # The private home has the settings and the session.
+                self._home = environment["CODEX_HOME"]
+            else:
+                options.append("--ignore-user-config")
+        self._rollout = Rollout(self._home, turn.session, resumed=True) if turn.resumed else None
         arguments = ["resume", *options, turn.session] if turn.resumed else options
         command = [self.program, "exec", "--cd", turn.folder, *arguments, "-"]
         # npm's `codex` starts with `node`, and a version manager that provides `node` would obey
@@ -174,6 +179,18 @@ class CodexEngine(Engine):
             return bool(_select_provider(config) or config.get("openai_base_url"))
         return False
 
+    def has_system_prompt(self) -> bool:
+        """Return whether Codex can have a private home, whose settings hold the instructions."""
+        return not _is_login_in_keyring()
+
+    def find_peer_tool(self, tool: str) -> str:
+        """Return the name of any MCP tool, because Codex gets no other server."""
+        return "" if tool in ("shell", *_TOOL_ITEM_TYPES) else tool
+
+    def escape_mentions(self, text: str) -> str:
+        """Escape `$skill`."""
+        return escape_skill_mentions(text)
+
     def encode_input(self, text: str) -> str:
         """Return a prompt or note in the form that Codex reads from stdin."""
         return text
@@ -186,7 +203,9 @@ class CodexEngine(Engine):
             self._plain_line = one_line(line, 200) or self._plain_line
             return EngineEvent(text=line)
         if kind == "thread.started" and isinstance(session := event.get("thread_id"), str):
-            self._rollout = self._rollout or Rollout(locate_codex_home(), session, resumed=False)
+            self._rollout = self._rollout or Rollout(
+                self._home or locate_codex_home(), session, resumed=False
+            )
             return EngineEvent(session=session)
         if kind in ("item.started", "item.completed"):
             self._error = ""
@@ -287,31 +306,40 @@ def locate_codex_home() -> str:
     return os.environ.get("CODEX_HOME") or os.path.expanduser("~/.codex")
 
 
-def prepare_private_home(home: Path, directory: str) -> dict[str, str]:
-    """Create a home with only the user's login and sessions, and return the variables for it.
+def _is_login_in_keyring() -> bool:
+    store = read_user_config().get("cli_auth_credentials_store")
+    return store in ("keyring", "auto") and not Path(locate_codex_home(), "auth.json").exists()
 
-    Args:
-        home: The new home.
-        directory: The working directory, which is marked as untrusted.
+
+def prepare_private_home(turn: EngineRequest) -> dict[str, str]:
+    """Create a home with only the user's login, and return the variables for it.
+
+    A task also shares the user's sessions, whereas an agent's turn keeps its own.
 
     Raises:
         UsageError: The login is in the keyring, where it belongs to the user's home.
     """
-    user_home = Path(locate_codex_home())
-    store = read_user_config().get("cli_auth_credentials_store")
-    if store in ("keyring", "auto") and not (user_home / "auth.json").exists():
+    if _is_login_in_keyring():
         raise UsageError(
             "a confined Codex cannot read its login from the keyring for this task; set "
             'cli_auth_credentials_store = "file" in its config.toml and run `codex login`'
         )
+    home = Path(turn.state_directory).with_name(PRIVATE_HOME)
+    user_home = Path(locate_codex_home())
     make_private_folder(str(home))
-    make_private_folder(str(user_home / "sessions"))
-    for name in _SHARED_NAMES:
+    database_home = str(home)
+    shared_names = ["auth.json"]
+    if turn.is_task:
+        make_private_folder(str(user_home / "sessions"))
+        shared_names.append("sessions")
+        database_home = os.environ.get("CODEX_SQLITE_HOME") or str(user_home)
+    for name in shared_names:
         (home / name).unlink(missing_ok=True)
         (home / name).symlink_to(user_home / name)
-    config = {"projects": {directory: {"trust_level": "untrusted"}}}
-    (home / "config.toml").write_text(tomlkit.dumps(config), encoding="utf-8")
-    database_home = os.environ.get("CODEX_SQLITE_HOME") or str(user_home)
+    config: Json = {"projects": {os.path.realpath(turn.folder): {"trust_level": "untrusted"}}}
+    if turn.instructions:  # Other users can read a command line, and its length is limited.
+        config["developer_instructions"] = turn.instructions
+    write_private(str(home / "config.toml"), tomlkit.dumps(config).encode(errors="replace"))
     return {"CODEX_HOME": str(home), "CODEX_SQLITE_HOME": database_home}
 
 
@@ -388,6 +416,8 @@ def _transcribe_tool_item(item: Json, *, is_finished: bool) -> tuple[TranscriptE
     call = TranscriptEntry("call", format_tool_input(arguments), call_id, tool)
     if not is_finished:
         return (call,)
+    if item.get("status") == "in_progress":  # Codex closes its open items when a turn ends.
+        return call, TranscriptEntry("error", UNFINISHED_CALL, call_id)
     result = item.get("result") or item.get("error") or item.get("aggregated_output")
     if isinstance(result, dict):
         result = result.get("content") or result.get("message")

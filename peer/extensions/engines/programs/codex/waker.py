@@ -11,6 +11,7 @@ import os
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
+from peer.extensions.engines.base.mentions import escape_skill_mentions
 from peer.extensions.engines.base.waker import HookPayload, ProgramState, WakeMechanism, Waker
 from peer.extensions.engines.programs.codex import transcript
 
@@ -59,6 +60,10 @@ class CodexWaker(Waker):
     def list_mechanisms(self) -> Sequence[WakeMechanism]:
         """Return the thread's message queue, provided that Codex runs the hooks."""
         return super().list_mechanisms() if self._thread is None else [self._thread.get_mechanism()]
+
+    def escape_mentions(self, text: str) -> str:
+        """Escape `$skill`."""
+        return escape_skill_mentions(text)
 
     def owns_hook(self, event: str, payload: HookPayload) -> bool:
         """Recognise Codex by its turn id or, outside a turn, by the name of its transcript."""

@@ -17,6 +17,7 @@ from typing import Any
 from peer.extensions.engines.acp.engine import AcpEngine
 from peer.extensions.engines.acp.job import SERVER_NAME
 from peer.extensions.engines.base.engine import Engine, EngineRequest
+from peer.extensions.engines.base.mentions import escape_file_mentions, escape_inline_file_mentions
 from peer.extensions.engines.base.whole_agent import (
     AgentSetup,
     create_private_directory,
@@ -67,6 +68,14 @@ class GeminiEngine(AcpEngine):
         """Return whether a variable points Gemini CLI at another server."""
         return any(select_variables(os.environ, ["GOOGLE_*_BASE_URL"]).values())
 
+    def has_system_prompt(self) -> bool:
+        """Return True, because the rules in the private home become a part of it."""
+        return True
+
+    def escape_argument(self, text: str) -> str:
+        """Escape every `@`, because `gemini -p` expands one inside a word, unlike the ACP server."""
+        return escape_inline_file_mentions(text)
+
     def launch_agent(self, turn: EngineRequest) -> Launch:
         """Return the command of the ACP server."""
         command = [self.program, "--acp"]
@@ -95,6 +104,9 @@ def _prepare_private_home(turn: EngineRequest) -> AgentSetup:
     settings = json.dumps(_build_settings(turn, login)).encode()
     for name, content in {**login.files, "settings.json": settings}.items():
         (directory / name).write_bytes(content)
+    if turn.instructions:  # Gemini CLI would import the files that they mention.
+        rules = escape_file_mentions(turn.instructions)
+        (directory / "GEMINI.md").write_bytes(rules.encode(errors="replace"))
     # Otherwise Gemini CLI asks about the inputs. Only the working directory can have settings.
     trust = {os.path.realpath(turn.inputs): "TRUST_FOLDER"}
     (directory / "trustedFolders.json").write_text(json.dumps(trust), encoding="utf-8")

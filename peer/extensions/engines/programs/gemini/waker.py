@@ -12,6 +12,7 @@ import os
 import zlib
 from functools import cached_property
 
+from peer.extensions.engines.base.mentions import escape_inline_file_mentions
 from peer.extensions.engines.base.waker import HookPayload, ProgramState, Waker, parse_options
 from peer.kernel.platform.processes import uses_terminal
 
@@ -39,6 +40,10 @@ class GeminiWaker(Waker):
     def identify(self) -> ProgramState | None:
         """Return the state at launch, or None for `gemini -p` and for redirected runs."""
         return None if self._is_scripted else ProgramState(is_unattended=self._starts_in_yolo())
+
+    def escape_mentions(self, text: str) -> str:
+        """Escape every `@`, because `gemini -p` makes a hook's text a part of the prompt."""
+        return escape_inline_file_mentions(text)
 
     def owns_hook(self, event: str, payload: HookPayload) -> bool:
         """Return whether the event or the session id is Gemini CLI's."""

@@ -79,6 +79,10 @@ class OpencodeEngine(AcpEngine):
         """Return the configured or last selected model."""
         return load_opencode_login("").model
 
+    def has_system_prompt(self) -> bool:
+        """Return True, because the rules in the private home become a part of it."""
+        return True
+
     def launch_agent(self, turn: EngineRequest) -> Launch:
         """Return the command of the ACP server."""
         # opencode retries a failed model request silently, except in this log.
@@ -125,6 +129,8 @@ def _prepare_private_settings(turn: EngineRequest, config: Json) -> AgentSetup:
     if _needs_renewal(login):
         _renew_login(login, home)
         login = load_opencode_login(turn.model)
+    if turn.instructions:
+        Path(home, "opencode", "AGENTS.md").write_bytes(turn.instructions.encode(errors="replace"))
     account = login.account
     if account.get("expires"):  # A token that never expires is its own refresh token.
         account = {**account, "refresh": ""}

@@ -17,6 +17,7 @@ import os
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from peer.extensions.engines.base.mentions import escape_file_mentions
 from peer.extensions.engines.base.waker import (
     HookPayload,
     ProgramState,
@@ -61,6 +62,10 @@ class OpencodeWaker(Waker):
         if self._plugin_problem:
             raise WakeError(self._plugin_problem)
         return [WakeMechanism("plugin", self._wake)]
+
+    def escape_mentions(self, text: str) -> str:
+        """Escape `@path`."""
+        return escape_file_mentions(text)
 
     def owns_hook(self, event: str, payload: HookPayload) -> bool:
         """Return whether the plugin made the call."""

@@ -1,0 +1,49 @@
+"""Record an engine's own tool calls in the turn's journal, for the attempts that follow."""
+
+from __future__ import annotations
+
+from peer.agents.runner.context import RunningTurn
+from peer.extensions.engines.base.engine import Engine
+from peer.extensions.engines.base.transcript import UNFINISHED_CALL, TranscriptEntry, shorten_text
+from peer.kernel.base.secrets import SecretDetector
+
+MAX_JOURNAL_CHARS = 2_000
+# A secret that the first cut splits lies in the part that the second one leaves out.
+_MAX_MASKED_CHARS = 40_000
+
+
+class ToolJournal:
+    """The tool calls of one process. Each is committed as soon as the program reports it."""
+
+    def __init__(self, turn: RunningTurn, engine: Engine) -> None:
+        self._turn = turn
+        self._engine = engine
+        self._secrets = SecretDetector(turn.host, [turn.config.directory])
+        self._open_entries: dict[str, int] = {}  # By the engine's ID of the call.
+
+    def add_step(self, step: TranscriptEntry) -> None:
+        """Record the start or the result of a call, and ignore any other step."""
+        home = self._turn.peer.home
+        if step.kind == "call":
+            if step.call_id not in self._open_entries and not self._is_journaled(step.tool):
+                text = self._clean_text(f"{step.tool} {step.text}")
+                with home.transaction():
+                    entry_id = home.journal.add_entry(self._turn.id, "tool_call", text=text)
+                self._open_entries[step.call_id] = entry_id
+        elif step.kind in ("result", "error") and step.call_id in self._open_entries:
+            entry_id = self._open_entries.pop(step.call_id)
+            if step.text != UNFINISHED_CALL:
+                text = self._clean_text(step.text)
+                with home.transaction():
+                    home.journal.set_result(
+                        entry_id, f"failed: {text}" if step.kind == "error" else text
+                    )
+
+    def _is_journaled(self, tool: str) -> bool:
+        """Return whether a tool is the turn's own, and not `SERVER__TOOL` from the gateway."""
+        name = self._engine.find_peer_tool(tool)
+        return bool(name) and "__" not in name
+
+    def _clean_text(self, text: str) -> str:
+        masked = self._secrets.mask(shorten_text(text.strip(), _MAX_MASKED_CHARS))
+        return shorten_text(masked, MAX_JOURNAL_CHARS)
