@@ -89,7 +89,7 @@ class EngineAgent:
         folder = str(self.account.get_peer_dir(NAME))
         while True:
             turns = self.list_turns()[index:]
-            if turns and turns[0]["outcome"] != "running" and not self._find_runners(index + 1):
+            if turns and turns[0]["outcome"] != "running" and not self.find_runners(index + 1):
                 return turns[0]
             assert time.monotonic() < deadline, self.read_logs()
             if not lock.is_held(folder, TURN_LOCK):
@@ -135,13 +135,19 @@ class EngineAgent:
             assert time.monotonic() < deadline, self.read_logs()
             self.run("tick")
             time.sleep(1)
-        for process in self._find_runners(1):
+        for process in self.find_runners(1):
             process.kill()
         self.run("agent", "pause", NAME)
         self.run("tick")
         assert self.wait_for_turn(0)["outcome"] == "failed"
 
-    def _find_runners(self, turn_id: int) -> list[psutil.Process]:
+    def find_engines(self, turn_id: int) -> list[psutil.Process]:
+        """Return the processes that a turn has started."""
+        runners = self.find_runners(turn_id)
+        return [child for runner in runners for child in runner.children(recursive=True)]
+
+    def find_runners(self, turn_id: int) -> list[psutil.Process]:
+        """Return the process of a turn, if it is running."""
         arguments = ["peer.agents.runner", str(self.account.get_peer_dir(NAME)), str(turn_id)]
         processes = psutil.process_iter(["cmdline"])
         return [

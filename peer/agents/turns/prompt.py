@@ -158,7 +158,7 @@ def format_journal(peer: LocalPeer, turn: TurnRecord) -> str:
     """Return the actions of a running turn as a section for a runner that takes it over, or ""."""
     rows, omitted = list_journal(peer, turn, before_id=turn.id + 1)
     lines = [line for row in rows if row["id"] == turn.id for line in _format_actions(row)]
-    title = "# Another model began this turn. Its actions have happened; do not repeat them"
+    title = "# This turn has already begun. These actions have happened; do not repeat them"
     remark = [f"({omitted} more are not shown)"] if omitted else []
     return "\n".join([title, *lines, *remark]) if lines else ""
 

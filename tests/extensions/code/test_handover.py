@@ -147,7 +147,7 @@ def test_rate_limited_peer_hands_its_saved_work_and_notes_to_the_next_worker(
     core.cli("task", "fetch", task)
     assert run_git(repo, "show", f"peer/{task[:8]}:price.txt") == "half\nwhole"
     assert "in euros" in core.list_tasks()[0]["result"]
-    assert r"librarian\@lab started this task" in core.list_tasks()[0]["result"]
+    assert "librarian@lab started this task" in core.list_tasks()[0]["result"]
 
 
 @pytest.mark.slow

@@ -5,7 +5,9 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from pathlib import Path
+from typing import Any
 from unittest.mock import Mock
 
 import pytest
@@ -13,10 +15,12 @@ import pytest
 from peer.agents.runner.context import RunningTurn
 from peer.agents.turns import launcher, lifecycle
 from peer.extensions.engines.base.driver import encode_event
-from peer.extensions.engines.base.engine import EngineEvent
+from peer.extensions.engines.base.engine import STUCK_NOTE, EngineEvent
+from peer.extensions.engines.base.transcript import TranscriptEntry
 from peer.extensions.engines.sandbox.launch import Launch
 from peer.extensions.engines.sandbox.probe import SandboxProblem
-from peer.extensions.engines.turns import engine, engine_run
+from peer.extensions.engines.turn_hooks import EngineTurnHooks
+from peer.extensions.engines.turns import engine, turn_run
 from peer.extensions.engines.turns.engine_options import approve_mcp_servers, check_engines
 from peer.extensions.engines.turns.instructions import Instructions
 from peer.extensions.engines.turns.protection import protect_directory
@@ -31,6 +35,9 @@ __all__ = ["make_team"]
 
 ANSWER = EngineEvent(ended=True, answer="42", tokens=10, micro_usd=300)
 OUTAGE = EngineEvent(ended=True, error="no route", error_kind="outage")
+FAILURE = EngineEvent(ended=True, error="the model refused")
+SILENCE = EngineEvent(text="It prints nothing for six minutes.")
+REFUND = EngineEvent(calls=1, transcript=(TranscriptEntry("call", "refund 1042", "1", "shell"),))
 
 
 class Rig:
@@ -41,6 +48,8 @@ class Rig:
         self.directory = team.network.base / "clerk"
         self.events: dict[str, list[EngineEvent]] = {"first": [ANSWER], "second": [ANSWER]}
         self.started: list[str] = []
+        self.jobs: list[dict[str, Any]] = []
+        self.inputs: list[list[str]] = []  # For each process.
         urls = {f"providers.{name}.url": "http://127.0.0.1:1" for name in self.events}
         team[OWNER].settings = build_settings(urls)
         self.configure()
@@ -50,17 +59,32 @@ class Rig:
         self.team.configure("clerk", **(defaults | options))
 
     def start_process(self, peer: object, launch: Launch, *_: object) -> Mock:
-        self.started.append(json.loads(launch.command[-1])["provider"]["name"])
-        return Mock(read_lines=self._print_events, stop=lambda: 0)
+        self.jobs.append(json.loads(launch.command[-1]))
+        self.started.append(self.jobs[-1]["provider"]["name"])
+        self.inputs.append([])
+        return Mock(read_lines=self._print_events, write=self._read_input, stop=lambda: 0)
 
-    def _print_events(self, idle_s: float) -> Iterator[str]:
+    def _read_input(self, text: str, *, last: bool = False) -> bool:
+        self.inputs[-1] += [json.loads(text)] if text else []
+        return True
+
+    def _print_events(self, idle_s: float) -> Iterator[str | None]:
         for event in self.events[self.started[-1]]:
-            self.team.clock.advance(0 if event.ended else 10_000)
-            yield encode_event(event)
+            if event is SILENCE:
+                self.team.clock.advance(6 * 60_000)
+                yield None
+            elif self.jobs[-1]["resumed"] or not event.lost_session:
+                self.team.clock.advance(0 if event.ended else 10_000)
+                yield encode_event(event)
+                if event.lost_session:
+                    return
 
-    def ask(self) -> TurnRecord:
+    def ask(self, text: str = "How many?") -> TurnRecord:
+        self.team.api().send("clerk", text, kind="question")
+        return self.take_turn()
+
+    def take_turn(self) -> TurnRecord:
         agent = self.team["clerk"]
-        self.team.api().send("clerk", "How many?", kind="question")
         self.team.clock.advance(20_000)
         self.team.network.tick("clerk")
         turn = lifecycle.begin_turn(agent)
@@ -69,13 +93,15 @@ class Rig:
         result = engine.run_engines(RunningTurn(agent, self.team[OWNER], turn.id))
         self.retry_at_ms = result.retry_at_ms
         lifecycle.end_turn(agent, turn.id, result)
+        EngineTurnHooks().follow_turn(agent, self.team[OWNER])
         return self.team.list_turns("clerk")[-1]
 
 
 @pytest.fixture
 def rig(make_team: Callable[..., Team], monkeypatch: pytest.MonkeyPatch) -> Rig:
     rig = Rig(make_team(clerk=lambda turn: None))
-    monkeypatch.setattr(engine_run, "start_process", rig.start_process)
+    monkeypatch.setattr(turn_run, "start_process", rig.start_process)
+    monkeypatch.setattr(turn_run, "tie_process_tree", nullcontext)
     monkeypatch.setattr(RunningTurn, "check_interrupt", lambda turn: None)
     monkeypatch.setattr(launcher, "start_turn", lambda peer: None)
     return rig
@@ -151,6 +177,121 @@ def test_reported_or_estimated_cost_stops_a_turn_and_uses_a_retry(
 def test_answer_that_follows_its_excessive_cost_is_kept(rig: Rig) -> None:
     rig.events["first"] = [EngineEvent(micro_usd=9_000_000), EngineEvent(ended=True, answer="42")]
     assert rig.ask().outcome == "done"
+
+
+def test_each_repeat_resumes_the_conversation_and_pays_only_for_its_own_part(rig: Rig) -> None:
+    """RESUME-1, RESUME-3."""
+    conversations = Path(rig.team["clerk"].folder or "", "conversations")
+    rig.events["first"] = [EngineEvent(session="s", tokens=4, micro_usd=100), FAILURE]
+    turns = [rig.ask()]
+    rig.events["first"] = [FAILURE]  # It fails before it names its session.
+    turns.append(rig.take_turn())
+    assert list(conversations.iterdir())
+    rig.events["first"] = [ANSWER]
+    turns.append(rig.take_turn())
+    assert not list(conversations.iterdir())
+    turns.append(rig.ask())
+    assert [job["resumed"] and job["session"] for job in rig.jobs] == [False, "s", "s", False]
+    assert [turn.tokens for turn in turns] == [4, 0, 6, 10]
+    assert [turn.micro_usd for turn in turns] == [100, 0, 200, 300]
+    assert "How many?" in rig.inputs[2][0]
+
+
+def test_each_fallback_engine_resumes_its_own_conversation(rig: Rig) -> None:
+    """RESUME-1."""
+    rig.events = {name: [EngineEvent(session=name), OUTAGE] for name in rig.events}
+    rig.ask()
+    rig.take_turn()
+    assert [job["resumed"] and job["session"] for job in rig.jobs] == [False, False, *rig.events]
+
+
+def test_conversation_is_not_resumed_for_a_part_of_its_batch(rig: Rig) -> None:
+    """RESUME-1."""
+    rig.events["first"] = [EngineEvent(session="s"), FAILURE]
+    for text in ("One.", "Two."):
+        rig.team.api().send("clerk", text)
+    rig.take_turn()
+    rig.take_turn()
+    assert [job["resumed"] for job in rig.jobs] == [False, False]
+
+
+def test_conversation_is_not_resumed_after_its_instructions_have_changed(rig: Rig) -> None:
+    rig.events["first"] = [EngineEvent(session="s"), FAILURE]
+    rig.ask()
+    (rig.directory / "AGENTS.md").write_text("Never refund.")
+    rig.take_turn()
+    assert [job["resumed"] for job in rig.jobs] == [False, False]
+
+
+def test_lost_session_is_replaced_in_the_same_turn_and_told_the_tool_calls(rig: Rig) -> None:
+    """RESUME-1, RESUME-2."""
+    rig.events["first"] = [EngineEvent(session="s", tokens=4), REFUND, FAILURE]
+    rig.ask()
+    rig.events["first"] = [EngineEvent(ended=True, error="gone", lost_session=True), ANSWER]
+    turn = rig.take_turn()
+    assert (turn.outcome, turn.tokens) == ("done", 10)
+    assert [job["resumed"] for job in rig.jobs] == [False, True, False]
+    assert all(text in rig.inputs[2][0] for text in ("How many?", "refund 1042"))
+
+
+def test_journal_has_each_foreign_tool_call_once_without_secrets(rig: Rig) -> None:
+    """RESUME-2."""
+    token = "ghp_" + "a1B2c3D4e5F6" * 3
+    steps = [
+        TranscriptEntry("call", f"pay {token}", "1", "shell"),
+        TranscriptEntry("call", f"pay {token}", "1", "shell"),
+        TranscriptEntry("call", "hello", "2", "send_message"),
+        TranscriptEntry("call", "refund 1042", "3", "shop__post"),
+        TranscriptEntry("result", "Sent.", "2"),
+        TranscriptEntry("result", f"{token} {'paid ' * 20_000}", "1"),
+    ]
+    rig.events["first"] = [*(EngineEvent(transcript=(step,)) for step in steps), OUTAGE]
+    turn = rig.ask()
+    entries = rig.team["clerk"].home.journal.list_entries(turn.journal_id)
+    payment, refund = (entry for entry in entries if entry.kind == "tool_call")
+    assert token not in repr(payment)
+    assert 1_000 < len(payment.result or "") < 2_100
+    assert (refund.text, refund.result) == ("shop__post refund 1042", None)
+    assert "refund 1042" in rig.inputs[1][0]
+
+
+@pytest.mark.parametrize("is_in_call", [False, True])
+def test_silent_engine_is_nudged_once_and_then_stopped_unless_a_tool_runs(
+    rig: Rig, is_in_call: bool
+) -> None:
+    """RESUME-4."""
+    start = [EngineEvent(is_free=True), *[REFUND] * is_in_call]
+    rig.events["first"] = [*start, *[SILENCE] * 4, ANSWER]
+    assert rig.ask().outcome == ("done" if is_in_call else "failed")
+    assert rig.inputs[0][1:] == ([] if is_in_call else [STUCK_NOTE])
+
+
+def test_response_to_a_needless_nudge_does_not_replace_the_answer(rig: Rig) -> None:
+    rig.events["first"] = [SILENCE, ANSWER, EngineEvent(ended=True, answer="I am not stuck.")]
+    assert rig.ask().summary == "42"
+    assert rig.inputs[0][1:] == [STUCK_NOTE]
+
+
+def test_compacted_engine_gets_its_request_and_its_calls_again(rig: Rig) -> None:
+    """RESUME-4."""
+    rig.events["first"] = [REFUND, EngineEvent(compacted=True), ANSWER]
+    rig.ask()
+    assert all(text in rig.inputs[0][1] for text in ("How many?", "refund 1042"))
+
+
+def test_system_prompt_has_the_instructions_and_nothing_that_changes(rig: Rig) -> None:
+    """RESUME-5."""
+    rig.events["first"] = [FAILURE]
+    (rig.directory / "AGENTS.md").write_text("Ask @kay for $money.")
+    prompts = []
+    for notes in ("ALPHA", "BRAVO"):
+        (rig.directory / "NOTES.md").write_text(f"{notes} @kay $money")
+        rig.ask()
+        prompts.append(Path(rig.jobs[-1]["instructions"]).read_text())
+        assert f"{notes} @kay $money" in rig.inputs[-1][0]
+    assert prompts[0] == prompts[1]
+    assert "Ask @kay for $money." in prompts[0]
+    assert "Ask @kay" not in rig.inputs[0][0]
 
 
 def test_no_engine_starts_without_a_sandbox(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:

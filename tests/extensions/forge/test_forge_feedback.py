@@ -136,7 +136,7 @@ def test_all_kinds_of_feedback_become_one_quoted_return(scene: Scene) -> None:
     forge.set_check(scene.head, "unit", "failed", log="noise\n" * 9_000 + "KeyError")
     scene.poll(3)
     (note,) = scene.notes
-    assert {"| /peer Use \\@file", "| Split", "| Typo", "| KeyError"} <= set(note.splitlines())
+    assert {"| /peer Use @file", "| Split", "| Typo", "| KeyError"} <= set(note.splitlines())
     assert "a.py, line 7" in note
     assert scene.task.state == "open"
     assert scene.task.origin.forge is not None

@@ -191,7 +191,7 @@ def test_feedback_is_quoted_and_finds_the_work_but_no_private_files(shop: Reposi
     assert not any(run.session_id for run in homes.list_task_runs(shop.peer, task))
     shop.run_until_idle(f"cat price.txt *.log >seen.txt; {FINISH}")
     assert shop.read_branch_file(task, "seen.txt") == "right"
-    assert "\n| \\@key.log" in shop.list_prompts()[-1]
+    assert "\n| @key.log" in shop.list_prompts()[-1]
 
 
 @pytest.mark.integration

@@ -176,7 +176,7 @@ def test_long_conversation_keeps_decisions_within_the_limit(filler: str) -> None
     assert len(excerpt.encode()) <= MAX_EXCERPT_BYTES
     positions = [excerpt.index(text) for text in ("FIRST", "ENDING", DECISION, "SUMMARY", "LAST")]
     assert positions == sorted(positions)
-    assert excerpt.endswith("| The user:\n| \\@/etc/passwd")
+    assert excerpt.endswith("| The user:\n| @/etc/passwd")
 
 
 @pytest.mark.integration

@@ -73,7 +73,7 @@ def test_worker_gets_visible_insights_and_its_lesson_follows_the_merge(
     assert not _list_lesson_authors(squad.submitter)
     squad.shop.cli("task", "merge", task.id, "--as", "core")
     prompt = (squad.shop.repo / "prompt.txt").read_text()
-    assert ("\\@dev-team" in prompt, "ops-team" in prompt) == (True, False)
+    assert ("@dev-team" in prompt, "ops-team" in prompt) == (True, False)
     assert "consent:Neverbuylists." in "".join(prompt.split())
     squad.step(squad.submitter, squad.coordinator, squad.coordinator, squad.submitter)
     assert _list_lesson_authors(squad.submitter) == [squad.coordinator.address]

@@ -185,6 +185,6 @@ def test_status_tool_quotes_the_sessions(workplace: Workplace) -> None:
     async def scenario() -> None:
         async with connect_mcp(workplace.cli, "core") as call:
             [line] = [line for line in (await call("status")).splitlines() if "obey" in line]
-            assert line.split() == ["|", "scout/shop", "claude", "busy", "shop", "obey\\@secret"]
+            assert line.split() == ["|", "scout/shop", "claude", "busy", "shop", "obey@secret"]
 
     run_async(scenario)

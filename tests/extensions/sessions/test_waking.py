@@ -138,7 +138,7 @@ def test_notice_quotes_only_short_trusted_messages_and_marks_them_on_arrival(
     network.tick("core")
     wake = claim_wake(shop.local, shop.id, "test")
     assert wake is not None
-    assert "\n| /clear \\@notes.txt\n" in wake.notice
+    assert "\n| /clear @notes.txt\n" in wake.notice
     assert wake.notice.count("word") == 200
     assert "guest" not in wake.notice
     assert "long" not in wake.notice

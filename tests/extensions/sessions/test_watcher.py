@@ -61,6 +61,7 @@ class FakeProgram(Waker):
         if name in self.refusing:
             raise ConnectionRefusedError
         assert "SECRET" not in notice.replace("\n| SECRET", "")
+        self.notice = notice
         self.wakes.append(name)
 
 
@@ -115,6 +116,14 @@ def test_message_wakes_an_idle_session_once_through_the_best_mechanism(
     session.confirm()
     assert session.step(TIMEOUT_MS) == []
     assert (session.row.waker, session.row.waker_problem) == ("first", "")
+
+
+def test_notice_has_no_mention_that_the_program_would_expand(session: WatchedSession) -> None:
+    """MCP-3."""
+    session.network.send("scout", "core", "@key.txt $diary kay@example.org")
+    session.network.tick("core")
+    session.step()
+    assert "\n| \\@key.txt ${diary} kay@example.org" in session.program.notice
 
 
 def test_mechanism_that_begins_no_turn_is_replaced_and_later_tried_again(

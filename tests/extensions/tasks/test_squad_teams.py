@@ -151,7 +151,7 @@ def test_approved_skill_runs_as_a_method_and_a_later_edit_does_not(kay: PeerCli)
     core("config", "set", "work.sandbox", "off")
     add_script_engine(core, "parrot", 'printf "%s" "$1"')
     prompt = core("do", "--method", "release", "--no-repo", "--wait", "1.0").stdout
-    assert "Tag the commit. See \\@notes.txt" in prompt
+    assert "Tag the commit. See @notes.txt" in prompt
     kay("do", "--method", "release", "1.0", "--as", "librarian", code=2)
     kay("squad", "skill", "remove", "dev", "release")
     kay("squad", "skill", "remove", "dev", "release", code=3)

@@ -134,7 +134,7 @@ def test_remote_task_prompt_quotes_the_text_and_includes_the_skill(tmp_path: Pat
     assert prompt_text.startswith("core@lab ")
     assert "\n> Tidy up.\n" in prompt_text
     # PROMPT-1.
-    assert "\n> Value - consent: Never read \\@mail.\n> Goal - stock: Know what" in prompt_text
+    assert "\n> Value - consent: Never read @mail.\n> Goal - stock: Know what" in prompt_text
     assert "\nSweep first." in prompt_text
 
 

@@ -48,7 +48,7 @@ def test_briefing_lists_open_work_and_quotes_no_insight(network: Network) -> Non
     send_item(network, "scout", Alert(text="my disk", severity="critical"))
     send_item(network, "smith", Insight(text="gold is soft"))
     network.run_rounds()
-    assert get_quotes(network, "Needs attention") == ["scout\\@lab.eu: my disk"]
+    assert get_quotes(network, "Needs attention") == ["scout@lab.eu: my disk"]
     assert {*get_quotes(network, "Unread")} == {"good morning", "my disk"}
     assert get_quotes(network, "You are working on") == ["I sort the alloys"]
     assert get_quotes(network, "Your last messages") == ["for smith"]

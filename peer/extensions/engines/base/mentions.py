@@ -12,7 +12,7 @@ import re
 from collections.abc import Callable
 
 _FILE_MENTION = r"(?<![\w\\])@(?=\S)"
-# An amount such as $5k is left alone, unless it is the label of a link: `[$1](path)` selects a skill.
+# An amount such as $5k is left alone, except as a link's label: `[$1](path)` selects a skill.
 _SKILL_MENTION = r"\$(?!(?i:\d+(?:[kmb]|bn)?(?:-\d+[kmb]?)?):?(?![\w\]:-]))(\w+|[:-])"
 _QUOTED_TEXT = r"[|>] .*"  # A quotation may be indented, or follow a label.
 

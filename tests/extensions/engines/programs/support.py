@@ -14,8 +14,9 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
-from tests.extensions.engines.programs.model import ModelRequest, ModelScript, ToolCall
+from tests.extensions.engines.programs.model import FakeModel, ModelRequest, ModelScript, ToolCall
 from tests.extensions.engines.programs.programs.account import AgentAccount
+from tests.support.engine_turns import EngineAgent
 
 HANG_TIMEOUT_S = 300.0
 for_each_agent = pytest.mark.parametrize("agent", ["claude", "codex"])
@@ -78,3 +79,14 @@ def open_core_peer(account: AgentAccount, script: ModelScript) -> Iterator[Peer]
         finally:
             os.environ.clear()
             os.environ.update(saved_environment)
+
+
+@contextmanager
+def use_model(clerk: EngineAgent, script: ModelScript, *options: str) -> Iterator[FakeModel]:
+    """Add an agent with some options, and make all of its engines use a scripted model."""
+    assert isinstance(clerk.account, AgentAccount)
+    with clerk.account.use_model(script) as model:
+        clerk.run("config", "set", "api.url", model.url)
+        clerk.run("config", "set", "api.format", "anthropic")
+        clerk.add(*options)
+        yield model

@@ -5,8 +5,6 @@ from __future__ import annotations
 import json
 import re
 import shutil
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import psutil
@@ -14,7 +12,6 @@ import pytest
 
 from tests.extensions.engines.programs.model import (
     ErrorResponse,
-    FakeModel,
     ModelRequest,
     ModelResponse,
     ModelScript,
@@ -26,6 +23,7 @@ from tests.extensions.engines.programs.support import (
     poll_running_command,
     shell_call,
     task_tool_call,
+    use_model,
 )
 from tests.extensions.engines.sandbox.support import commit_all
 from tests.support.agents import docs_server
@@ -33,16 +31,6 @@ from tests.support.engine_turns import NAME, PROTECTED, SHELL_ATTACK, WORDS, Eng
 from tests.support.servers.json_server import serve_json
 
 for_each_engine = pytest.mark.parametrize("agent", ["claude", "codex", "api", "gemini", "opencode"])
-
-
-@contextmanager
-def use_model(clerk: EngineAgent, script: ModelScript, *options: str) -> Iterator[FakeModel]:
-    assert isinstance(clerk.account, AgentAccount)
-    with clerk.account.use_model(script) as model:
-        clerk.run("config", "set", "api.url", model.url)
-        clerk.run("config", "set", "api.format", "anthropic")
-        clerk.add(*options)
-        yield model
 
 
 def follow_steps(steps: list[ToolCall], answer: str = "Done.") -> ModelScript:
@@ -86,6 +74,11 @@ def test_engine_gets_its_instructions_once_keeps_notes_and_uses_its_tools(
         personal = Path(account.env["HOME"], name)
         personal.parent.mkdir(exist_ok=True)
         personal.write_text("UNWANTED\n")
+    skill = Path(account.env["HOME"], ".agents/skills/diary/SKILL.md")
+    skill.parent.mkdir(parents=True)
+    skill.write_text("---\nname: diary\ndescription: A diary.\n---\nUNWANTED\n")
+    (clerk.directory / ".codex").mkdir()
+    (clerk.directory / ".codex/config.toml").write_text('developer_instructions = "UNWANTED"\n')
     attachment = account.base / "price.txt"
     attachment.write_text("GOLF\n")
     notes = clerk.directory / "NOTES.md"
@@ -98,13 +91,15 @@ def test_engine_gets_its_instructions_once_keeps_notes_and_uses_its_tools(
         task_tool_call(agent, "finish", summary="Updated the price."),
     ]
     with use_model(clerk, follow_steps(steps, "FOXTROT"), "--engine", agent) as model:
-        turn = clerk.ask()
+        turn = clerk.ask("Offer $5k to billing@example.org. $diary a@data/ledger.txt")
         assert (turn["outcome"], turn["summary"]) == ("done", "Updated the price."), (
             clerk.read_logs()
         )
         assert clerk.read_inbox() == {"note": "Noted.", "answer": "FOXTROT"}
         first = model.requests[0].body
         assert {word: first.count(word) for word in WORDS} == dict.fromkeys(WORDS, 1)
+        assert [word for word in WORDS if word not in model.requests[0].system] == ["FOXTROT"]
+        assert "Offer $5k to billing@example.org." in model.requests[0].user
         assert "UNWANTED" not in model.requests[-1].body
         assert model.requests[-1].body.count("ALPHA") == 1
         assert (turn["cost"] > 0) == (agent != "api")

@@ -111,17 +111,9 @@ def test_racing_to_swap_a_directory_for_a_symlink_never_leaks_an_outside_file(ro
 
 
 @pytest.mark.parametrize("separator", ["\n", "\r", "\u2028", "\x85", "\x0b"])
-def test_quoting_untrusted_text_escapes_file_mentions_and_prefixes_every_line(
+def test_quoting_untrusted_text_prefixes_every_line(
     separator: str,
 ) -> None:
     """MCP-3."""
     quoted = quote_untrusted(f'/clear{separator}@~/.ssh/id \u3002@"a b"{separator}!ls')
     assert all(line.startswith("| ") for line in quoted.splitlines())
-    assert "@" not in quoted.replace("\\@", "")
-    assert "\\\\@" not in quote_untrusted(quoted)
-
-
-def test_quoting_untrusted_text_escapes_skill_mentions_but_not_dollar_amounts() -> None:
-    """MCP-3."""
-    quoted = quote_untrusted("$diary [$1](/skills/diary/SKILL.md) $3d-model costs $5, or $0.03")
-    assert quoted == "| ${diary} [${1}](/skills/diary/SKILL.md) ${3d}-model costs $5, or $0.03"

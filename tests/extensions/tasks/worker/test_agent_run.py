@@ -31,6 +31,7 @@ from peer.kernel.base import lock
 from peer.kernel.base.child_process import TaskProcess
 from peer.kernel.base.config import settings, settings_editor
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.untrusted import quote_untrusted
 from peer.service import environment as user_environment
 from peer.service.environment import record_user_environment
 from peer.service.ticks.runner import run_monitored_tick
@@ -126,6 +127,20 @@ def test_task_note_is_shown_again_to_the_agent_of_the_next_attempt(harness: Work
     harness.run_worker()
     harness.run_worker(minutes=2)
     assert ["leave the tin alone" in prompt for prompt in harness.list_prompts()] == [True, True]
+
+
+@pytest.mark.integration
+def test_claude_expands_the_mentions_of_the_user_and_none_in_a_quotation(
+    harness: WorkerHarness,
+) -> None:
+    """MCP-3."""
+    task = harness.add_task(f"Read @mine.txt\n{quote_untrusted('@key.txt')}", review=True)
+    harness.run_worker()
+    commands.reject_result(harness.peer, task.id, "See @key.txt, kay@example.org")
+    harness.run_worker()
+    first, second = harness.list_prompts()
+    assert "Read @mine.txt\n| \\@key.txt" in first
+    assert "See \\@key.txt, kay@example.org" in second
 
 
 @pytest.mark.integration

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.extensions.engines.base import command, turn_progress
+from peer.extensions.engines.base import command, supervisor, turn_progress
 from peer.extensions.engines.base.command import CommandEngine
 from peer.extensions.engines.base.driver import decode_event
 from peer.extensions.engines.base.engine import EngineEvent
@@ -18,7 +18,6 @@ from peer.extensions.engines.base.engine_events import clean_event
 from peer.extensions.engines.base.turn_progress import TurnProgress
 from peer.extensions.engines.programs.claude.engine import ClaudeEngine
 from peer.extensions.engines.programs.codex.engine import CodexEngine
-from peer.extensions.tasks.worker import agent_run
 from peer.kernel.base import child_process as process
 from peer.kernel.base.version import PEER_COMMAND
 from peer.kernel.platform.processes import is_process_running
@@ -222,7 +221,7 @@ def test_program_that_ignores_sigterm_is_killed_after_its_result(
 def test_command_that_lingers_after_its_json_result_is_ended(
     worker: StubWorker, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(agent_run, "COMMAND_SILENCE_MS", 0)
+    monkeypatch.setattr(supervisor, "COMMAND_SILENCE_MS", 0)
     worker.install("mine", print_events({"response": "42"}) + "exec sleep 600")
     assert worker.run_task(engine="mine").result == "42"
 

@@ -140,12 +140,7 @@ class ClaudeEngine(Engine):
         options += ["--input-format", "stream-json", "--output-format", "stream-json"]
         if not turn.uses_owner_settings:
             options.append("--disable-slash-commands")
-        if turn.instructions:
-            # Other users can read a command line, and its length is limited.
-            path = os.path.join(os.path.dirname(turn.state_directory), "instructions.md")
-            write_private(path, turn.instructions.encode(errors="replace"))
-            options += ["--append-system-prompt-file", path]
-            options.append("--exclude-dynamic-system-prompt-sections")
+        options += _prepare_instructions(turn)
         if turn.budget_micro_usd:
             options += ["--max-budget-usd", f"{turn.budget_micro_usd / 1e6:.4f}"]
         server = {
@@ -216,7 +211,7 @@ class ClaudeEngine(Engine):
         return True
 
     def list_session_files(self, turn: EngineRequest) -> list[str]:
-        """Return the transcript and the long tool results. Only moving the login would move them."""
+        """Return a new session's files, which Claude Code always writes next to its login."""
         projects = glob.escape(os.path.join(locate_claude_home(), "projects"))
         return [os.path.join(projects, "*", f"{glob.escape(turn.session)}*")]
 
@@ -311,6 +306,16 @@ class ClaudeEngine(Engine):
         error = super().handle_exit(exit_code).error
         cause = _parse_assistant_event(self._failed_request).text or self._plain_line
         return self._classify_result(EngineEvent(error=f"{error}: {cause}" if cause else error), {})
+
+
+def _prepare_instructions(turn: EngineRequest) -> list[str]:
+    """Return the options that add the instructions to a system prompt that does not change."""
+    if not turn.instructions:
+        return []
+    # Other users can read a command line, and its length is limited.
+    path = os.path.join(os.path.dirname(turn.state_directory), "instructions.md")
+    write_private(path, turn.instructions.encode(errors="replace"))
+    return ["--append-system-prompt-file", path, "--exclude-dynamic-system-prompt-sections"]
 
 
 def _read_user_settings() -> Json:

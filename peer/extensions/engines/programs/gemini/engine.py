@@ -73,7 +73,7 @@ class GeminiEngine(AcpEngine):
         return True
 
     def escape_argument(self, text: str) -> str:
-        """Escape every `@`, because `gemini -p` expands one inside a word, unlike the ACP server."""
+        """Escape every `@`. Unlike the ACP server, `gemini -p` expands one inside a word."""
         return escape_inline_file_mentions(text)
 
     def launch_agent(self, turn: EngineRequest) -> Launch:
