@@ -51,6 +51,7 @@ class AgentRun:
     url_path: str = ""
     key: str = ""
     is_task: bool = True
+    instructions: str = ""
     pages: dict[str, Json] = field(default_factory=dict)
     tools: Sequence[Tool] = WORKSPACE_TOOLS
     output: str = "ok"
@@ -71,7 +72,12 @@ class AgentRun:
             provider = list_providers(settings)["test"]
             setup = AgentSetup(
                 client=ModelClient(
-                    provider, self.key, provider.model, lambda text: None, is_task=self.is_task
+                    provider,
+                    self.key,
+                    provider.model,
+                    lambda text: None,
+                    is_task=self.is_task,
+                    instructions=self.instructions,
                 ),
                 log=SessionLog(str(self.folder / "log")),
                 tools=self.tools,

@@ -121,6 +121,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         """
         if not self._budget_micro_usd:
             return BUDGET_SPENT
+        conversations.collect_outside_files(self._turn.peer)  # A crash may have left some.
         if not self.is_resumed:
             delete_tree(self._directory)  # It may be left from a turn with other causes.
         make_private_folder(self._directory)
@@ -187,7 +188,6 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         """Launch the engine, which ends if this process dies, because nobody would record it."""
         turn = self._turn
         self._journal = ToolJournal(turn, self.engine)
-        conversations.collect_outside_files(turn.peer)  # A killed turn may have left some.
         conversations.expect_outside_files(self._directory, self.engine.list_session_files(request))
         self._cleanup.callback(conversations.collect_outside_files, turn.peer)
         # The agent keeps the records of its processes, because its tick ends a dead turn.
