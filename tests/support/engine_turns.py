@@ -135,8 +135,8 @@ class EngineAgent:
             assert time.monotonic() < deadline, self.read_logs()
             self.run("tick")
             time.sleep(1)
-        for process in self.find_runners(1):
-            process.kill()
+        [runner] = self.find_runners(1)
+        runner.kill()
         self.run("agent", "pause", NAME)
         self.run("tick")
         assert self.wait_for_turn(0)["outcome"] == "failed"
@@ -149,7 +149,9 @@ class EngineAgent:
     def find_runners(self, turn_id: int) -> list[psutil.Process]:
         """Return the process of a turn, if it is running."""
         arguments = ["peer.agents.runner", str(self.account.get_peer_dir(NAME)), str(turn_id)]
-        processes = psutil.process_iter(["cmdline"])
         return [
-            process for process in processes if (process.info["cmdline"] or [])[-3:] == arguments
+            process
+            for process in psutil.process_iter(["cmdline"])
+            # The fork server pads a command line with empty arguments.
+            if list(filter(None, process.info["cmdline"] or []))[-3:] == arguments
         ]

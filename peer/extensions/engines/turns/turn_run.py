@@ -12,7 +12,6 @@ from peer.agents.turns.limits import compute_remaining_budget
 from peer.agents.turns.prompt import format_journal
 from peer.agents.turns.result import TurnResult
 from peer.extensions.engines.base.engine import EngineEvent, EngineRequest
-from peer.extensions.engines.base.supervisor import EngineSupervisor, Patience, RunState, Session
 from peer.extensions.engines.file_names import AGENT_LOGIN
 from peer.extensions.engines.json_fields import clean_text
 from peer.extensions.engines.sandbox.policy import Sandbox
@@ -22,6 +21,7 @@ from peer.extensions.engines.selection.candidate import Candidate
 from peer.extensions.engines.selection.engines import get_engine, select_engine_variables
 from peer.extensions.engines.selection.ranking import is_model_name
 from peer.extensions.engines.settings import WORK
+from peer.extensions.engines.supervisor import EngineSupervisor, Patience, RunState, Session
 from peer.extensions.engines.turns import conversations
 from peer.extensions.engines.turns.tool_journal import ToolJournal
 from peer.kernel.base.caller import GATEWAY_VARIABLE, TURN_VARIABLE

@@ -20,7 +20,6 @@ from peer.extensions.engines.base.engine import (
     EngineRequest,
     HookedEngine,
 )
-from peer.extensions.engines.base.supervisor import EngineSupervisor, Patience, RunState, Session
 from peer.extensions.engines.base.transcript import TranscriptEntry, append_transcript
 from peer.extensions.engines.json_fields import clean_text, parse_object
 from peer.extensions.engines.sandbox.policy import Sandbox
@@ -32,6 +31,7 @@ from peer.extensions.engines.selection.ranking import is_model_name
 from peer.extensions.engines.selection.status import ALL_PAUSED_REASON
 from peer.extensions.engines.selection.usage_windows import get_reserve_pause
 from peer.extensions.engines.settings import WORK
+from peer.extensions.engines.supervisor import EngineSupervisor, Patience, RunState, Session
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.dispatch.select_engine import EngineChoice, check_login, select_engine
