@@ -29,6 +29,7 @@ from peer.kernel.storage.turns import TurnRecord
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import UsageError
 from tests.agents.conftest import make_team
+from tests.support import homes
 from tests.support.turns import OWNER, Team
 
 __all__ = ["make_team"]
@@ -246,12 +247,11 @@ def test_journal_has_each_foreign_tool_call_once_without_secrets(rig: Rig) -> No
         TranscriptEntry("result", f"{token} {'paid ' * 20_000}", "1"),
     ]
     rig.events["first"] = [*(EngineEvent(transcript=(step,)) for step in steps), OUTAGE]
-    turn = rig.ask()
-    entries = rig.team["clerk"].home.journal.list_entries(turn.journal_id)
-    payment, refund = (entry for entry in entries if entry.kind == "tool_call")
+    rig.ask()
+    payment, refund = homes.list_tool_calls(rig.team["clerk"])
     assert token not in repr(payment)
-    assert 1_000 < len(payment.result or "") < 2_100
-    assert (refund.text, refund.result) == ("shop__post refund 1042", None)
+    assert 1_000 < len(payment[1] or "") < 2_100
+    assert refund == ("shop__post refund 1042", None)
     assert "refund 1042" in rig.inputs[1][0]
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
-from tests.support.homes._base import _read_rows
+from tests.support.homes._base import ReadableHome, _read_rows
 
 _CRASH_LOG_SCHEMA = """
 CREATE TABLE IF NOT EXISTS crash_log (row_id INTEGER PRIMARY KEY, id TEXT, data BLOB);
@@ -96,3 +96,9 @@ def duplicate_crash_log(database: sqlite3.Connection) -> None:
 def forge_crash_log(database: sqlite3.Connection, old: str, new: str) -> None:
     """Replace text in the logged processed items."""
     database.execute("UPDATE crash_log SET data = CAST(replace(data, ?, ?) AS BLOB)", [old, new])
+
+
+def list_tool_calls(owner: ReadableHome) -> list[tuple[str, str | None]]:
+    """Return the text and the result of each call of an engine's tools in an agent's journals."""
+    sql = "SELECT text, result FROM journal_entry WHERE kind = 'tool_call' ORDER BY id"
+    return [tuple(row) for row in _read_rows(owner, sql)]
