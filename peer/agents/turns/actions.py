@@ -41,7 +41,7 @@ def describe_actions(peer: LocalPeer, entries: Iterable[JournalEntry]) -> Iterat
                 yield row | {
                     "id": item_id,
                     "to": ALL if message.audience == ALL else peer.short_name(message.audience),
-                    "kind": NOTICE if message.auto else message.kind,
+                    "kind": NOTICE if message.auto and message.kind == "note" else message.kind,
                     "text": causes.get_text(message),
                     "result": message.state if message.state in ("held", "dropped") else "sent",
                 }

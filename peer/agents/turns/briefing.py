@@ -109,8 +109,9 @@ class TurnBriefing(JsonModel):
         insights: The relevant and the new insights, each with `id`, `from` and `text`. One
             from a linked cluster also has `score`, its author's reputation from 0 to 1.
         recent_turns: The last turns, oldest first, each with `id`, `started_at`, `outcome`,
-            `summary`, `received` and `sent`. A received note or alert has `id`, `from` and `text`.
-            A sent item has `id`, `to`, `kind`, `text` and `replies`.
+            `summary`, `received`, `sent` and `is_continued`, which is true if this turn continues
+            it. A received note or alert has `id`, `from` and `text`. A sent item has `id`, `to`,
+            `kind`, `text` and `replies`.
         budget: The `dollars` and the `turns` that are left for today.
         omitted: The number of entries that did not fit, by the name of their list.
         sections: The data that extensions add, by the name of each section.
@@ -216,7 +217,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
         values=policy.values,
         team=team,
         insights=insights,
-        recent_turns=_list_recent_turns(peer),
+        recent_turns=_list_recent_turns(peer, turn),
         budget={
             "dollars": compute_remaining_budget(peer) / 1e6,
             "turns": count_remaining_turns(peer),
@@ -389,17 +390,26 @@ def _describe_turn(turn: TurnRecord) -> Row:
     }
 
 
-def _list_recent_turns(peer: LocalPeer) -> list[Row]:
+def _list_recent_turns(peer: LocalPeer, current: TurnRecord) -> list[Row]:
+    """Describe the last turns, and the earlier ones that the current one continues."""
     turns = [
         turn
         for turn in peer.home.turns.list_turns(_SCANNED_ITEMS)
         if turn.outcome != "running"
         if not turn.is_postponed or peer.home.turns.list_sent_row_ids(turn)
     ]
+    continued = [
+        turn for turn in turns if turn.journal_id == current.journal_id and turn.outcome == "done"
+    ]
+    shown = sorted({*turns[:MAX_RECENT_TURNS], *continued[:MAX_ENTRIES]})
     return [
         _describe_turn(turn._replace(summary=f"{turn.error} {turn.summary}".strip()))
-        | {"received": _list_received(peer, turn), "sent": _list_sent(peer, turn)}
-        for turn in reversed(turns[:MAX_RECENT_TURNS])
+        | {
+            "received": _list_received(peer, turn),
+            "sent": _list_sent(peer, turn, _PARAGRAPH_CHARS if turn in continued else _LINE_CHARS),
+            "is_continued": turn in continued,
+        }
+        for turn in shown
     ]
 
 
@@ -416,7 +426,7 @@ def _list_received(peer: LocalPeer, turn: TurnRecord) -> list[Row]:
     return [_quote_message(peer, message, _LINE_CHARS) for message in trusted[-MAX_ENTRIES:]]
 
 
-def _list_sent(peer: LocalPeer, turn: TurnRecord) -> list[Row]:
+def _list_sent(peer: LocalPeer, turn: TurnRecord, reply_chars: int) -> list[Row]:
     rows = []
     row_ids = peer.home.turns.list_sent_row_ids(turn)[-MAX_ENTRIES:]
     for message in peer.home.messages.get_by_row_ids(row_ids):
@@ -428,7 +438,7 @@ def _list_sent(peer: LocalPeer, turn: TurnRecord) -> list[Row]:
                 "to": ALL if message.audience == ALL else peer.short_name(message.audience),
                 "kind": message.kind,
                 "text": one_line(causes.get_text(message), _LINE_CHARS),
-                "replies": [_quote_message(peer, reply, _LINE_CHARS) for reply in replies[-2:]],
+                "replies": [_quote_message(peer, reply, reply_chars) for reply in replies[-2:]],
             }
         )
     return rows

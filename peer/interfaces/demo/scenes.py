@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from peer.interfaces.demo.machine import TIMEOUT_S, Machine, finish
@@ -69,18 +69,27 @@ class Demo:
         require_output(answer, *(f"{name}: {fact}" for name, (_, fact) in EXPERTS.items()))
 
     def show_failure(self) -> None:
-        """Show that a dead agent is noticed."""
+        """Show that a broken agent is noticed, and that its mail waits for it."""
         self.narrator.tell(
-            "2. One agent dies: stock loses its directory, with its code and its memory. The "
-            "lead is woken instead of waiting forever, and you are told."
+            "2. One agent breaks: stock loses its directory, with its code and its memory. You "
+            "are told, and the question waits until stock is back."
         )
-        self.narrator.show_command(self.shop, "rm -r stock", program="")
-        shutil.rmtree(self.shop.directory / "stock")
-        answer = self._ask(self.shop, "lead", "Is stock ready for the sale?")
-        require_output(answer, "stock: no answer; it is paused")
-        require_output(
-            self.type_command(self.shop, "status", excerpt=r" *! .*"), "! stock takes no turns"
+        stock, lost = self.shop.directory / "stock", self.shop.directory / "lost"
+        self.narrator.show_command(self.shop, "mv stock lost", program="")
+        stock.rename(lost)
+        question = ("send", "lead", "Is stock ready for the sale?", "--kind", "question")
+        self.type_command(self.shop, *question, excerpt="")
+        _wait_until(
+            lambda: sum(row["open_questions"] for row in self.shop.query("agent", "list")) == 2,
+            "the question did not reach stock",
         )
+        status = self.type_command(self.shop, "status", excerpt=r" *(! |agents  ).*")
+        require_output(status, "! stock takes no turns", "2 questions unanswered")
+        self.narrator.show_command(self.shop, "mv lost stock", program="")
+        lost.rename(stock)
+        _wait_until(lambda: bool(self.shop.query("inbox")), "the lead did not answer")
+        answer = self.type_command(self.shop, "inbox", "--mark-read", excerpt=r" *\| .*")
+        require_output(answer, f"stock: {EXPERTS['stock'][1]}")
 
     def show_link(self) -> None:
         """Link the two clusters."""
@@ -153,15 +162,23 @@ class Demo:
     def _wait_for_insights(self, texts: set[str]) -> None:
         """Tick the depot until it has received insights with these texts."""
         self.narrator.show_command(self.depot, "tick")
-        clock = SystemClock()
-        deadline_ms = clock.monotonic_ms() + TIMEOUT_S * 1000
-        while clock.monotonic_ms() < deadline_ms:
-            sleep_ms(_POLL_INTERVAL_MS)
+
+        def have_arrived() -> bool:
             self.depot.run("peer", "tick")
             hits = self.depot.query("knowledge", "search", " ".join(texts))
-            if texts <= {hit["text"] for hit in hits["hits"]}:
-                return
-        raise SomaError(f"the shop's insights did not reach the depot within {TIMEOUT_S} s")
+            return texts <= {hit["text"] for hit in hits["hits"]}
+
+        _wait_until(have_arrived, "the shop's insights did not reach the depot")
+
+
+def _wait_until(condition: Callable[[], bool], failure: str) -> None:
+    clock = SystemClock()
+    deadline_ms = clock.monotonic_ms() + TIMEOUT_S * 1000
+    while clock.monotonic_ms() < deadline_ms:
+        sleep_ms(_POLL_INTERVAL_MS)
+        if condition():
+            return
+    raise SomaError(f"{failure} within {TIMEOUT_S} s")
 
 
 def _copy_agent(machine: Machine, name: str, role: str, facts: dict[str, str] | None) -> _Command:

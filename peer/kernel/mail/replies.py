@@ -41,7 +41,6 @@ def send_reply(
     prefix: str,
     text: str,
     *,
-    is_notice: bool = False,
     priority: int = 2,
     in_transaction: Callable[[], None] | None = None,
 ) -> Sent:
@@ -53,7 +52,6 @@ def send_reply(
         peer: The local peer.
         prefix: The start of the message id.
         text: The text of the reply.
-        is_notice: Whether it is an automatic note about the message, which stays unread.
         priority: From 0 (most urgent) to 4.
         in_transaction: See `send_items`.
 
@@ -68,19 +66,18 @@ def send_reply(
             f"{short_id} is your own message; follow up with `peer send NAME TEXT --reply-to "
             f"{short_id}`"
         )
-    if not is_notice and peer.caller.session_id is not None:
+    if peer.caller.session_id is not None:
         head = load_readable_head(message)
         if not may_read(peer, message, head.re if head else None):
             raise HumanNeededError(
                 f"message {message.id[:8]} belongs to another session or waits for your user"
             )
-    depth = message.depth + 1 if is_notice else 0
     if is_from_other_cluster(peer, message) and message.audience == ALL:
-        return _publish_answer(peer, message, text, depth=depth, in_transaction=in_transaction)
-    is_answer = message.kind == "question" and not is_notice
+        return _publish_answer(peer, message, text, in_transaction=in_transaction)
+    is_answer = message.kind == "question"
     body: Body = Answer(text=text) if is_answer else Note(text=text)
     is_to_agent = get_authorization(peer).get_host(peer.short_name(message.author))
-    if is_to_agent and not (is_answer or is_notice or get_agent_name(peer.caller)):
+    if is_to_agent and not (is_answer or get_agent_name(peer.caller)):
         body = Question(text=text)
     read_ms = peer.clock.wall_ms()  # The message was read before it was answered.
     sent = send_items(
@@ -90,10 +87,9 @@ def send_reply(
         re=message.id,
         thread=message.thread,
         priority=priority,
-        depth=depth,
         in_transaction=in_transaction,
     )
-    if not is_notice and filter_markable(peer, [message]):
+    if filter_markable(peer, [message]):
         with peer.home.transaction():
             peer.home.messages.mark_read([message.row_id], read_ms)
     return sent
@@ -104,7 +100,6 @@ def _publish_answer(
     message: StoredMessage,
     text: str,
     *,
-    depth: int,
     in_transaction: Callable[[], None] | None,
 ) -> Sent:
     """Publish the answer to a question from another cluster, so that a bridge forwards it back."""
@@ -116,15 +111,8 @@ def _publish_answer(
             "publish your own insight"
         )
     body = Answer(text=text)
-    thread = message.thread
     return send_items(
-        peer,
-        [ALL],
-        [body],
-        re=message.id,
-        thread=thread,
-        depth=depth,
-        in_transaction=in_transaction,
+        peer, [ALL], [body], re=message.id, thread=message.thread, in_transaction=in_transaction
     )
 
 

@@ -393,12 +393,12 @@ def send_items(
                 is_interim=bool(is_interim),
             )
             earlier_ids = _find_open_alert(peer, recipients, bodies, options)
-            if not (earlier_ids or depth) and is_interim is None and is_agent_home(peer.home):
+            if not earlier_ids and is_interim is None and is_agent_home(peer.home):
                 options, earlier_ids, record_ids = _join_turn(
                     peer, recipients, bodies, options, record_ids
                 )
             if earlier_ids:
-                return _report_duplicate(peer, recipients, earlier_ids)
+                return report_duplicate(peer, [entry.address for entry in recipients], earlier_ids)
             if any(recipient.address == ALL for recipient in recipients):
                 options = replace(options, restriction=_choose_restriction(peer, bodies, re))
             composed = _compose_all(peer, recipients, bodies, options, encrypt=encrypt)
@@ -455,13 +455,14 @@ def _join_turn(
     return options, (entry.result or "").split() if entry else [], record_entry
 
 
-def _report_duplicate(peer: LocalPeer, recipients: list[Recipient], ids: list[str]) -> Sent:
+def report_duplicate(peer: LocalPeer, addresses: Sequence[str], ids: Sequence[str]) -> Sent:
+    """Return the result for items that are not sent, because the stored `ids` are the same."""
     from peer.kernel.mail.turn_mail import get_delivery_state
 
     state = get_delivery_state(peer, ids)
     return Sent(
         tuple(ids),
-        tuple(peer.short_name(recipient.address) for recipient in recipients),
+        tuple(map(peer.short_name, addresses)),
         state,
         waiting=tuple(ids) if state == "held" else (),
         is_duplicate=True,

@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Literal
 
+from peer.kernel.base.journal import find_calling_turn
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.kernel.storage.turns import TurnRecord
@@ -44,6 +45,18 @@ def describe_arguments(
     """Return the arguments by which the journal recognises the same items."""
     fields = [[body.kind, wire.dump(body) | dict.fromkeys(_DERIVED_FIELDS, "")] for body in bodies]
     return [list(addresses), fields, re or "", [[file.name, file.sha256] for file in files]]
+
+
+def was_sent_by_earlier_turn(peer: LocalPeer, item_id: str) -> bool:
+    """Return whether the caller is a turn that repeats or continues the one that sent an item.
+
+    An operation that refuses to do the same thing twice must not fail such a turn.
+    """
+    turn = find_calling_turn(peer)
+    return turn is not None and any(
+        entry.turn_id != turn.id and item_id in (entry.result or "").split()
+        for entry in peer.home.journal.list_entries(turn.journal_id)
+    )
 
 
 def get_delivery_state(

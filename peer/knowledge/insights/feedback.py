@@ -19,7 +19,8 @@ from peer.kernel.base.secrets import mask_secrets
 from peer.kernel.base.text import one_line
 from peer.kernel.delivery import pushes
 from peer.kernel.mail.publication import queue_publication
-from peer.kernel.mail.send import Sent, send_items
+from peer.kernel.mail.send import Sent, report_duplicate, send_items
+from peer.kernel.mail.turn_mail import was_sent_by_earlier_turn
 from peer.kernel.storage.knowledge.graph import KnowledgeNode, OpinionRecord
 from peer.knowledge.insights.beliefs import ID_CHARS, RATED_KINDS
 from peer.trust.governance.authorization import get_authorization
@@ -110,9 +111,11 @@ def _rate_insight(
     may_replace = verdict == "wrong" and all(
         opinion.is_feedback and opinion.is_positive for opinion in earlier
     )
-    if earlier and not may_replace:
-        raise UsageError(f"this peer has already rated {insight.id[:8]}; nothing more is needed")
     audience = insight.author if insight.is_direct else ALL
+    if earlier and not may_replace:
+        if was_sent_by_earlier_turn(peer, earlier[-1].opinion):
+            return report_duplicate(peer, [audience], [earlier[-1].opinion])
+        raise UsageError(f"this peer has already rated {insight.id[:8]}; nothing more is needed")
     body: Endorsement | Dispute = Endorsement()
     if verdict == "wrong":
         # A secret that is cut short would no longer be recognised.

@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from peer import AgentGroup, OwnerMessage, Peer, Scenario, Turn, simulate
-from peer.agents.turns.causes import MAX_CHAIN_TURNS
 from peer.agents.turns.launcher import is_tick_needed
 from peer.agents.turns.limits import compute_daily_cost, find_obstacle, resume_agent
+from peer.agents.turns.states import MAX_CHAIN_TURNS
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.lifecycle.states import OPEN_STATES
 from peer.extensions.tasks.operations.do import do

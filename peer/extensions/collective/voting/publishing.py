@@ -22,7 +22,8 @@ from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_timestamp
 from peer.kernel.base.validation import check_utf8, validate_text, validate_topics
 from peer.kernel.item_kinds import load_stored_item
-from peer.kernel.mail.send import Sent, check_may_send, send_items
+from peer.kernel.mail.send import Sent, check_may_send, report_duplicate, send_items
+from peer.kernel.mail.turn_mail import was_sent_by_earlier_turn
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import limits
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
@@ -72,6 +73,8 @@ def publish_proposal(peer: LocalPeer, key: str, value: str, reason: str = "") ->
         )
     for existing in list_proposals(peer):
         is_same = (existing.key, existing.value) == (key, value)
+        if is_same and was_sent_by_earlier_turn(peer, existing.id):
+            return report_duplicate(peer, [ALL], [existing.id])
         if is_same and existing.state in ("open", "agreed", "vetoed"):
             raise SomaError(
                 f"proposal {existing.id[:8]} already proposes this value, and is {existing.state}; "

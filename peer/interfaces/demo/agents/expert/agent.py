@@ -44,5 +44,5 @@ def turn(turn: Turn) -> str:
         if message.kind == "question":
             question = message.text.lower()
             answers = [fact for subject, fact in (heard | known).items() if subject in question]
-            turn.reply(message, "\n".join([*answers, *report]) if answers else "UNKNOWN")
-    return " ".join(report) or "Learned nothing new."
+            return "\n".join([*answers, *report]) if answers else "UNKNOWN"
+    return " ".join(report) or "NO_REPLY"

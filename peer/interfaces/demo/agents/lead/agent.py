@@ -6,24 +6,18 @@ from peer import Turn
 
 
 def turn(turn: Turn) -> str:
-    """Pass on new questions, or report on an earlier one.
+    """Pass on a new question, or report the answers to it.
 
-    A turn never waits. Each answer starts a later turn, and so does the failure of a teammate.
-    The text that the last of these turns returns is sent as the answer.
+    A turn never waits. A later one continues it with all answers, and its text is the answer.
     """
-    states = {row["name"]: row["state"] for row in turn.briefing.team if row["is_agent"]}
-    questions = [message for message in turn.messages if message.kind == "question"]
-    for question in questions:
-        named = [name for name in states if name in re.findall(r"[\w-]+", question.text)]
-        for name in named or states:
-            turn.ask(name, question.text)
-    if questions:
-        return "Waiting for the team." if states else "There is no other agent to ask."
+    names = [row["name"] for row in turn.briefing.team if row["is_agent"]]
+    if turn.open_questions:
+        report = [f"{message.sender}: {message.text}" for message in turn.messages]
+        report += [cause["text"] for cause in turn.briefing.causes if cause["kind"] == "silence"]
+        return "\n".join(sorted(report))
 
-    report = []
-    for earlier_turn in turn.briefing.recent_turns:
-        for sent in earlier_turn["sent"] if earlier_turn["is_continued"] else ():
-            name, replies = sent["to"], sent["replies"]
-            silence = f"no answer; it is {states.get(name, 'gone')}"
-            report.append(f"{name}: {replies[-1]['text'] if replies else silence}")
-    return "\n".join(report) or "Nothing to report."
+    for question in (message for message in turn.messages if message.kind == "question"):
+        named = [name for name in names if name in re.findall(r"[\w-]+", question.text)]
+        for name in named or names:
+            turn.ask(name, question.text)
+    return "NO_REPLY" if names else "There is no other agent to ask."
