@@ -9,7 +9,6 @@ import pytest
 from peer import Turn
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.kernel.base.untrusted import quote_request
-from peer.kernel.mail.mailbox import Mailbox
 from soma_protocol import DAY_MS
 from tests.support.turns import Team
 
@@ -23,8 +22,7 @@ def delegate(turn: Turn) -> str:
 
 
 def is_settled(team: Team, question_id: str) -> bool:
-    owner = team["core"]
-    return Mailbox(owner.home, owner.identity).is_settled(owner.home.messages.get(question_id))
+    return "answered" in [event.what for event in team.api().trace(question_id).events]
 
 
 @pytest.mark.costly

@@ -147,7 +147,7 @@ def test_silence_of_an_asked_agent_starts_one_turn(make_team, fate: str) -> None
     team.api().send("writing", "Draft a line.", kind="question")
     team.run(12, step_ms=6 * HOUR_MS)
     assert list_kinds(team, "writing") == [["message"], ["message", "silence"]]
-    assert team.read_inbox()[1:] == [("answer", "No price.")]
+    assert team.read_inbox() == [("answer", "No price.")]
 
 
 @pytest.mark.costly

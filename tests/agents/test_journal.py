@@ -13,7 +13,7 @@ from peer.agents.turns.result import TurnResult
 from peer.interfaces.views.agents import list_agent_turns, list_agents
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import NotFoundError
-from tests.support.turns import Team
+from tests.support import homes
 
 ACTIONS: dict[str, Callable[[Turn], object]] = {
     "send": lambda turn: turn.send("core", "Refunded."),
@@ -28,10 +28,6 @@ ACTIONS: dict[str, Callable[[Turn], object]] = {
 }
 
 
-def count_sent(team: Team, name: str) -> int:
-    return sum(len(team[name].home.turns.list_sent_row_ids(turn)) for turn in team.list_turns(name))
-
-
 @pytest.mark.costly
 @pytest.mark.parametrize("action", ACTIONS)
 def test_repeated_action_returns_its_recorded_result(make_team, action: str) -> None:
@@ -42,7 +38,7 @@ def test_repeated_action_returns_its_recorded_result(make_team, action: str) -> 
     def act(turn: Turn) -> None:
         if turn.messages[0].text.startswith("Use"):
             results.append(ACTIONS[action](turn))
-            counts.append(count_sent(team, "flaky"))
+            counts.append(homes.count_own_items(team["flaky"]))
             assert len(results) == 3
 
     team = make_team(flaky=act)
@@ -73,7 +69,7 @@ def test_identical_actions_of_one_attempt_are_two_and_new_ones_are_performed(mak
 
 @pytest.mark.costly
 def test_same_action_for_a_new_request_is_performed(make_team) -> None:
-    team = make_team(echo=lambda turn: turn.send("core", "Ping.") and None)
+    team = make_team(echo=lambda turn: turn.send("core", "Ping."))
     for _ in range(2):
         team.api().send("echo", "Work.")
         team.run()
@@ -121,9 +117,8 @@ def test_tool_calls_of_an_attempt_reach_the_repeat_after_a_long_outage(make_team
         team.network.tick("orders")
         turn = lifecycle.begin_turn(agent)
         assert turn is not None
-        with agent.home.transaction():
-            if not attempt:
-                agent.home.journal.add_entry(turn.id, "tool_call", text="Bash: refund 1042")
+        if not attempt:
+            homes.add_tool_call(agent, turn.id, "Bash: refund 1042")
         lifecycle.end_turn(agent, turn.id, TurnResult(error="429", is_unavailable=True))
     team.run(1, step_ms=HOUR_MS)
     [action] = team.briefings["orders"][0].journal[0]["actions"]

@@ -61,7 +61,10 @@ def test_request_passes_through_a_function_and_a_command_and_is_printed(laptop: 
     add_agent(laptop, "research", "--run", "cat NOTES.md", NOTES_md="14 euros")
     add_agent(laptop, "writing", "--python", "agent.py:turn", agent_py=WRITER)
     result = laptop("send", "writing", "Draft a line.", "--wait", "answer", "--json").json
-    assert [answer["text"] for answer in result["answers"]] == ["Draft: 14 euros"]
+    assert [answer["text"] for answer in result["answers"]] == [
+        "Asked research.",
+        "Draft: 14 euros",
+    ]
     assert read_inbox(laptop) == []
     [turn] = read_log(laptop, "research")
     assert (turn["outcome"], turn["summary"], turn["cost"]) == ("done", "14 euros", 0)

@@ -67,19 +67,22 @@ def test_question_during_a_fault_is_answered_when_it_ends(fault: Fault) -> None:
     assert 3 * HOUR_S <= reply.time_s < 3 * HOUR_S + 60
 
 
-def test_asker_wakes_when_the_asked_agent_is_found_dead() -> None:
+def test_asker_continues_after_a_day_if_the_asked_agent_is_dead() -> None:
     def ask(turn: Turn) -> None:
         if turn.messages:
             turn.ask("scout", "Ready?")
 
     scenario = Scenario(
-        duration="4h",
-        heartbeat="15m",
+        duration="28h",
+        heartbeat="1h",
         agents=[AgentGroup("lead", ask), AgentGroup("scout", answer)],
         messages=[OwnerMessage("lead", "Ask scout.", kind="note", at="1h")],
         faults=[Fault("30m", agent="scout")],
     )
-    assert [turn.causes for turn in simulate(scenario).turns] == [["message"], ["silence"]]
+    assert [turn.causes for turn in simulate(scenario).turns] == [
+        ["message"],
+        ["message", "silence"],
+    ]
 
 
 def test_question_to_all_and_critical_alert_wake_teammates_at_once() -> None:

@@ -6,7 +6,9 @@ a reminder. The text of any other turn is only logged.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 from peer.agents.turns import causes
@@ -29,6 +31,7 @@ UNKNOWN = "UNKNOWN"  # It passes on a question to the whole team.
 NOTICE = "notice"  # The kind of journal entry.
 MAX_TEXT_BYTES = 50_000  # As JSON. It leaves room for the rest of an item.
 _SILENT_TEXTS = ("", NO_REPLY, "HEARTBEAT_OK")  # OpenClaw's checklists ask for the last one.
+_ID = re.compile("[a-z2-7]{8,26}")
 _MARKUP = " \t\r\n.*_`\"'"  # A model may put these around such a word.
 
 
@@ -122,6 +125,7 @@ def _choose_body(
     """Return the body to send, or None, and whether it is automatic."""
     question = reader.question
     is_to_team = question is not None and question.audience == ALL
+    text = _remove_own_ids(peer, turn, text)
     word = text.strip(_MARKUP)
     text = _fit_text(text.strip())
     is_dropped = word in _SILENT_TEXTS or (is_to_team and word == UNKNOWN)
@@ -137,6 +141,23 @@ def _choose_body(
         return Completion() if replies[-1].is_interim else None, True
     notice = Note(text=f"{peer.name} ended its turn without an answer to this question.")
     return None if is_to_team else notice, True  # The routing asks the next teammate.
+
+
+def _remove_own_ids(peer: LocalPeer, turn: TurnRecord, text: str) -> str:
+    """Remove the lines in which commands such as `peer send` have printed an action's id."""
+    entries = peer.home.journal.list_entries(turn.journal_id)
+    ids = [word for entry in entries if entry.digest for word in (entry.result or "").split()]
+
+    def is_own_id(word: str) -> bool:
+        if not _ID.fullmatch(word):
+            return False
+        if any(known.startswith(word) for known in ids):
+            return True
+        with suppress(SomaError):  # An alert that is still open is not in the journal.
+            return bool(peer.home.messages.get(word).is_local)
+        return False
+
+    return "".join(line for line in text.splitlines(keepends=True) if not is_own_id(line.strip()))
 
 
 def _was_sent(

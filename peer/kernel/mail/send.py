@@ -17,9 +17,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Literal
 
-from peer.kernel.base.agent_config import exports_insights, is_agent_home
+from peer.kernel.base.agent_config import exports_insights
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.secrets import SecretDetector
 from peer.kernel.base.shared_folder import DEFAULT_STALL_HINT
@@ -52,6 +53,7 @@ from peer.kernel.mail.recipients import (
     resolve_recipients,
 )
 from peer.kernel.mail.sender import describe_sender
+from peer.kernel.mail.turn_mail import begin_action, find_open_alert, get_delivery_state
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.kernel.storage.mail.sent import SentPage
@@ -379,7 +381,8 @@ def send_items(
             is_message = all(isinstance(body, _MESSAGE_BODIES) for body in bodies)
             parent = _find_parent(peer, re) if is_message else None
             recipients = resolve_recipients(peer, authorization, to, parent)
-            check_pool_mail(peer.name, [recipient.address for recipient in recipients], bodies)
+            addresses = [recipient.address for recipient in recipients]
+            check_pool_mail(peer.name, addresses, bodies)
             _check_export(peer, recipients)
             if encrypt:
                 _require_encryption(peer, recipients)
@@ -392,14 +395,19 @@ def send_items(
                 sender=SenderFields() if depth else describe_sender(peer, is_message=is_message),
                 is_interim=bool(is_interim),
             )
-            earlier_ids = _find_open_alert(peer, recipients, bodies, options)
-            if not earlier_ids and is_interim is None and is_agent_home(peer.home):
-                options, earlier_ids, record_ids = _join_turn(
-                    peer, recipients, bodies, options, record_ids
-                )
-            if earlier_ids:
-                return report_duplicate(peer, [entry.address for entry in recipients], earlier_ids)
-            if any(recipient.address == ALL for recipient in recipients):
+            if addresses == [ALL] and not (re or files) and (ids := find_open_alert(peer, bodies)):
+                return report_duplicate(peer, addresses, ids)
+            if is_interim is None and (
+                action := begin_action(peer, recipients, bodies, re, options.files)
+            ):
+                if action.earlier_ids:
+                    return report_duplicate(peer, addresses, action.earlier_ids)
+                if question := action.question:
+                    options = replace(
+                        options, re=question.id, thread=question.thread, is_interim=True
+                    )
+                record_ids = partial(action.record, record_ids)
+            if ALL in addresses:
                 options = replace(options, restriction=_choose_restriction(peer, bodies, re))
             composed = _compose_all(peer, recipients, bodies, options, encrypt=encrypt)
         if options.restriction:
@@ -411,62 +419,11 @@ def send_items(
         peer.set_stall_hint(DEFAULT_STALL_HINT)
 
 
-def _find_open_alert(
-    peer: LocalPeer, recipients: list[Recipient], bodies: Sequence[Body], options: ItemOptions
-) -> list[str]:
-    """Return the id of the unresolved alert that a new one repeats, or nothing (CAUSE-11)."""
-    is_published = [recipient.address for recipient in recipients] == [ALL]
-    if not is_published or options.re or options.files or len(bodies) != 1:
-        return []
-    alert = bodies[0]
-    if not isinstance(alert, Alert) or alert.severity == "info":
-        return []
-    severities = ("critical", alert.severity)
-    return peer.home.messages.list_open_alert_ids(alert.text, severities)[:1]
-
-
-def _join_turn(
-    peer: LocalPeer,
-    recipients: list[Recipient],
-    bodies: Sequence[Body],
-    options: ItemOptions,
-    record_ids: _RecordIds | None,
-) -> tuple[ItemOptions, list[str], _RecordIds | None]:
-    """Return the options, the ids of a replay, and the callback for the items of a turn."""
-    from peer.kernel.base import journal
-    from peer.kernel.mail import turn_mail
-
-    turn = journal.find_calling_turn(peer)
-    if turn is None:
-        return options, [], record_ids
-    addresses = [recipient.address for recipient in recipients]
-    question = turn_mail.find_served_question(peer, turn, addresses, bodies)
-    if question is not None and options.re in (None, question.id):
-        options = replace(options, re=question.id, thread=question.thread, is_interim=True)
-    names = [format_recipient(peer, recipient) for recipient in recipients]
-    arguments = turn_mail.describe_arguments(names, bodies, options.re, options.files)
-    entry = journal.replay_action(peer, turn, turn_mail.ITEM, arguments)
-
-    def record_entry(ids: Sequence[str]) -> None:
-        journal.record_action(peer, turn, turn_mail.ITEM, arguments, result=" ".join(ids))
-        if record_ids is not None:
-            record_ids(ids)
-
-    return options, (entry.result or "").split() if entry else [], record_entry
-
-
 def report_duplicate(peer: LocalPeer, addresses: Sequence[str], ids: Sequence[str]) -> Sent:
     """Return the result for items that are not sent, because the stored `ids` are the same."""
-    from peer.kernel.mail.turn_mail import get_delivery_state
-
     state = get_delivery_state(peer, ids)
-    return Sent(
-        tuple(ids),
-        tuple(map(peer.short_name, addresses)),
-        state,
-        waiting=tuple(ids) if state == "held" else (),
-        is_duplicate=True,
-    )
+    names = tuple(map(peer.short_name, addresses))
+    return Sent(tuple(ids), names, state, tuple(ids) if state == "held" else (), is_duplicate=True)
 
 
 def _choose_restriction(

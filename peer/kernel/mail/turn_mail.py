@@ -1,50 +1,107 @@
-"""Apply the rules of turns to the items that a turn sends.
+"""Keep the same items from being sent twice, and mark a turn's replies as interim.
 
-Each call of `send_items` is one entry of the journal, which commits with its items (CAUSE-7). A
-reply to the question that the turn serves is interim, because the turn may still send more or fail
-(CAUSE-9).
+Each call of `send_items` in a turn is one entry of the journal, which commits with its items
+(CAUSE-7). A note or answer for the asker of the turn's question is an interim reply to it, because
+the turn may still send more or fail (CAUSE-9).
+
+`peer send` imports this module, so the journal is loaded only for an agent.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Literal
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from peer.kernel.base.journal import find_calling_turn
+from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.mail.recipients import Recipient, format_recipient
+from peer.kernel.mail.sender import find_message
 from peer.kernel.storage.mail.messages import StoredMessage
-from peer.kernel.storage.turns import TurnRecord
 from soma_protocol import wire
 from soma_protocol.errors import NotFoundError
-from soma_protocol.messages import Answer, Attachment, Body, Note
+from soma_protocol.messages import Alert, Answer, Attachment, Body, Note
+
+if TYPE_CHECKING:
+    from peer.kernel.storage.turns import TurnRecord
 
 ITEM = "item"  # The kind of journal entry.
 # The routing of a question fills these in, and may decide differently in a repeated turn.
 _DERIVED_FIELDS = ("preferred_peers", "known_answer")
 
 
-def find_served_question(
-    peer: LocalPeer, turn: TurnRecord, addresses: Sequence[str], bodies: Sequence[Body]
-) -> StoredMessage | None:
-    """Return the question that a turn serves, if the bodies are notes or answers for its asker."""
-    if not all(isinstance(body, Note | Answer) for body in bodies):
+class SendAction(NamedTuple):
+    """The sending of some items by a turn.
+
+    Attributes:
+        arguments: The value by which the journal recognises the same items.
+        question: The question to which they are interim replies, if any.
+        earlier_ids: The ids of the same items of an earlier turn, which are not to be sent again.
+    """
+
+    peer: LocalPeer
+    turn: TurnRecord
+    arguments: object
+    question: StoredMessage | None
+    earlier_ids: list[str]
+
+    def record(self, then: Callable[[Sequence[str]], None] | None, ids: Sequence[str]) -> None:
+        """Add the items to the journal, and pass their ids on. Requires their transaction."""
+        from peer.kernel.base.journal import record_action
+
+        record_action(self.peer, self.turn, ITEM, self.arguments, result=" ".join(ids))
+        if then is not None:
+            then(ids)
+
+
+def begin_action(
+    peer: LocalPeer,
+    recipients: Sequence[Recipient],
+    bodies: Sequence[Body],
+    re: str | None,
+    files: Sequence[Attachment],
+) -> SendAction | None:
+    """Look up some items in the journal of the calling turn. Return None if the caller is no turn.
+
+    Raises:
+        UsageError: The caller's turn has ended.
+    """
+    if not is_agent_home(peer.home):
         return None
-    for cause in peer.home.turns.list_causes("pending"):
-        if cause.turn_id == turn.id and cause.kind == "message":
-            with suppress(NotFoundError):
-                message = peer.home.messages.get(cause.subject)
-                if message.kind == "question" and list(addresses) == [message.author]:
-                    return message
-    return None
+    from peer.kernel.base.journal import find_calling_turn, replay_action
+
+    if (turn := find_calling_turn(peer)) is None:
+        return None
+    question = _find_served_question(peer, turn)
+    is_reply = (
+        question is not None
+        and re in (None, question.id)
+        and [recipient.address for recipient in recipients] == [question.author]
+        and all(isinstance(body, Note | Answer) for body in bodies)
+    )
+    arguments = [
+        [format_recipient(peer, recipient) for recipient in recipients],
+        [[body.kind, wire.dump(body) | dict.fromkeys(_DERIVED_FIELDS, "")] for body in bodies],
+        re or "",
+        [[file.name, file.sha256] for file in files],
+    ]
+    entry = replay_action(peer, turn, ITEM, arguments)
+    earlier_ids = (entry.result or "").split() if entry else []
+    return SendAction(peer, turn, arguments, question if is_reply else None, earlier_ids)
 
 
-def describe_arguments(
-    addresses: Sequence[str], bodies: Sequence[Body], re: str | None, files: Sequence[Attachment]
-) -> object:
-    """Return the arguments by which the journal recognises the same items."""
-    fields = [[body.kind, wire.dump(body) | dict.fromkeys(_DERIVED_FIELDS, "")] for body in bodies]
-    return [list(addresses), fields, re or "", [[file.name, file.sha256] for file in files]]
+def _find_served_question(peer: LocalPeer, turn: TurnRecord) -> StoredMessage | None:
+    causes = peer.home.turns.list_causes("pending")
+    messages = (find_message(peer, cause.subject) for cause in causes if cause.turn_id == turn.id)
+    return next((entry for entry in messages if entry and entry.kind == "question"), None)
+
+
+def find_open_alert(peer: LocalPeer, bodies: Sequence[Body]) -> list[str]:
+    """Return the id of the unresolved alert that a publication repeats, or nothing (CAUSE-11)."""
+    match bodies:
+        case [Alert(text=text, severity=severity)] if severity != "info":
+            return peer.home.messages.list_open_alert_ids(text, ("critical", severity))[:1]
+    return []
 
 
 def was_sent_by_earlier_turn(peer: LocalPeer, item_id: str) -> bool:
@@ -52,6 +109,8 @@ def was_sent_by_earlier_turn(peer: LocalPeer, item_id: str) -> bool:
 
     An operation that refuses to do the same thing twice must not fail such a turn.
     """
+    from peer.kernel.base.journal import find_calling_turn
+
     turn = find_calling_turn(peer)
     return turn is not None and any(
         entry.turn_id != turn.id and item_id in (entry.result or "").split()

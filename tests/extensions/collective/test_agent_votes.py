@@ -89,7 +89,7 @@ def test_majority_of_the_available_agents_decides_and_the_proposer_is_woken(make
     start_vote(team)
     [proposal] = votes.list_votes(team.api().local)
     assert (proposal.state, proposal.voters, proposal.no) == ("agreed", 3, ("against",))
-    assert [cause["kind"] for cause in team.briefings["lead"][-1].causes] == ["result"]
+    assert [cause["kind"] for cause in team.briefings["lead"][-1].causes] == ["message", "result"]
     with pytest.raises(HumanNeededError):
         votes.vote(team.api().local, proposal.id, "no")
     team.run(2, step_ms=6 * DAY_MS)

@@ -46,6 +46,7 @@ from tests.support.turns import OWNER, Team
 __all__ = ["make_team"]
 
 AGENT = "planner"
+PROGRESS = ("note", "I have added a task.")
 
 
 def list_tasks(team: Team) -> list[Task]:
@@ -104,11 +105,11 @@ def test_task_is_the_hosts_and_its_result_answers_the_open_question(make_team) -
     [task] = list_tasks(team)
     assert get_task(team.api().local, task.id).submitted_by == f"{OWNER}/{AGENT}"
     assert task.origin.requires_sandbox
-    assert (team.read_inbox(), is_tick_needed(team[AGENT])) == ([], False)
+    assert (team.read_inbox(), is_tick_needed(team[AGENT])) == ([PROGRESS], False)
     run_slot(team[OWNER], 0, lambda peer, task: AttemptOutcome(result="x" * 3_000))
     assert is_tick_needed(team[AGENT])
     team.run(3)
-    assert team.read_inbox() == [("answer", "done: " + "x" * 3_000)]
+    assert team.read_inbox() == [PROGRESS, ("answer", "done: " + "x" * 3_000)]
     assert [turn.depth for turn in team.list_turns(AGENT)] == [1, 2]
 
 
@@ -144,7 +145,7 @@ def test_cancellation_causes_a_turn(team: Team) -> None:
     submit_command(team[OWNER], list_tasks(team)[0], "cancel")
     team.run(2)
     [briefing] = team.briefings[AGENT]
-    assert [(cause["kind"], cause["id"]) for cause in briefing.causes] == [("task", task_id)]
+    assert [(cause["kind"], cause["id"]) for cause in briefing.causes[1:]] == [("task", task_id)]
     assert briefing.sections["tasks"][0]["state"] == "cancelled"
 
 
@@ -177,7 +178,7 @@ def test_crash_between_the_databases_wakes_the_agent(team: Team, monkeypatch) ->
     act(team, add_and_crash)
     assert list_tasks(team) == []
     team.run()
-    assert [cause["kind"] for cause in team.briefings[AGENT][0].causes] == ["task"]
+    assert [cause["kind"] for cause in team.briefings[AGENT][0].causes] == ["message", "task"]
 
 
 @pytest.mark.costly
@@ -193,7 +194,7 @@ def test_repeated_turn_gets_the_task_of_the_failed_one(make_team) -> None:
     team.run(3)
     assert run_ready_tasks(team[OWNER]) == ["Count the invoices"]
     team.run(2)
-    assert team.read_inbox() == [("answer", "done: done")]
+    assert team.read_inbox() == [PROGRESS, ("answer", "done: done")]
 
 
 @pytest.mark.costly
@@ -312,6 +313,7 @@ def test_owner_may_ask_for_a_finished_task_again(team: Team) -> None:
     for _ in range(2):
         add(team, "Count the invoices")
         assert run_ready_tasks(team[OWNER]) == ["Count the invoices"]
+        team.run()
 
 
 @pytest.mark.costly

@@ -68,7 +68,7 @@ def test_demo_shows_the_team_ignores_the_liar_and_merges(tmp_path: Path) -> None
     dashboard = shlex.split(summary["dashboard"])
     agents = peer("agent", "list", "--json", *dashboard[dashboard.index("web") + 1 :]).json
     assert {row["name"] for row in agents} == {"lead", *scenes.EXPERTS}
-    assert [row["name"] for row in agents if row["state"] == "paused"] == ["stock"]
+    assert not any(row["open_questions"] for row in agents)
 
 
 @pytest.mark.slow

@@ -15,7 +15,10 @@ from peer.kernel.base.caller import TASK_VARIABLE, TURN_VARIABLE
 from peer.kernel.extension_points import ExtensionPoint
 from soma_protocol.errors import UsageError
 
-TURN_TOOLS = "send_message reply share_insight recall rate_insight raise_alert announce_work finish"
+TURN_TOOLS = """
+    send_message read_message reply share_insight recall rate_insight raise_alert announce_work
+    finish
+"""
 
 
 @pytest.fixture

@@ -185,6 +185,19 @@ def list_turns(owner: HomeOwner) -> list[TurnRecord]:
     return _get_home(owner).turns.list_turns()[::-1]
 
 
+def add_tool_call(owner: HomeOwner, turn_id: int, text: str) -> None:
+    """Record the start of a tool call in a turn's journal, as an engine would."""
+    home = _get_home(owner)
+    with home.db.atomic():
+        home.journal.add_entry(turn_id, "tool_call", text=text)
+
+
+def count_own_items(owner: HomeOwner) -> int:
+    """Count the items that a peer has written, apart from the steps in routing a question."""
+    sql = "SELECT count(*) FROM item WHERE (is_local OR state = 'internal') AND kind <> 'research'"
+    return _get_home(owner).db.read_int(sql)
+
+
 def charge_last_turn(owner: HomeOwner, engine: str, tokens: int, micro_usd: int) -> None:
     """Record the usage of an agent's latest turn, as an engine would."""
     home = _get_home(owner)
