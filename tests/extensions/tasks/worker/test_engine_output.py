@@ -10,7 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.extensions.engines.base import command, supervisor, turn_progress
+from peer.extensions.engines import supervisor
+from peer.extensions.engines.base import command, turn_progress
 from peer.extensions.engines.base.command import CommandEngine
 from peer.extensions.engines.base.driver import decode_event
 from peer.extensions.engines.base.engine import EngineEvent
