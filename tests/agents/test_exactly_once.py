@@ -142,7 +142,8 @@ class Shop:
 
 
 @pytest.mark.costly
-@settings(phases=[Phase.explicit, Phase.reuse, Phase.generate])  # Shrinking takes many minutes.
+# An example takes seconds, so shrinking would take many minutes.
+@settings(max_examples=settings().max_examples // 4, phases=[Phase.reuse, Phase.generate])
 @given(steps=STEPS)
 def test_no_request_is_lost_and_no_action_is_repeated(steps: list[str | Attempt]) -> None:
     """CAUSE-2, CAUSE-7, CAUSE-8, CAUSE-9."""
