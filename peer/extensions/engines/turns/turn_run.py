@@ -269,7 +269,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         if usage == self._saved_usage:
             return
         sessions = json.loads(stored.sessions)
-        if self.session.id == self._saved_session_id:  # The engine has confirmed that it exists.
+        if self.is_resumed or self.session.id == self._saved_session_id:  # It is known to exist.
             _, earlier_tokens, earlier_micro_usd = self.session
             sessions[self._conversation] = Session(
                 self.session.id, earlier_tokens + self.tokens, earlier_micro_usd + micro_usd

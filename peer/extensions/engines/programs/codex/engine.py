@@ -335,7 +335,11 @@ def prepare_private_home(turn: EngineRequest) -> dict[str, str]:
         database_home = os.environ.get("CODEX_SQLITE_HOME") or str(user_home)
     for name in shared_names:
         (home / name).unlink(missing_ok=True)
-        (home / name).symlink_to(user_home / name)
+        try:
+            (home / name).symlink_to(user_home / name)
+        except OSError:  # Windows lets few users create symbolic links.
+            if (user_home / name).exists():
+                (home / name).hardlink_to(user_home / name)
     config: Json = {"projects": {os.path.realpath(turn.folder): {"trust_level": "untrusted"}}}
     if turn.instructions:  # Other users can read a command line, and its length is limited.
         config["developer_instructions"] = turn.instructions
