@@ -109,7 +109,7 @@ def test_engine_gets_its_instructions_once_keeps_notes_and_uses_its_tools(
             path = re.findall(r"Attached file: (\S+)", request.user)[0]
             return read_file(agent, Path(path))
         if len(request.tool_results) > 1:
-            return "Sent."
+            return "NO_REPLY"
         question = re.findall(r"Question (\w+) from core", request.user)[-1]
         words = re.findall("GOLF|HOTEL", request.user + request.tool_results[0])
         return task_tool_call(agent, "reply", id=question, text=" ".join(words))
