@@ -80,7 +80,7 @@ class OpencodeEngine(AcpEngine):
         return load_opencode_login("").model
 
     def has_system_prompt(self) -> bool:
-        """Return True, because the rules in the private home become a part of it."""
+        """Return True, because opencode adds the files in its setting `instructions` to it."""
         return True
 
     def launch_agent(self, turn: EngineRequest) -> Launch:
@@ -130,7 +130,9 @@ def _prepare_private_settings(turn: EngineRequest, config: Json) -> AgentSetup:
         _renew_login(login, home)
         login = load_opencode_login(turn.model)
     if turn.instructions:
-        Path(home, "opencode", "AGENTS.md").write_bytes(turn.instructions.encode(errors="replace"))
+        path = Path(home, "instructions.md")
+        path.write_bytes(turn.instructions.encode(errors="replace"))
+        config = {**config, "instructions": [str(path)]}
     account = login.account
     if account.get("expires"):  # A token that never expires is its own refresh token.
         account = {**account, "refresh": ""}
