@@ -190,3 +190,42 @@ def test_failed_turn_is_repeated_without_a_further_tick(laptop: Account) -> None
     laptop("send", "flaky", "What is it?", "--kind", "question")
     laptop("tick")
     wait_until(lambda: read_inbox(laptop) == ["42"])
+
+
+def test_killed_turn_sends_nothing_again_and_the_log_shows_its_journal(laptop: Account) -> None:
+    """CAUSE-7."""
+    directory = add_agent(laptop, "slow", "--run", f"peer send kay Refunded; {SLOW_ONCE}")
+    laptop("send", "slow", "What is it?", "--kind", "question")
+    laptop("tick")
+    wait_until((directory / "pid").exists)
+    runner = psutil.Process(int((directory / "pid").read_text().split()[1]))
+    runner.kill()
+    wait_until(lambda: is_gone(runner))
+    laptop("tick")
+    wait_until(lambda: "42" in read_inbox(laptop))
+    assert read_inbox(laptop) == ["Refunded", "42"]
+    actions = read_log(laptop, "slow")[1]["actions"]
+    assert [(action["turn"], action["text"]) for action in actions] == [(1, "Refunded"), (2, "42")]
+
+
+def test_cancelled_turn_stops_and_is_not_repeated(laptop: Account) -> None:
+    """CAUSE-10."""
+    command, _ = start_slow_turn(laptop)
+    assert laptop("agent", "cancel", "slow", "--json").json["turn"] == 1
+    assert is_gone(command)
+    laptop("agent", "resume", "slow")
+    laptop("tick")
+    assert [turn["outcome"] for turn in read_log(laptop, "slow")] == ["failed"]
+    assert [message["auto"] for message in laptop("inbox", "--json").json] == [True]
+    laptop("agent", "cancel", "slow", code=3)
+
+
+def test_turns_that_wait_for_a_teammate_leave_it_a_slot(laptop: Account) -> None:
+    names = [f"agent{number}" for number in range(MAX_RUNNING_TURNS)]
+    add_agent(laptop, "research", "--run", "echo 14")
+    for name in names:
+        add_agent(laptop, name, "--run", "peer send research Price --wait answer >&2 && echo ok")
+    laptop("send", ",".join(names), "Go?", "--kind", "question")
+    laptop("tick")
+    wait_until(lambda: read_inbox(laptop) == ["ok"] * len(names))
+    assert len(read_log(laptop, names[0])) == 1, "an answer that the turn has read wakes nothing"
