@@ -91,7 +91,7 @@ def test_default_engine_is_not_written_and_stays_until_another_is_named(
     laptop: Machine, file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def apply(*options: str) -> list[str]:
-        return laptop(*ADD, "clerk", *options, "--yes", "--json").json["engines"]
+        return list(laptop(*ADD, "clerk", *options, "--yes", "--json").json["engines"])
 
     assert tomllib.loads(file.read_text()) == {}
     monkeypatch.setattr(definition, "choose_default_engine", lambda host: "codex")
@@ -109,7 +109,7 @@ def test_only_its_own_option_approves_a_changed_server(laptop: Machine, file: Pa
     def apply(command: str, *options: str) -> list[str]:
         servers = {"mcpServers": {"mail": {"command": command}}}
         (file.parent / ".mcp.json").write_text(json.dumps(servers))
-        return laptop(*ADD, "clerk", *options, "--yes", "--json").json["mcp_servers"]
+        return list(laptop(*ADD, "clerk", *options, "--yes", "--json").json["mcp_servers"])
 
     approved = apply("cat", "--mcp", "mail", "--port", "8080", "--no-sandbox")
     assert tomllib.loads(file.read_text()) == {"mcp": ["mail"], "ports": [8080], "sandbox": False}
