@@ -125,7 +125,6 @@ def _choose_body(
     """Return the body to send, or None, and whether it is automatic."""
     question = reader.question
     is_to_team = question is not None and question.audience == ALL
-    text = _remove_own_ids(peer, turn, text)
     word = text.strip(_MARKUP)
     text = _fit_text(text.strip())
     is_dropped = word in _SILENT_TEXTS or (is_to_team and word == UNKNOWN)
@@ -143,7 +142,7 @@ def _choose_body(
     return None if is_to_team else notice, True  # The routing asks the next teammate.
 
 
-def _remove_own_ids(peer: LocalPeer, turn: TurnRecord, text: str) -> str:
+def remove_own_ids(peer: LocalPeer, turn: TurnRecord, text: str) -> str:
     """Remove the lines in which commands such as `peer send` have printed an action's id."""
     entries = peer.home.journal.list_entries(turn.journal_id)
     ids = [word for entry in entries if entry.digest for word in (entry.result or "").split()]

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.agents.turns import causes, outcomes
-from peer.agents.turns.final_text import find_reader, send_final_text, send_notice
+from peer.agents.turns.final_text import find_reader, remove_own_ids, send_final_text, send_notice
 from peer.agents.turns.limits import find_obstacle, list_due_causes
 from peer.agents.turns.result import CANCELLED, TurnResult
 from peer.agents.turns.routines.reminders import set_follow_up
@@ -164,6 +164,7 @@ def end_turn(peer: LocalPeer, turn_id: int, result: TurnResult) -> None:
         if turn is None or turn.id != turn_id:
             return
         causes.collect_causes(peer)  # This includes the questions that the turn has asked.
+    result = replace(result, text=remove_own_ids(peer, turn, result.text))
     if not result.error:
         try:
             _end_successful_turn(peer, turn, result)

@@ -15,6 +15,7 @@ from peer.interfaces.reading import open_mailbox
 from peer.interfaces.views.agents import list_agents
 from peer.kernel.base.validation import validate_timeout
 from peer.kernel.mail.access import may_read
+from peer.kernel.mail.message import Message
 from peer.kernel.mail.replies import Stage
 from peer.kernel.mail.send import Sent
 from peer.kernel.mail.wake_report import explain_sent
@@ -53,29 +54,40 @@ def send_and_wait(
 def _print_answers(
     invocation: Invocation, peer: Peer, result: Result[Sent], timeout_s: float
 ) -> None:
-    """Wait for the replies, and print those that have arrived, also before raising an error."""
+    """Wait for the replies, and print them as they arrive, or as JSON at the end."""
     sent = result.value
     document = result.to_json()
     reported = {entry.to for entry in explain_sent(peer.local, sent)}
+    shown_ids: set[str] = set()
 
-    def report_stopped_agents() -> None:
+    def list_replies() -> list[Message]:
+        return [
+            reply
+            for item_id in sent.ids
+            for stored, reply in open_mailbox(peer).list_replies(peer.home.messages.get(item_id))
+            if may_read(peer.local, stored, item_id)
+        ]
+
+    def print_replies(replies: list[Message]) -> None:
+        new = [reply for reply in replies if reply.id not in shown_ids]
+        shown_ids.update(reply.id for reply in new)
+        lines = (line for reply in new for line in format_message(reply))
+        if output.print_committed(invocation, document | {"answers": replies}, lambda: lines):
+            peer.mark_read(new)
+
+    def report_progress() -> None:
+        if not invocation.json:
+            print_replies(list_replies())
         for agent in list_agents(peer.local) if has_agents(peer.local) else ():
             if agent.name in sent.to and agent.reason and agent.name not in reported:
                 reported.add(agent.name)
                 output.print_warning(f"{agent.name} cannot answer for now: {agent.reason}")
 
     try:
-        peer.wait(sent.ids, "answer", timeout_s, report_stopped_agents)
+        peer.wait(sent.ids, "answer", timeout_s, report_progress)
     finally:
-        replies = [
-            reply
-            for item_id in sent.ids
-            for stored, reply in open_mailbox(peer).list_replies(peer.home.messages.get(item_id))
-            if may_read(peer.local, stored, item_id)
-        ]
-        lines = (line for reply in replies for line in format_message(reply))
-        if output.print_committed(invocation, document | {"answers": replies}, lambda: lines):
-            peer.mark_read(replies)
+        replies = list_replies()
+        print_replies(replies)
     last_replies = {reply.sender: reply for reply in replies}
     for name in (name for name, last in last_replies.items() if last.auto and last.kind == "note"):
         is_agent = any(agent.name == name for agent in list_agents(peer.local))
