@@ -64,10 +64,10 @@ _SECTIONS: dict[str, dict[str, str]] = {
     },
     "More": {
         "demo": "Watch a scripted team work in a new folder",
-        "routine": "In an agent's turn, set its own reminders and routines",
         "simulate": "Run your Python agents on a simulated clock",
     },
 }
+_TURN_COMMANDS = {"routine": "In an agent's turn, set its own reminders and routines"}
 # The commands that `peer --help` lists before and after those of extensions.
 _FIRST_COMMANDS = ("setup", "agent", "send", "inbox", "message", "knowledge")
 _LAST_COMMANDS = ("member", "status", "web", "doctor", "uninstall")
@@ -85,7 +85,7 @@ def list_help_sections() -> dict[str, dict[str, str]]:
 def list_hidden_commands() -> list[str]:
     """Return the commands that `peer help --all` omits: itself, and those that programs start."""
     names = [name for name in EXTENSION_COMMANDS.list_names() if " " not in name]
-    return sorted({"help", "mcp", *names} - _get_summaries().keys())
+    return sorted({"help", "mcp", *_TURN_COMMANDS, *names} - _get_summaries().keys())
 
 
 def _get_summaries() -> dict[str, str]:
@@ -99,9 +99,8 @@ def _build_group(noun: str) -> click.Command | None:
     from peer.interfaces.operation import list_operations
 
     examples = [example for each in list_operations(noun) for example in each.examples[:1]]
-    return (
-        PeerGroup(noun, help=f"{_get_summaries()[noun]}.", examples=examples) if examples else None
-    )
+    summaries = _get_summaries() | _TURN_COMMANDS
+    return PeerGroup(noun, help=f"{summaries[noun]}.", examples=examples) if examples else None
 
 
 class RootGroup(click.Group):

@@ -17,7 +17,7 @@ from soma_protocol.errors import UsageError
 
 TURN_TOOLS = """
     send_message read_message reply share_insight recall rate_insight raise_alert announce_work
-    finish
+    add_routine list_routines remove_routine finish
 """
 
 

@@ -11,7 +11,7 @@ import json
 import os
 
 from peer.agents.turns.routines import runs
-from peer.agents.turns.routines.folders import list_folder
+from peer.agents.turns.routines.folders import FolderListing, list_folder
 from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.schedule import NEVER, Schedule
@@ -58,8 +58,11 @@ def sync_routines(home: Home, zone: str, now_ms: int) -> None:
             )
             routine = routine._replace(poll_at=routine.poll_at if wanted.when else 0)
         if wanted.watch != old.watch:
-            store.save_files(name, list_folder(wanted.watch).signatures if wanted.watch else {})
-            routine = routine._replace(watch=wanted.watch, folder_digest="", folder_error="")
+            listing = list_folder(wanted.watch) if wanted.watch else FolderListing({}, {}, "", "")
+            store.save_files(name, listing.signatures)
+            # Without a digest, a check follows and reports the problem.
+            digest = "" if listing.error or listing.skipped else listing.digest
+            routine = routine._replace(watch=wanted.watch, folder_digest=digest, folder_error="")
         if routine != stored.get(name):
             store.save(routine)
 

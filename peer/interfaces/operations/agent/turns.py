@@ -109,12 +109,12 @@ def _read_event(path: str) -> bytes:
     "agent cancel", examples=["peer agent cancel research", "peer agent cancel books reminder-12"]
 )
 def cancel(peer: LocalPeer, name: str, routine: str | None = None) -> Result[Row]:
-    """End an agent's turn for good, or remove a routine that it has set.
+    """End an agent's turn for good, or remove one of its reminders.
 
     The turn is the running one, or else the latest that waits for answers or would be repeated.
     Its sender is told, and its actions so far are not undone. The agent goes on to its other work.
 
-    ROUTINE is the name of a routine or reminder, as `peer agent show` lists it.
+    ROUTINE is the name of a reminder or routine that the agent has set; see `peer agent show`.
 
     Raises:
         NotFoundError: The agent has no such turn or routine.
