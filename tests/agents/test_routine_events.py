@@ -9,10 +9,12 @@ from pathlib import Path
 import pytest
 
 from peer import Turn
+from peer.agents.turns.briefing import build_briefing
 from peer.agents.turns.launcher import is_idle
+from peer.agents.turns.lifecycle import begin_turn
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.agents.turns.routines import checks, conditions, files
-from peer.agents.turns.routines.events import MAX_TEXT_BYTES, unpack_event
+from peer.agents.turns.routines.events import MAX_TEXT_BYTES
 from peer.agents.turns.routines.runs import run_by_hand
 from peer.agents.turns.routines.status import list_routines, summarize_problems
 from peer.kernel.base.agent_config import Routine
@@ -193,6 +195,20 @@ def test_missing_folder_is_reported_and_its_return_repeats_nothing(team, tmp_pat
 @pytest.mark.parametrize("data", [b"%PDF\xff\0", b"x" * (MAX_TEXT_BYTES + 1)], ids=len)
 def test_long_or_binary_data_is_also_a_file(team, tmp_path: Path, data: bytes) -> None:
     set_condition(team, "true")
-    run = team["books"].home.routines.find_run(run_by_hand(team["books"], "orders", data))
-    _, [path] = unpack_event(team["books"], run, str(tmp_path))
-    assert Path(path).read_bytes() == data
+    run_by_hand(team["books"], "orders", data)
+    turn = begin_turn(team["books"])
+    assert turn is not None
+    [event] = build_briefing(team["books"], turn, str(tmp_path)).messages
+    assert [Path(path).read_bytes() for path in event.attachments] == [data]
+
+
+def test_watched_file_is_copied_among_the_attachments_of_its_turn(team, tmp_path: Path) -> None:
+    """A sandboxed engine can read only those."""
+    watch(team, tmp_path / "scans")
+    (tmp_path / "scans/may").mkdir(parents=True)
+    (tmp_path / "scans/may/invoice").write_text("14")
+    files.collect_files(team["books"], "scans", lambda _: None)
+    turn = begin_turn(team["books"])
+    assert turn is not None
+    [event] = build_briefing(team["books"], turn, str(tmp_path / "inputs")).messages
+    assert list(event.attachments) == [str(tmp_path / "inputs/scans/may/invoice")]

@@ -24,6 +24,7 @@ from peer.kernel.base.schedule import Schedule
 from peer.kernel.storage import state_keys
 from peer.service import marks
 from soma_protocol import DAY_MS, HOUR_MS
+from tests.support import homes
 from tests.support.turns import OWNER, Team
 
 pytestmark = pytest.mark.costly
@@ -170,9 +171,8 @@ def test_slot_waits_for_a_run_that_waits_for_an_answer(make_team) -> None:
     assert len(team.briefings["books"]) == 1
     assert get_problem(team)
     assert list_item_kinds(team) == ["stalled_routine"]
-    assert (
-        "report" in json.loads(team[OWNER].home.neighbours.all()["books"].agent)["stalled_routines"]
-    )
+    heartbeat = json.loads(homes.get_neighbours(team[OWNER])["books"].agent or "")
+    assert "report" in heartbeat["stalled_routines"]
     resume_agent(team["stock"])
     team.run(4)
     assert team.list_texts("books") == [[], ["12"], []]
@@ -206,8 +206,8 @@ def test_default_schedule_of_version_0_5_stays_the_default(
     make_team, tmp_path: Path, stored: str, every: str | None
 ) -> None:
     home = make_team(books=lambda turn: None)["books"].home
-    with home.transaction():
-        home.state.put(state_keys.AGENT_CONFIG, b'{"directory":"a","every":"%b"}' % stored.encode())
+    config = {"directory": str(tmp_path), "every": stored}
+    homes.set_value(home, state_keys.AGENT_CONFIG, json.dumps(config).encode())
     assert load_agent_config(home).every == every
 
 
@@ -240,9 +240,7 @@ def test_each_slot_of_a_year_runs_once_or_is_replaced(make_team, seed: int) -> N
         with agent.home.transaction(durable=False):
             collect_runs(agent)
         while turn := lifecycle.begin_turn(agent):
-            [cause] = agent.home.turns.list_requests(turn.journal_id)
-            run = agent.home.routines.find_run(cause.subject)
-            assert run is not None
+            [run] = homes.list_routine_runs(agent, turn)
             served.append((run.routine, run.due_at))
             lifecycle.end_turn(agent, turn.id, TurnResult())
         for name, times_ms in slots.items():

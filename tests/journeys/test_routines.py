@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +12,7 @@ import pytest
 
 from peer.kernel.storage import open_home_in
 from tests.journeys.team import Account, add_agent
+from tests.support import homes
 from tests.support.polling import wait_until
 
 pytestmark = [pytest.mark.posix, pytest.mark.integration]
@@ -41,17 +43,6 @@ def read_log(account: Account) -> list[Any]:
     return list(account("agent", "log", "books", "--json").json)
 
 
-def make_due(account: Account, name: str) -> None:
-    """Let a routine's slot come, because the shortest schedule would take a minute."""
-    [database] = account.directory.glob("**/peers/books.*")
-    home = open_home_in(str(database))
-    with home.transaction():
-        routine = home.routines.find(name)
-        assert routine is not None
-        home.routines.update(name, next_at=routine.computed_at)
-    home.close()
-
-
 def test_routines_that_are_run_by_hand_report_or_stay_silent(laptop: Account) -> None:
     code = """print(*[m["text"] for m in turn["messages"]] or ["NO_REPLY"])"""
     routines = "".join(
@@ -73,7 +64,9 @@ def test_condition_wakes_the_agent_and_its_event_survives_a_failure(laptop: Acco
     routines = f'[routines.new]\nevery = {NEVER_DUE}\ntext = "Check."\nwhen = "cd; {when}"\n'
     define(laptop, FAIL_ONCE + """print("Saw", turn["messages"][0]["text"])""", routines)
     (laptop.directory / "event").write_text("order 77")
-    make_due(laptop, "new")
+    [folder] = laptop.directory.glob("**/peers/books.*")
+    with closing(open_home_in(str(folder))) as home:
+        homes.make_routine_due(home, "new")
     laptop("tick")
     wait_until(lambda: read_inbox(laptop) == ["Saw order 77"])
     assert [turn["outcome"] for turn in read_log(laptop)] == ["failed", "done"]

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 from peer.kernel.storage import state_keys
 from peer.kernel.storage.mail.retention import AgeCutoff
 from peer.kernel.storage.problems import Problem
+from peer.kernel.storage.routines import RoutineRun
 from peer.kernel.storage.turns import TurnRecord
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Severity
@@ -196,6 +197,22 @@ def count_own_items(owner: HomeOwner) -> int:
     """Count the items that a peer has written, apart from the steps in routing a question."""
     sql = "SELECT count(*) FROM item WHERE (is_local OR state = 'internal') AND kind <> 'research'"
     return _get_home(owner).db.read_int(sql)
+
+
+def list_routine_runs(owner: HomeOwner, turn: TurnRecord) -> list[RoutineRun]:
+    """Return the runs of routines that a turn serves."""
+    home = _get_home(owner)
+    causes = home.turns.list_requests(turn.journal_id)
+    return [run for cause in causes if (run := home.routines.find_run(cause.subject))]
+
+
+def make_routine_due(owner: HomeOwner, name: str) -> None:
+    """Let a routine's next slot come now, because the shortest schedule takes a minute."""
+    home = _get_home(owner)
+    with home.db.atomic():
+        routine = home.routines.find(name)
+        assert routine is not None
+        home.routines.update(name, next_at=routine.computed_at)
 
 
 def charge_last_turn(owner: HomeOwner, engine: str, tokens: int, micro_usd: int) -> None:
