@@ -106,7 +106,7 @@ def _format_facts(status: Status, added: AddedLines, unscheduled: bool) -> Itera
         yield format_fact("", status.last_tick_error)
     yield from _format_schedule(status, unscheduled)
     yield f"  messages   {_format_message_counts(status)}"
-    if backlog := format_backlog(status.agents):
+    if backlog := _format_backlog(status.agents):
         yield format_fact("agents", backlog)
     yield from added["work"] + added["charter"]
     if status.awaiting_approval:
@@ -173,7 +173,7 @@ def _format_message_counts(status: Status) -> str:
     return f"{unread}, {outgoing}"
 
 
-def format_backlog(agents: Sequence[AgentSummary]) -> str:
+def _format_backlog(agents: Sequence[AgentSummary]) -> str:
     """Format the numbers of messages and questions that some agents have yet to handle, or ""."""
     waiting = sum(agent.waiting_messages for agent in agents)
     questions = sum(agent.open_questions for agent in agents)
@@ -195,7 +195,8 @@ def _format_agents(agents: Sequence[AgentSummary], columns: int | None) -> list[
             agent.state,
             format_minute(agent.last_turn_at or "never"),
             format_usd(agent.last_turn_cost) if agent.last_turn_at else "",
-            describe_obstacle(agent) or format_backlog([agent]),
+            describe_obstacle(agent)
+            or (f"{agent.waiting_messages} waiting" if agent.waiting_messages else ""),
         )
         for agent in shown
     ]
