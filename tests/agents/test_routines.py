@@ -23,7 +23,7 @@ from peer.kernel.base.agent_config import Routine, load_agent_config
 from peer.kernel.base.schedule import Schedule
 from peer.kernel.storage import state_keys
 from peer.service import marks
-from soma_protocol import DAY_MS, HOUR_MS
+from soma_protocol import DAY_MS, HOUR_MS, canonical
 from tests.support import homes
 from tests.support.turns import OWNER, Team
 
@@ -207,7 +207,7 @@ def test_default_schedule_of_version_0_5_stays_the_default(
 ) -> None:
     home = make_team(books=lambda turn: None)["books"].home
     config = {"directory": str(tmp_path), "every": stored}
-    homes.set_value(home, state_keys.AGENT_CONFIG, json.dumps(config).encode())
+    homes.set_value(home, state_keys.AGENT_CONFIG, canonical.encode(config))
     assert load_agent_config(home).every == every
 
 
