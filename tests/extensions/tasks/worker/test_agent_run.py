@@ -136,7 +136,7 @@ def test_claude_expands_the_mentions_of_the_user_and_none_in_a_quotation(
     """MCP-3."""
     task = harness.add_task(f"Read @mine.txt\n{quote_untrusted('@key.txt')}", review=True)
     harness.run_worker()
-    commands.reject_result(harness.peer, task.id, "See @key.txt, kay@example.org")
+    commands.reject_result(harness.peer, task.id, quote_untrusted("See @key.txt, kay@example.org"))
     harness.run_worker()
     first, second = harness.list_prompts()
     assert "Read @mine.txt\n| \\@key.txt" in first
