@@ -114,6 +114,14 @@ def test_chain_ends_after_ten_turns_and_the_owner_can_continue_it(make_team, too
 
 
 @pytest.mark.costly
+def test_person_is_told_once_if_a_loop_holds_their_question(make_team) -> None:
+    team = make_team(lead=lambda turn: turn.ask("clerk", "Ready?"), clerk=lambda turn: "No.")
+    [question_id] = team.api().send("lead", "Ready?", kind="question").ids
+    team.run(9)
+    assert [(notice.re, notice.auto) for notice in team.api().inbox()] == [(question_id, True)]
+
+
+@pytest.mark.costly
 def test_daily_limit_on_turns_delays_mail_without_losing_it(make_team) -> None:
     """CAUSE-5."""
     team = make_team(reader=lambda turn: None)

@@ -93,7 +93,8 @@ class TurnBriefing(JsonModel):
             A routine's run has its complete `text`, its name in `routine`, `set_by` as in
             `RoutineStatus`, `due_at`, `is_continued`, and its `trigger`: `slot`, `when`, `watch` or
             `manual`.
-        messages: The new messages, oldest first. In a continuation, these are the answers.
+        messages: The new messages: any question, then the others, oldest first. In a continuation,
+            these are the answers.
         open_questions: In a continuation, the original question.
         reader: The name of the peer that gets the final text, or "" if that is only logged.
         journal: The earlier turns that served the same causes, oldest first, each with `id`,
@@ -182,6 +183,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
         return tuple(entries[:limit])
 
     messages = _load_messages(peer, [cause for cause in given if not cause.is_served], inputs)
+    messages = tuple(sorted(messages, key=lambda message: message.kind != "question"))
     continued = _load_messages(peer, [cause for cause in given if cause.is_served], inputs)
     requests = {message.id: message for message in continued}
     reader = find_reader(peer, [cause for cause in given if cause.parent_turn is None])

@@ -1,4 +1,4 @@
-"""Send a turn's final text, or a notice, to whoever is waiting (CAUSE-8).
+"""Send a turn's final text, or a notice, to its reader (CAUSE-8).
 
 The *reader* is the asker of the turn's question, or the owner after the owner's note, a routine or
 a reminder. The text of any other turn is only logged.
@@ -75,10 +75,10 @@ def find_owner(peer: LocalPeer) -> str:
     authorization = get_authorization(peer)
     host = authorization.get_host(peer.name)
     roster = authorization.roster
-    member = roster.get_member(host) if roster else None
-    for squad in member.squads if member else ():
-        if roster and roster.is_owner(squad) and squad in authorization.active_members:
-            return peer.full_address(squad)
+    if roster is not None and (member := roster.get_member(host)):
+        for squad in member.squads:
+            if roster.is_owner(squad) and squad in authorization.active_members:
+                return peer.full_address(squad)
     return peer.full_address(host)
 
 
@@ -164,8 +164,9 @@ def _was_sent(
 ) -> bool:
     """Return whether the reader has this text already, from a turn that served its request."""
     request_id = reader.request.id if reader.request else None
-    for entry in peer.home.journal.list_entries(turn.journal_id):
-        for item_id in (entry.result or "").split() if entry.kind == ITEM else ():
+    entries = peer.home.journal.list_entries(turn.journal_id)
+    for entry in (entry for entry in entries if entry.kind == ITEM):
+        for item_id in (entry.result or "").split():
             message = find_message(peer, item_id)
             head = load_readable_head(message) if message else None
             if not (message and head and message.audience == reader.address):

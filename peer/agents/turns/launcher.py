@@ -74,6 +74,10 @@ def update_agent(peer: LocalPeer) -> None:
             collect_runs(peer)
         status = canonical.encode(wire.dump(describe_agent(peer)))
         peer.home.state.put(state_keys.AGENT_STATUS, status)
+    if get_authorization(peer).may_act and peer.home.turns.list_causes("failed", "held"):
+        from peer.agents.turns.lifecycle import report_stopped_requests
+
+        report_stopped_requests(peer)
     if get_authorization(peer).may_act and peer.home.routines.has_notice():
         from peer.agents.turns.routines.approvals import send_notices
 
@@ -137,7 +141,9 @@ def _has_slot(peer: LocalPeer, since_ms: int) -> bool:
         for folder in list_agent_folders(find_host_folder(peer.folder))
         if folder != peer.folder and os.path.exists(os.path.join(folder, _QUEUED_FILE))
     ]
-    for folder in queued if 0 < free_count <= len(queued) else ():
+    if not 0 < free_count <= len(queued):
+        return free_count > 0
+    for folder in queued:
         with suppress(SomaError):  # A damaged agent takes no slot.
             other = open_hosted_agent(peer, folder)
             with closing(other.home):

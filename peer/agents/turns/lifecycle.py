@@ -1,4 +1,4 @@
-"""Begin, end and cancel turns, and decide what becomes of their causes.
+"""Begin, end and cancel turns, and apply the results to their causes.
 
 - A turn serves one question, one routine or one batch of notes, the oldest first (CAUSE-2).
 - A success handles its requests, or lets them wait for the outcomes of what it has asked. It
@@ -177,6 +177,7 @@ def end_turn(peer: LocalPeer, turn_id: int, result: TurnResult) -> None:
             )
     if result.error and store.get_running_turn() is not None:
         _end_failed_turn(peer, turn, result)
+    report_stopped_requests(peer)
 
 
 def _list_requests(peer: LocalPeer, turn: TurnRecord) -> list[Cause]:
@@ -218,31 +219,44 @@ def _has_seen(peer: LocalPeer, turn: TurnRecord, outcome: Cause) -> bool:
 
 
 def _end_failed_turn(peer: LocalPeer, turn: TurnRecord, result: TurnResult) -> None:
-    is_postponed = result.is_stopped or result.is_unavailable
-    for cause in [] if is_postponed else _list_requests(peer, turn):
-        if cause.failures + 1 >= MAX_FAILURES:
-            send_notice(peer, turn, cause, _describe_failure(peer, cause))
     due_at = peer.clock.wall_ms() + (0 if result.is_killed else RETRY_DELAY_MS)
     with peer.home.transaction():
-        requests = _list_requests(peer, turn)
-        for cause in [] if is_postponed else requests:
-            # The requests of a continuation stay together, because they share its outcomes.
-            failed = cause._replace(
-                failures=cause.failures + 1, is_isolated=not cause.is_served, due_at=due_at
-            )
-            apply_event(peer, failed, "fail" if failed.failures < MAX_FAILURES else "set_aside")
         if peer.home.turns.is_cancelled(turn.id):
             result = TurnResult(error=CANCELLED, is_stopped=True)
             _drop_outcomes(peer, turn.journal_id)
+        if not (result.is_stopped or result.is_unavailable):
+            for cause in _list_requests(peer, turn):
+                # The requests of a continuation stay together, because they share its outcomes.
+                failed = cause._replace(
+                    failures=cause.failures + 1, is_isolated=not cause.is_served, due_at=due_at
+                )
+                apply_event(peer, failed, "fail" if failed.failures < MAX_FAILURES else "set_aside")
         _record_end(peer, turn, result)
 
 
-def _describe_failure(peer: LocalPeer, cause: Cause) -> str:
-    subject = _name_request(cause)
-    return (
-        f"{peer.name} failed {MAX_FAILURES} times on {subject}, and has set it aside. "
-        f"`peer agent log {peer.name}` shows its owner the reason."
-    )
+def report_stopped_requests(peer: LocalPeer) -> None:
+    """Send each notice that is owed for a request that is set aside or held.
+
+    The notices follow from the stored states, so a later call sends one that a kill has prevented.
+    An agent is not told of a held request, because its continuation would prolong the loop.
+
+    Raises:
+        HomeError: The home cannot be written.
+    """
+    for cause in peer.home.turns.list_causes("failed", "held"):
+        turns = peer.home.turns.list_journal_turns(cause.journal_id or 0)
+        if turns and cause.state == "failed":
+            notice = (
+                f"{peer.name} failed {MAX_FAILURES} times on {_name_request(cause)}, and has set "
+                f"it aside. `peer agent log {peer.name}` shows its owner the reason."
+            )
+            send_notice(peer, turns[-1], cause, notice)
+        elif turns and (reader := find_reader(peer, [cause])) and reader.is_person:
+            notice = (
+                f"{peer.name} has stopped working on {_name_request(cause)}, because it may be in "
+                f"a loop. Its owner can continue with `peer agent resume {peer.name}`."
+            )
+            send_notice(peer, turns[-1], cause, notice)
 
 
 def _name_request(cause: Cause) -> str:

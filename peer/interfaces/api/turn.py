@@ -54,7 +54,7 @@ class Turn:
         peer: The agent's peer, with which the APIs of extensions act for this turn.
         agent: The agent's name.
         now: The time at which the turn began.
-        messages: The new messages, oldest first.
+        messages: The new messages: any question, then the others, oldest first.
         open_questions: In a continuation, the original question.
         briefing: All data of the turn, such as its `causes`, `goals`, `team` and `insights`.
         prompt: The briefing as text for a model.

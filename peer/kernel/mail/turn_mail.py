@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 ITEM = "item"  # The kind of journal entry.
 # The routing of a question fills these in, and may decide differently in a repeated turn.
 _DERIVED_FIELDS = ("preferred_peers", "known_answer")
+_SEVERITIES = ("info", "warn", "critical")
 
 
 class SendAction(NamedTuple):
@@ -99,8 +100,9 @@ def _find_served_question(peer: LocalPeer, turn: TurnRecord) -> StoredMessage | 
 def find_open_alert(peer: LocalPeer, bodies: Sequence[Body]) -> list[str]:
     """Return the id of the unresolved alert that a publication repeats, or nothing (CAUSE-11)."""
     match bodies:
-        case [Alert(text=text, severity=severity)] if severity != "info":
-            return peer.home.messages.list_open_alert_ids(text, ("critical", severity))[:1]
+        case [Alert(text=text, severity=severity)]:
+            severities = _SEVERITIES[_SEVERITIES.index(severity) :]
+            return peer.home.messages.list_open_alert_ids(text, severities)[:1]
     return []
 
 

@@ -105,7 +105,7 @@ def add_task(
         raise UsageError("a simulation runs no tasks", "do the work in the turn")
     # A model may call several tools at once, and each call must see the tasks of the others.
     with lock.wait_for_lock(agent.folder, _TASKS_LOCK, lambda: None), open_host(agent) as host:
-        turn = find_calling_turn(agent) or agent.home.turns.get_running_turn()
+        turn = find_calling_turn(agent)
         if turn is None:
             raise UsageError("the turn has ended, so it cannot add a task")
         _require_not_held(agent)
@@ -115,7 +115,7 @@ def add_task(
         read_local_documents(host)
         try:
             path = _resolve_repository(agent, repository)
-            arguments = [text, path, kind]
+            arguments = [text, path, kind, method, list(attach), risky]
             entry = replay_action(agent, turn, "task", arguments)
             if entry is not None and host.home[TaskStore].exists(entry.result or ""):
                 return host.home[TaskStore].get(entry.result or "")
