@@ -54,7 +54,7 @@ def test_routines_that_are_run_by_hand_report_or_stay_silent(laptop: Account) ->
     laptop("agent", "run", "books", "sales", "--file", "data")
     laptop("agent", "run", "books", "sails", code=3)
     laptop("agent", "run", "books", "sales", "--file", "missing", code=2)
-    laptop("agent", "run", "books", "sales", env={"CLAUDECODE": "1"}, code=6)
+    laptop("agent", "run", "books", "sales", env={"OPENCODE": "1"}, code=6)
     wait_until(lambda: [turn["outcome"] for turn in read_log(laptop)] == ["done"] * 2)
     wait_until(lambda: read_inbox(laptop) == ["Sales: 12."])
 
