@@ -170,6 +170,8 @@ def test_cancelled_turn_is_neither_repeated_nor_continued(make_team, moment: str
     team.api().send("writing", "Next?", kind="question")
     team.run()
     assert team.read_inbox()[-1] == ("answer", "Ready.")
+    assert team.list_texts("writing")[-1] == ["Next?"]
+    assert team.briefings["writing"][-1].recent_turns[0]["cancelled"] == []
 
 
 @pytest.mark.costly

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from peer.agents.turns import causes
-from peer.agents.turns.final_text import NOTICE
+from peer.agents.turns.final_text import CANCELLATION, NOTICE
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import Row
 from peer.kernel.mail.sender import find_message
@@ -49,6 +49,8 @@ def describe_actions(peer: LocalPeer, entries: Iterable[JournalEntry]) -> Iterat
 
 def format_action(row: Row) -> str:
     """Return the heading of a row of `describe_actions`, which quotes no text."""
+    if row["kind"] == CANCELLATION:
+        return "cancelled by the owner"
     if "id" not in row:
         suffix = ", which started and whose outcome is unknown" if row["result"] is None else ""
         return f"{row['kind'].replace('_', ' ')}{suffix}"

@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 from peer.agents.turns import causes
 from peer.agents.turns.actions import describe_actions
 from peer.agents.turns.directory import read_checklist
-from peer.agents.turns.final_text import find_reader
+from peer.agents.turns.final_text import CANCELLATION, find_reader
 from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.limits import compute_remaining_budget, count_remaining_turns
 from peer.agents.turns.routines.events import unpack_event
@@ -25,6 +25,7 @@ from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import JsonModel, Row, format_timestamp, one_line
 from peer.kernel.mail.sender import find_message
+from peer.kernel.storage.journal import JournalEntry
 from peer.kernel.storage.mail.messages import StoredMessage
 from peer.kernel.storage.turns import Cause, TurnRecord
 from peer.trust.governance.authorization import get_authorization
@@ -112,7 +113,8 @@ class TurnBriefing(JsonModel):
         recent_turns: The last turns, oldest first, each with `id`, `started_at`, `outcome`,
             `summary`, `received`, `sent` and `is_continued`, which is true if this turn continues
             it. A received note or alert has `id`, `from` and `text`. A sent item has `id`, `to`,
-            `kind`, `text` and `replies`.
+            `kind`, `text` and `replies`. `routine` is the name of its routine, or "". `cancelled`
+            is None, or if the owner has cancelled it, the texts of its last other actions.
         budget: The `dollars` and the `turns` that are left for today.
         omitted: The number of entries that did not fit, by the name of their list.
         sections: The data that extensions add, by the name of each section.
@@ -398,7 +400,7 @@ def _list_recent_turns(peer: LocalPeer, current: TurnRecord) -> list[Row]:
         turn
         for turn in peer.home.turns.list_turns(_SCANNED_ITEMS)
         if turn.outcome != "running"
-        if not turn.is_postponed or peer.home.turns.list_sent_row_ids(turn)
+        if not turn.is_postponed or _list_own_entries(peer, turn)
     ]
     continued = [
         turn for turn in turns if turn.journal_id == current.journal_id and turn.outcome == "done"
@@ -410,9 +412,25 @@ def _list_recent_turns(peer: LocalPeer, current: TurnRecord) -> list[Row]:
             "received": _list_received(peer, turn),
             "sent": _list_sent(peer, turn, _PARAGRAPH_CHARS if turn in continued else _LINE_CHARS),
             "is_continued": turn in continued,
+            "routine": json.loads(turn.causes)[0].get("routine", ""),
+            "cancelled": _list_cancelled_actions(peer, turn),
         }
         for turn in shown
     ]
+
+
+def _list_own_entries(peer: LocalPeer, turn: TurnRecord) -> list[JournalEntry]:
+    entries = peer.home.journal.list_entries(turn.journal_id)
+    return [entry for entry in entries if entry.turn_id == turn.id]
+
+
+def _list_cancelled_actions(peer: LocalPeer, turn: TurnRecord) -> list[str] | None:
+    """Return the last actions of a cancelled turn, apart from items, or None for another turn."""
+    if all(entry.kind != CANCELLATION for entry in _list_own_entries(peer, turn)):
+        return None
+    entries = peer.home.journal.list_entries(turn.journal_id)
+    texts = [entry.text for entry in entries if entry.text]
+    return [one_line(text, _PARAGRAPH_CHARS) for text in texts[-MAX_ENTRIES:]]
 
 
 def _list_received(peer: LocalPeer, turn: TurnRecord) -> list[Row]:

@@ -28,7 +28,8 @@ from soma_protocol.page import ALL
 
 NO_REPLY = "NO_REPLY"
 UNKNOWN = "UNKNOWN"  # It passes on a question to the whole team.
-NOTICE = "notice"  # The kind of journal entry.
+NOTICE = "notice"  # This and the next are kinds of journal entry.
+CANCELLATION = "cancellation"
 MAX_TEXT_BYTES = 50_000  # As JSON. It leaves room for the rest of an item.
 _SILENT_TEXTS = ("", NO_REPLY, "HEARTBEAT_OK")  # OpenClaw's checklists ask for the last one.
 _ID = re.compile("[a-z2-7]{8,26}")

@@ -12,7 +12,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.agents.turns import causes, outcomes
-from peer.agents.turns.final_text import find_reader, remove_own_ids, send_final_text, send_notice
+from peer.agents.turns.final_text import (
+    CANCELLATION,
+    find_reader,
+    remove_own_ids,
+    send_final_text,
+    send_notice,
+)
 from peer.agents.turns.limits import find_obstacle, list_due_causes
 from peer.agents.turns.result import CANCELLED, TurnResult
 from peer.agents.turns.routines.reminders import set_follow_up
@@ -333,6 +339,7 @@ def cancel_turn(peer: LocalPeer) -> Cancellation:
         for cause in requests:
             apply_event(peer, cause, "drop")
         _drop_outcomes(peer, turn.journal_id)
+        peer.home.journal.add_entry(turn.id, CANCELLATION, result="")
     notices = [
         send_notice(peer, turn, cause, f"The owner of {peer.name} has cancelled this request.")
         for cause in requests

@@ -41,6 +41,8 @@ def collect_reply(peer: LocalPeer, reply: StoredMessage, head: ItemHead) -> bool
     # The agent's own home offers a new insight as an answer, for which the wait does not end.
     if not (is_from_audience or (reply.is_internal and asked.state == "awaited")):
         return False
+    if asked.state == "dropped":  # No turn may carry on with a cancelled request.
+        return True
     now_ms = peer.clock.wall_ms()
     if reply.kind != Completion.kind:
         # An automatic reply does not carry the depth of its question.

@@ -17,7 +17,7 @@ from peer.agents.turns.routines.runs import HEARTBEAT
 from peer.agents.turns.routines.status import format_local_time, format_routine
 from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row, format_count, format_minute, format_usd
+from peer.kernel.base.text import Row, format_count, format_usd
 from peer.kernel.base.untrusted import quote_request, quote_untrusted
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.storage.turns import TurnRecord
@@ -83,7 +83,7 @@ def fit_briefing(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing:
     formatters: dict[str, Callable[[Row], str]] = {
         "team": _format_teammate,
         "routines": partial(_format_routine, peer),
-        "recent_turns": _format_turn,
+        "recent_turns": partial(_format_turn, peer),
     }
     for section in list_sections():
         if not section.is_introduction:
@@ -139,9 +139,13 @@ def format_briefing(peer: LocalPeer, briefing: TurnBriefing) -> str:
         ("insights", "Insights", _format_insights(briefing)),
         *_format_sections(briefing, is_introduction=False),
         ("routines", "Your routines", map(partial(_format_routine, peer), briefing.routines)),
-        ("recent_turns", "Your last turns", map(_format_turn, _list_other_turns(briefing))),
+        (
+            "recent_turns",
+            "Your last turns",
+            map(partial(_format_turn, peer), _list_other_turns(briefing)),
+        ),
         ("requests", "The request that you are continuing", _format_requests(peer, briefing)),
-        ("journal", _JOURNAL_TITLE, map(_format_journal_turn, briefing.journal)),
+        ("journal", _JOURNAL_TITLE, map(partial(_format_journal_turn, peer), briefing.journal)),
         ("causes", "Why you were woken", _format_causes(peer, briefing)),
     ]
     parts = ["\n".join(opening)]
@@ -223,14 +227,13 @@ def _format_standing_work(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[s
         yield "If your role allows a useful step towards a goal that nobody has taken, take it."
 
 
-def _format_journal_turn(row: Row) -> str:
-    state = "was cut off" if row["error"] else "ended, to be continued"
-    lines = [f"Turn {row['id']}, {format_minute(row['started_at'])} UTC, {state}:"]
+def _format_journal_turn(peer: LocalPeer, row: Row) -> str:
+    lines = [f"Turn {row['id']}, on {format_local_time(peer, row['started_at'])}:"]
     lines += _format_actions(row)
     if row["summary"] and all(action["text"] != row["summary"] for action in row["actions"]):
-        lines.append(quote_untrusted(f"Summary: {row['summary']}"))
+        lines += ["- its summary:", quote_untrusted(row["summary"])]
     if row["error"]:
-        lines.append(quote_untrusted(f"Error: {row['error']}"))
+        lines += ["- after that, the turn was cut off:", quote_untrusted(row["error"])]
     return "\n".join(lines)
 
 
@@ -299,7 +302,7 @@ def _format_insight(row: Row) -> str:
     return quote_untrusted(f"{row['id'][:8]} from {row['from']}{score}: {row['text']}")
 
 
-def _format_turn(row: Row) -> str:
+def _format_turn(peer: LocalPeer, row: Row) -> str:
     summary = row["summary"] or "(no summary)"
     lines = [] if any(sent["text"] == summary for sent in row["sent"]) else [summary]
     for sent in row["sent"]:
@@ -308,7 +311,12 @@ def _format_turn(row: Row) -> str:
             f"  Reply {reply['id'][:8]} from {reply['from']}: {reply['text']}"
             for reply in sent["replies"]
         ]
-    heading = f"{format_minute(row['started_at'])} UTC, {row['outcome']}:"
+    state = row["outcome"]
+    if row["cancelled"] is not None:
+        state = "cancelled by your owner, so do not carry on with it; its actions stand"
+        lines += [f"Done: {text}" for text in row["cancelled"]]
+    routine = f"routine {row['routine']}, " if row["routine"] else ""
+    heading = f"{format_local_time(peer, row['started_at'])}, {routine}{state}:"
     received = [
         f"Message {entry['id'][:8]} from {entry['from']}: {entry['text']}"
         for entry in row["received"]

@@ -12,7 +12,7 @@ from peer.agents.turns.routines.status import (
     format_routine,
     list_routines,
 )
-from peer.interfaces.operation import Result, Tool, operation
+from peer.interfaces.operation import Note, Result, Tool, operation
 from peer.interfaces.parameters import Param, Text
 from peer.kernel.base.agent_config import is_agent_home
 from peer.kernel.base.local_peer import LocalPeer
@@ -56,7 +56,7 @@ def add_routine(
         every: An interval such as 6h, or a cron expression.
     """
     routine = reminders.add_own_routine(peer, text, at=at, every=every)
-    return Result(routine, _format_added(peer, routine))
+    return Result(routine, map(Note, _format_added(peer, routine)))  # Stdout is the final text.
 
 
 def _format_added(peer: LocalPeer, routine: RoutineStatus) -> Iterator[str]:
@@ -93,4 +93,4 @@ def list_own_routines(peer: LocalPeer) -> Result[Sequence[RoutineStatus]]:
 def remove_routine(peer: LocalPeer, name: str) -> Result[Row]:
     """In an agent's turn, remove a routine or reminder that it has set."""
     reminders.remove_own_routine(peer, name)
-    return Result({"removed": name}, [f"Removed {name}."])
+    return Result({"removed": name}, [Note(f"Removed {name}.")])

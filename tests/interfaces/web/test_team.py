@@ -97,7 +97,7 @@ def test_owner_reads_mail_between_agents_without_taking_it_from_them(laptop: Mac
         assert ParsedPage(page).active_content == []
         assert "/reply" not in page
     assert len(laptop("inbox", "--as", "research", "--json").json) == 2
-    assert laptop.take_turn("research") == [HOSTILE, "A note."]
+    assert [laptop.take_turn("research") for _ in range(2)] == [[HOSTILE], ["A note."]]
     laptop("join", str(laptop.share), "--name", "guest", "--every", "never")
     laptop("member", "admit", "guest")
     WebClient(laptop, "guest").log_in().get("/messages?agent=research", 404)

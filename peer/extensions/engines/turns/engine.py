@@ -103,7 +103,8 @@ def _describe_directory(turn: RunningTurn) -> str:
     targets += [f"localhost:{port}" for port in config.ports]
     return (
         "# Your directory\nYou can write your working directory, except instructions, skills and"
-        " settings; those that are empty are only placeholders."
+        " settings; those that are empty are only placeholders. Your owner's other files are"
+        " hidden from you, and seem not to exist."
         f" Commands can reach only {', '.join(targets)}. Your"
         f" owner can allow more with `peer agent add {turn.peer.name}` and --host, --port or --mcp."
     )
@@ -201,7 +202,10 @@ class _EngineChain:
             remedy = f"run `{engine.login_command}`" if engine.login_command else "log it in"
             return _postpone(f"{name} is not logged in; {remedy} ({cause})")
         if kind == "usage_limit":
-            command = f"peer agent add {self._turn.peer.name} --engine {name} --engine OTHER"
+            options = " ".join(
+                f"--engine {entry}" for entry in (*self._turn.config.engines, "OTHER")
+            )
+            command = f"peer agent add {self._turn.peer.name} {options}"
             remedy = f"wait, or add a fallback with `{command}`"
             return _postpone(f"{name} has reached a usage limit; {remedy} ({cause})", until_ms)
         return _postpone(f"{name} cannot reach its model; check the server and network ({cause})")

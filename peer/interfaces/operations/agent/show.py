@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
 
 from peer.agents.definition.description import describe_grants, describe_trigger, list_risks
 from peer.agents.definition.hooks import DefinitionHooks
@@ -21,6 +22,7 @@ from peer.kernel.base.agent_config import (
     load_agent_config,
 )
 from peer.kernel.base.local_peer import LocalPeer
+from peer.kernel.base.schedule import load_zone
 from peer.kernel.base.text import Row, format_minute, format_usd, truncate
 from peer.kernel.extension_points import list_hooks
 from peer.kernel.tick.receiving import fetch_presence
@@ -67,6 +69,7 @@ def _describe_local_agent(host: LocalPeer, agent: LocalPeer, summary: AgentSumma
     for hooks in list_hooks(DefinitionHooks):
         omissions += hooks.list_omissions(agent.name, config)
     return dump_agent_config(config) | {
+        "zone": agent.settings.schedule.zone,
         "grants": list(describe_grants(host, config, config)),
         "risks": list(list_risks(config)),
         "routines": list_routines(agent),
@@ -91,14 +94,21 @@ def _format_agent(agent: AgentSummary, details: Row) -> Iterator[str]:
     for title, lines in (
         ("Left out:", list(_format_items(details["omissions"], "!"))),
         ("This machine will:", grants),
-        ("Routines:", [line for each in details["routines"] for line in _format_routine(each)]),
+        (
+            "Routines:",
+            [
+                line
+                for routine in details["routines"]
+                for line in _format_routine(routine, details["zone"])
+            ],
+        ),
         ("Waiting work:", list(_format_waiting(details["waiting"]))),
     ):
         if lines:
             yield from ("", output.bold(title), *lines)
 
 
-def _format_routine(routine: RoutineStatus) -> Iterator[str]:
+def _format_routine(routine: RoutineStatus, zone: str) -> Iterator[str]:
     watch = shorten_path(routine.watch)
     trigger = describe_trigger(
         Routine(name=routine.name, every=routine.every, when=routine.when, watch=watch)
@@ -110,7 +120,11 @@ def _format_routine(routine: RoutineStatus) -> Iterator[str]:
     yield from _format_line(f"{routine.name}: {trigger}", "  - ")
     yield from _format_line(truncate(routine.text, _MAX_TEXT_CHARS), "    ")
     times = (("next", routine.next_at), ("last", routine.last_run_at))
-    known = [f"{label}: {format_minute(time)} UTC" for label, time in times if time]
+    known = [
+        f"{label}: {datetime.fromisoformat(time).astimezone(load_zone(zone)):%a %Y-%m-%d %H:%M %Z}"
+        for label, time in times
+        if time
+    ]
     yield from _format_line("; ".join(known), "    ")
     yield from _format_line(routine.problem, "    ! ")
 

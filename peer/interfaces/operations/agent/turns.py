@@ -144,7 +144,9 @@ def _format_cancelled(agent: LocalPeer, cancellation: Cancellation) -> Iterator[
     yield f"turn {turn.id} of {output.bold(agent.name)} is cancelled, and will not be repeated"
     for cause in cancellation.requests:
         yield f"  {one_line(output.sanitize_line(describe_cause(agent, cause)['text']), _WIDTH)}"
-    if agent.home.journal.list_entries(turn.journal_id):
+    if any(
+        entry.text or entry.digest for entry in agent.home.journal.list_entries(turn.journal_id)
+    ):
         yield "its actions so far stand, and the work that it has asked of others goes on:"
         yield f"  peer agent log {agent.name}"
 
