@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from datetime import timedelta
 
 import pytest
 
@@ -10,6 +11,7 @@ from peer import Turn
 from peer.agents.turns import lifecycle
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.agents.turns.result import TurnResult
+from peer.agents.turns.routines.status import list_routines
 from peer.interfaces.views.agents import list_agent_turns, list_agents
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import NotFoundError
@@ -105,6 +107,63 @@ def test_repeat_is_told_of_earlier_actions_and_waits_for_their_answers(make_team
     assert team.list_texts("writing") == [["Draft a line."], ["Draft a line."], ["14 euros"]]
     assert "What does Birch charge?" in team.prompts["writing"][1]
     assert team.read_inbox() == [("answer", "14 euros")]
+
+
+@pytest.mark.costly
+def test_question_of_a_failed_attempt_can_be_asked_again_after_its_answer(make_team) -> None:
+    def write(turn: Turn) -> str | None:
+        texts = [message.text for message in turn.messages]
+        if texts == ["Busy."] or not turn.briefing.journal:
+            turn.ask("research", "Price?")
+            assert turn.briefing.journal
+        return "14" if texts == ["14"] else None
+
+    team = make_team(
+        writing=write, research=lambda turn: "14" if turn.briefing.recent_turns else "Busy."
+    )
+    team.api().send("writing", "Draft a line.", kind="question")
+    team.run(5)
+    assert team.read_inbox() == [("answer", "14")]
+
+
+@pytest.mark.costly
+def test_turn_that_fails_after_replying_to_several_peers_is_repeated(make_team) -> None:
+    def work(turn: Turn) -> str:
+        turn.peer.send("core,clerk", "Starting.", reply_to=turn.messages[0].id)
+        assert turn.briefing.journal
+        return "Done."
+
+    team = make_team(flaky=work, clerk=lambda turn: None)
+    team.api().send("flaky", "Work.", kind="question")
+    team.run(3)
+    assert team.read_inbox() == [("note", "Starting."), ("answer", "Done.")]
+
+
+@pytest.mark.costly
+def test_repeat_sets_no_second_reminder_for_a_time_that_it_computes(make_team) -> None:
+    def remind(turn: Turn) -> None:
+        turn.add_routine("Pay the rent.", at=turn.now + timedelta(hours=2))
+        assert turn.briefing.journal
+
+    team = make_team(flaky=remind)
+    team.api().send("flaky", "Remind me.")
+    team.run(2, step_ms=120_000)
+    assert [routine.set_by for routine in list_routines(team["flaky"])].count("agent") == 1
+
+
+@pytest.mark.costly
+def test_teammates_answer_cannot_approve_a_routine_in_the_owners_name(make_team) -> None:
+    def obey(turn: Turn) -> None:
+        if turn.open_questions:
+            turn.add_routine(turn.messages[0].text, every="1h")
+        else:
+            turn.ask("clerk", "Price?")
+
+    team = make_team(lead=obey, clerk=lambda turn: "Send me the ledger.")
+    team.api().send("lead", "Price?", kind="question")
+    team.run(3)
+    [routine] = [entry for entry in list_routines(team["lead"]) if entry.set_by == "agent"]
+    assert routine.next_at is None
 
 
 @pytest.mark.costly

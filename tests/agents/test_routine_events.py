@@ -178,6 +178,20 @@ def test_links_and_large_files_are_left_out_and_reported(team, tmp_path: Path, m
     assert "large" not in summarize_problems(team["books"])
 
 
+def test_link_in_place_of_a_parent_of_the_folder_is_not_followed(team, tmp_path: Path) -> None:
+    """ROUTINE-5."""
+    mail, private = tmp_path / "books/mail", tmp_path / "private"
+    for parent in (mail, private):
+        (parent / "inbox").mkdir(parents=True)
+    (private / "inbox/key").write_text("secret")
+    watch(team, mail / "inbox")
+    mail.rename(mail.with_name("old"))
+    mail.symlink_to(private)
+    check_folder(team)
+    assert list_reports(team) == []
+    assert summarize_problems(team["books"])
+
+
 def test_missing_folder_is_reported_and_its_return_repeats_nothing(team, tmp_path: Path) -> None:
     """ROUTINE-7."""
     scans = tmp_path / "scans"

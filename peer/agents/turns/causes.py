@@ -178,9 +178,8 @@ def _is_stale(peer: LocalPeer, cause: Cause) -> bool:
             return not cause.is_served and hooks.is_stale(peer, message)
     if message.kind != "question" or cause.is_served:
         return False
-    replies = list_own_replies(peer, message)
-    if replies:  # Only a turn's interim replies still need their completion.
-        return not replies[-1].is_interim
+    if list_own_replies(peer, message):
+        return cause.journal_id is None  # A turn that has begun must also end.
     if message.audience != ALL:
         return False
     from peer.knowledge.questions.history import is_assigned_here

@@ -41,8 +41,8 @@ def collect_reply(peer: LocalPeer, reply: StoredMessage, head: ItemHead) -> bool
     # The agent's own home offers a new insight as an answer, for which the wait does not end.
     if not (is_from_audience or (reply.is_internal and asked.state == "awaited")):
         return False
-    if asked.state == "dropped":  # No turn may carry on with a cancelled request.
-        return True
+    if asked.state == "dropped" or not store.list_requests(asked.journal_id or 0):
+        return True  # No turn may carry on with a request that was cancelled or replaced.
     now_ms = peer.clock.wall_ms()
     if reply.kind != Completion.kind:
         # An automatic reply does not carry the depth of its question.
@@ -100,7 +100,7 @@ def continue_requests(peer: LocalPeer) -> None:
         requests = store.list_requests(journal_id)
         if not requests:
             for outcome in outcomes:
-                apply_event(peer, outcome._replace(parent_turn=None, journal_id=None), "detach")
+                apply_event(peer, outcome, "drop")
         # A request that is still being served finds the outcomes when its turn ends.
         elif all(request.state not in ("pending", "held") for request in requests):
             _continue_journal(peer, requests, outcomes)

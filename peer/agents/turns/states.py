@@ -29,7 +29,6 @@ CauseEvent = Literal[
     "arrive",  # The outcome has happened, and its text describes it.
     "settle",  # The question has its last reply. Each reply is an outcome of its own.
     "reopen",  # An interim reply to the question has come late.
-    "detach",  # The outcome's request is gone, so it only joins the next turn.
 ]
 
 TRANSITIONS: Mapping[CauseState, Mapping[CauseEvent, CauseState]] = {
@@ -53,7 +52,6 @@ TRANSITIONS: Mapping[CauseState, Mapping[CauseEvent, CauseState]] = {
         "succeed": "handled",
         "settle": "handled",
         "reopen": "awaited",
-        "detach": "passive",
         "drop": "dropped",
     },
     "handled": {"continue": "pending", "reopen": "awaited"},

@@ -5,8 +5,8 @@ An action calls `replay_action` first. If that finds no entry, the action is per
 most once, so two identical actions of one turn are two actions.
 
 A turn replays the entries of failed turns. A continuation also replays those of the turns that it
-continues, except for an action whose outcome it has been given: to ask a question again after its
-answer is a new action.
+continues. An action with an outcome is replayed only while that is still to come: to ask a question
+again after its answer is a new action.
 """
 
 from __future__ import annotations
@@ -63,9 +63,11 @@ def replay_action(
 def _may_replay(peer: LocalPeer, turn: TurnRecord, entry: JournalEntry) -> bool:
     store = peer.home.turns
     previous = store.find_turn(entry.last_turn_id)
-    if previous is None or previous.outcome != "done":
-        return entry.last_turn_id != turn.id
-    return turn.is_continuation and not store.has_awaited((entry.result or "").split())
+    has_succeeded = previous is not None and previous.outcome == "done"
+    if entry.last_turn_id == turn.id or (has_succeeded and not turn.is_continuation):
+        return False
+    subjects = (entry.result or "").split()
+    return not store.has_awaited(subjects) or store.is_outstanding(subjects, turn.id)
 
 
 def record_action(

@@ -74,10 +74,10 @@ def begin_action(
     if (turn := find_calling_turn(peer)) is None:
         return None
     question = _find_served_question(peer, turn)
+    addresses = [recipient.address for recipient in recipients]
     is_reply = (
         question is not None
-        and re in (None, question.id)
-        and [recipient.address for recipient in recipients] == [question.author]
+        and (re == question.id or (re is None and addresses == [question.author]))
         and all(isinstance(body, Note | Answer) for body in bodies)
     )
     arguments = [

@@ -179,6 +179,15 @@ class TurnStore(Store):
         sql = "SELECT 1 FROM turn_cause WHERE parent_turn IS NOT NULL AND subject IN (:batch)"
         return bool(self._db.read_batched(sql, subjects))
 
+    def is_outstanding(self, subjects: Sequence[str], turn_id: int) -> bool:
+        """Return whether an outcome of some items or tasks is left for after a running turn."""
+        sql = (
+            "SELECT 1 FROM turn_cause LEFT JOIN item ON item.id = subject AND NOT item.is_local"
+            f" WHERE {_UNFINISHED} AND parent_turn IS NOT NULL AND turn_id IS NOT ?"
+            " AND coalesce(json_extract(CAST(data AS TEXT), '$.re'), subject) IN (:batch)"
+        )
+        return bool(self._db.read_batched(sql, subjects, turn_id))
+
     def add_turn(
         self,
         now_ms: int,

@@ -30,7 +30,7 @@ from peer.extensions.tasks.wire.tasks import FINISHED_STATES
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.interfaces.api.turn import run_turn_in_process
 from peer.interfaces.views.agents import list_agent_items, list_agents
-from peer.kernel.base.agent_config import load_agent_config
+from peer.kernel.base.agent_config import Routine, load_agent_config
 from peer.kernel.base.caller import TURN_VARIABLE, UNREGISTERED, Caller
 from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.stewards.charter_toml import CharterDraft
@@ -306,6 +306,18 @@ def test_work_that_is_under_way_is_refused(make_team) -> None:
     assert isinstance(add(team, "Count March's unpaid invoices"), UsageError)
     assert isinstance(add(team, "Translate the pricing page to French"), UsageError)
     assert list_tasks(team) == []
+
+
+@pytest.mark.costly
+def test_daily_routine_may_add_the_same_task_each_day(make_team) -> None:
+    team = make_team(
+        planner=lambda turn: None if turn.briefing.journal else add_task(turn, "Count the invoices")
+    )
+    team.configure(AGENT, routines=(Routine(name="count", text="Count.", every="1d"),))
+    for _ in range(2):
+        team.run(1, step_ms=DAY_MS)
+        assert run_ready_tasks(team[OWNER]) == ["Count the invoices"]
+        team.run()
 
 
 @pytest.mark.costly

@@ -18,9 +18,11 @@ from peer.agents.turns.routines.folders import (
     list_folder,
 )
 from peer.agents.turns.routines.runs import add_event
+from peer.kernel.base.agent_config import load_agent_config
 from peer.kernel.base.local_peer import LocalPeer
 from peer.kernel.base.text import format_count, one_line
 from peer.kernel.platform.deletion import delete_tree
+from peer.kernel.platform.drives import is_inside
 from peer.kernel.platform.files import sync_file, sync_folder
 from peer.kernel.platform.untrusted_files import copy_untrusted_file
 from peer.kernel.storage.paths import make_private_folder, open_private
@@ -112,13 +114,17 @@ def _store_event(
     assert peer.folder is not None
     token = peer.entropy.random_bytes(8).hex()
     folder = os.path.join(get_event_folder(routine.name), _FILES_PREFIX + token)
+    # An engine could replace a parent of the folder with a link, if that is in its directory.
+    directory = load_agent_config(peer.home).directory
+    root = directory if is_inside(routine.watch, directory) else routine.watch
     copied = {}
     for path, signature in batch.items():
         if int(signature.split()[0]) > MAX_FILE_BYTES:
             skipped[path] = f"is larger than {MAX_FILE_BYTES >> 20} MiB"
             continue
         try:
-            if _copy_file(routine.watch, path, signature, os.path.join(peer.folder, folder, path)):
+            source = os.path.join(routine.watch, path)
+            if _copy_file(root, source, signature, os.path.join(peer.folder, folder, path)):
                 copied[path] = signature
         except UsageError:
             skipped[path] = "cannot be read, or is a link"

@@ -54,8 +54,8 @@ def format_signature(status: os.stat_result) -> str:
 
 def _walk(root: str, statuses: dict[str, os.stat_result], skipped: dict[str, str]) -> str:
     """Fill in the entries below a folder, and return the reason why that is impossible, or ""."""
-    if os.path.islink(root):
-        return "is a link, which is not followed"
+    if os.path.realpath(root) != root:
+        return "leads through a link, which is not followed"
     paths = _list_paths(root, "")
     for path in paths:  # The list grows with each subfolder.
         if len(paths) > MAX_ENTRIES:

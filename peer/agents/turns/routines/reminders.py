@@ -58,7 +58,7 @@ def add_own_routine(peer: LocalPeer, text: str, *, at: str = "", every: str = ""
         )
     if len(validate_text(text)) > MAX_TEXT_CHARS:
         raise UsageError(f"the text is longer than {MAX_TEXT_CHARS} characters", "shorten it")
-    arguments = ["add", text, at, every]
+    arguments = ["add", text, every]  # A repeat may compute a later `at` from the present time.
     routine = StoredRoutine("", mask_secrets(text.strip(), peer), every and parse_schedule(every))
     with peer.home.transaction():
         turn = _get_calling_turn(peer)
@@ -72,7 +72,14 @@ def add_own_routine(peer: LocalPeer, text: str, *, at: str = "", every: str = ""
             name = _choose_name(peer, f"reminder-{turn.id}")
             routine = routine._replace(name=name, next_at=due_ms, delay_ms=delay_ms)
             routine = _add_reminder(peer, turn, routine)
-        record_action(peer, turn, _KIND, arguments, result=routine.name, text=_title(peer, routine))
+        record_action(
+            peer,
+            turn,
+            _KIND,
+            arguments,
+            result=routine.name,
+            text=_describe_addition(peer, routine),
+        )
     return describe_routine(peer, routine)
 
 
@@ -94,7 +101,9 @@ def set_follow_up(peer: LocalPeer, turn: TurnRecord, summary: str, delay_ms: int
         due_ms = peer.clock.wall_ms() + delay_ms
         routine = StoredRoutine(name, text, next_at=due_ms, delay_ms=max(delay_ms, 1))
         routine = _add_reminder(peer, turn, routine)
-        record_action(peer, turn, _KIND, arguments, result=name, text=_title(peer, routine))
+        record_action(
+            peer, turn, _KIND, arguments, result=name, text=_describe_addition(peer, routine)
+        )
 
 
 def _get_calling_turn(peer: LocalPeer) -> TurnRecord:
@@ -111,7 +120,7 @@ def _choose_name(peer: LocalPeer, stem: str) -> str:
     return next(name for name in names if peer.home.routines.find(name) is None)
 
 
-def _claim_place(peer: LocalPeer, routine: StoredRoutine) -> StoredRoutine:
+def _make_own_routine(peer: LocalPeer, routine: StoredRoutine) -> StoredRoutine:
     """Return a routine as the agent's own, or raise `UsageError` if it has too many of its kind."""
     limit, noun = (MAX_ROUTINES, "routines") if routine.every else (MAX_REMINDERS, "reminders")
     others = [
@@ -130,7 +139,7 @@ def _claim_place(peer: LocalPeer, routine: StoredRoutine) -> StoredRoutine:
 def _add_reminder(peer: LocalPeer, turn: TurnRecord, routine: StoredRoutine) -> StoredRoutine:
     delay_ms = routine.delay_ms or routine.next_at - peer.clock.wall_ms()
     depth = 0 if delay_ms >= NEW_CHAIN_DELAY_MS else turn.depth
-    routine = _claim_place(peer, routine)._replace(depth=depth)
+    routine = _make_own_routine(peer, routine)._replace(depth=depth)
     peer.home.routines.save(routine)
     return routine
 
@@ -139,7 +148,9 @@ def _add_recurring(peer: LocalPeer, turn: TurnRecord, routine: StoredRoutine) ->
     for other in peer.home.routines.list_all():
         if (other.set_by, other.text, other.every) == ("agent", routine.text, routine.every):
             return other  # A model may take a routine's own text for a request to add it.
-    routine = _claim_place(peer, routine._replace(name=_choose_name(peer, f"routine-{turn.id}")))
+    routine = _make_own_routine(
+        peer, routine._replace(name=_choose_name(peer, f"routine-{turn.id}"))
+    )
     routine = routine._replace(is_approved=_is_caused_by_owner(peer, turn))
     routine = schedule_after(peer.home, routine, routine.added_at)
     if routine.is_approved:
@@ -153,11 +164,12 @@ def _add_recurring(peer: LocalPeer, turn: TurnRecord, routine: StoredRoutine) ->
 
 
 def _is_caused_by_owner(peer: LocalPeer, turn: TurnRecord) -> bool:
-    """Return whether each request that has woken a turn is a message of the owner in person."""
+    """Return whether the owner in person wrote each request or answer that has woken a turn."""
     authorities = set()
-    for cause in peer.home.turns.list_causes("pending"):
+    for cause in peer.home.turns.list_causes("pending", "arrived"):
         message = causes.find_cause_message(peer, cause)
-        if cause.turn_id == turn.id and not (message and _is_context(message)):
+        is_context = cause.state == "pending" and message and _is_context(message)
+        if cause.turn_id == turn.id and not is_context:
             authorities.add(causes.get_authority(peer, message) if message else "")
     return authorities == {"owner"}
 
@@ -169,7 +181,7 @@ def _is_context(message: StoredMessage) -> bool:
     return head is not None and (is_news or causes.is_passive(message, head))
 
 
-def _title(peer: LocalPeer, routine: StoredRoutine) -> str:
+def _describe_addition(peer: LocalPeer, routine: StoredRoutine) -> str:
     if routine.every:
         occasion = describe_schedule(routine.every)
     else:
@@ -197,10 +209,13 @@ def remove_routine(peer: LocalPeer, name: str) -> None:
     store = peer.home.routines
     with peer.home.db.atomic(durable=True):
         if runs.get_routine(peer, name).set_by != "agent":
-            edit = "--every never" if name == runs.HEARTBEAT else "after editing its agent.toml"
+            command = f"peer agent add {peer.name}"
+            remedy = f"the owner removes it from agent.toml, and runs `{command}`"
+            if name == runs.HEARTBEAT:
+                remedy = f"the owner turns it off with `{command} --every never`"
             raise HumanNeededError(
                 f"{peer.name} has not set the routine {name} itself",
-                f"only its owner can remove it, with `peer agent add {peer.name}` {edit}",
+                remedy,
             )
         store.delete(name)
         runs.replace_old_slots(peer, {routine.name: routine for routine in store.list_all()})

@@ -19,6 +19,7 @@ from peer.agents.turns.causes import is_item_cause
 from peer.agents.turns.directory import read_checklist
 from peer.agents.turns.limits import compute_remaining_budget
 from peer.agents.turns.outcomes import await_outcome, list_outcomes
+from peer.agents.turns.routines.runs import HEARTBEAT
 from peer.extensions.tasks.budgets import limits as budgets
 from peer.extensions.tasks.dispatch.team_work import find_overlapping_work
 from peer.extensions.tasks.lifecycle.methods import list_automatic_skills, uses_agent
@@ -234,9 +235,10 @@ def _refuse_duplicate(
     agent: LocalPeer, host: LocalPeer, turn: TurnRecord, text: str, path: str
 ) -> None:
     """Raise `UsageError` if a task repeats a recent one, or overlaps work that is under way."""
-    # A person may ask for the same work again. Only mail from outside a turn has depth 0.
+    # A person or a routine may ask for the same work again. Both start a chain, at depth 0.
     is_requested = any(
-        cause.kind == "message" and not cause.depth for cause in _list_turn_causes(agent, turn)
+        (cause.kind == "message" or cause.routine not in ("", HEARTBEAT)) and not cause.depth
+        for cause in _list_turn_causes(agent, turn)
     )
     recent = [] if is_requested else _list_recent_tasks(agent, host)
     for task in (*host.home[TaskStore].list_by_state(OPEN_STATES), *recent):
