@@ -175,7 +175,7 @@ def _describe_reader(briefing: TurnBriefing) -> str:
     ):
         return (
             f"Your final text is sent to {briefing.reader} as the answer. If you ask others first, "
-            f"the final text of your continuation is. After a complete reply, write only {NO_REPLY}."
+            f"your continuation gives the answer. After a complete reply, write only {NO_REPLY}."
         )
     return (
         f"Your final text is sent to your owner, {briefing.reader}. If you have nothing to tell "
