@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import random
 from datetime import datetime, timedelta
-from pathlib import Path
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -19,11 +18,10 @@ from peer.agents.turns.routines.runs import run_by_hand
 from peer.agents.turns.routines.slots import collect_runs
 from peer.agents.turns.routines.status import list_routines
 from peer.interfaces.views.agents import list_agent_items, list_agents
-from peer.kernel.base.agent_config import Routine, load_agent_config
+from peer.kernel.base.agent_config import Routine
 from peer.kernel.base.schedule import Schedule
-from peer.kernel.storage import state_keys
 from peer.service import marks
-from soma_protocol import DAY_MS, HOUR_MS, canonical
+from soma_protocol import DAY_MS, HOUR_MS
 from tests.support import homes
 from tests.support.turns import OWNER, Team
 
@@ -199,16 +197,6 @@ def test_idle_tick_evaluates_no_schedule(make_team, monkeypatch) -> None:
     monkeypatch.delattr(Schedule, "next_ms")
     update_agent(team["books"])
     assert is_idle(team["books"])
-
-
-@pytest.mark.parametrize(("stored", "every"), [("6h", None), ("1d", "1d")])
-def test_default_schedule_of_version_0_5_stays_the_default(
-    make_team, tmp_path: Path, stored: str, every: str | None
-) -> None:
-    home = make_team(books=lambda turn: None)["books"].home
-    config = {"directory": str(tmp_path), "every": stored}
-    homes.set_value(home, state_keys.AGENT_CONFIG, canonical.encode(config))
-    assert load_agent_config(home).every == every
 
 
 @pytest.mark.parametrize("seed", [1, 2])

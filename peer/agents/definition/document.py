@@ -49,14 +49,14 @@ class Definition:
         original: The content of the file as it was read, or b"" if there was none.
         content: The content with the options applied.
         edited_keys: The keys whose values change for an existing agent, though no option set them.
-        is_doubtful: Whether the agent's sandboxed engine could have written the file.
+        is_engine_writable: Whether the agent's sandboxed engine could have written the file.
     """
 
     config: AgentConfig
     original: bytes
     content: bytes
     edited_keys: list[str]
-    is_doubtful: bool
+    is_engine_writable: bool
 
 
 def build_definition(request: AgentRequest, applied: bytes | None) -> Definition:
@@ -72,11 +72,11 @@ def build_definition(request: AgentRequest, applied: bytes | None) -> Definition
     previous = request.previous
     original = read_definition(request.directory)
     # Until a definition is stored, the agent may have run in a sandbox that let it write the file.
-    is_doubtful = bool(
+    is_engine_writable = bool(
         original and applied is None and previous and paths.can_write(previous, request.directory)
     )
     document = _Document(request, original)
-    if is_doubtful and request.options:
+    if is_engine_writable and request.options:
         raise UsageError(
             f"{document.path} has never been applied, and the agent could have written it",
             f"delete it, or read it and apply it with `peer agent add {request.name}`",
@@ -88,7 +88,7 @@ def build_definition(request: AgentRequest, applied: bytes | None) -> Definition
         original=original,
         content=document.render(),
         edited_keys=document.list_edited_keys(config),
-        is_doubtful=is_doubtful,
+        is_engine_writable=is_engine_writable,
     )
 
 

@@ -102,6 +102,6 @@ class DefinitionHooks:
         return ()
 
 
-def list_grants(values: Sequence[str]) -> list[str]:
+def parse_grants(values: Sequence[str]) -> list[str]:
     """Return the distinct values of a repeatable option, which `none` empties."""
     return [] if list(values) == [NO_GRANTS] else list(dict.fromkeys(values))

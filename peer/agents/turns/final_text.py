@@ -61,7 +61,7 @@ def find_reader(peer: LocalPeer, requests: Sequence[Cause]) -> Reader | None:
     for message in messages:
         if message.kind == "question" and (head := load_readable_head(message)):
             return Reader(message.author, message, head.is_by_user)
-    if any(cause.is_reported for cause in requests):
+    if any(cause.reports_to_owner for cause in requests):
         return Reader(find_owner(peer))
     for message in reversed(messages):
         head = load_readable_head(message)
@@ -211,7 +211,7 @@ def send_notice(peer: LocalPeer, turn: TurnRecord, request: Cause, text: str) ->
     message = causes.find_cause_message(peer, request)
     if message is not None and message.audience != ALL and not message.auto:  # AUTO-2.
         reader = Reader(message.author, message)
-    elif request.is_reported:
+    elif request.reports_to_owner:
         reader = Reader(find_owner(peer))
     else:
         return True

@@ -57,7 +57,7 @@ class Session(NamedTuple):
     micro_usd: int = 0
 
 
-class Patience(NamedTuple):
+class Timeouts(NamedTuple):
     """The times for which a supervisor waits.
 
     Attributes:
@@ -91,7 +91,7 @@ class EngineSupervisor(ABC, Generic[Outcome]):
         name: str,
         engine: Engine,
         session: Session | None,
-        patience: Patience,
+        timeouts: Timeouts,
     ) -> None:
         """Prepare the run.
 
@@ -100,12 +100,12 @@ class EngineSupervisor(ABC, Generic[Outcome]):
             name: The engine's name in that peer's settings.
             engine: The engine.
             session: The session to resume, or None for a new one.
-            patience: The times for which to wait.
+            timeouts: The times for which to wait.
         """
         self._host = host
         self._name = name
         self._clock = host.clock
-        self._patience = patience
+        self._timeouts = timeouts
         self.engine = engine
         self.session = session or self._create_session()
         self.is_resumed = session is not None
@@ -264,7 +264,7 @@ class EngineSupervisor(ABC, Generic[Outcome]):
         self.progress = progress = TurnProgress(
             self._clock,
             accepts_notes=engine.accepts_live_input,
-            max_retry_ms=self._patience.retry_ms,
+            max_retry_ms=self._timeouts.retry_ms,
         )
         self._last_output_ms = self._clock.monotonic_ms()
         self._open_tool_calls = 0
@@ -336,13 +336,13 @@ class EngineSupervisor(ABC, Generic[Outcome]):
         return self._send(text)
 
     def _nudge_if_stuck(self) -> None:
-        if self._state != "stuck" and self.idle_ms > self._patience.nudge_ms:
+        if self._state != "stuck" and self.idle_ms > self._timeouts.nudge_ms:
             self._set_state("stuck")
             if self.progress.accepts_notes:
                 self._is_nudged = self._send(STUCK_NOTE)
 
     def _describe_idleness(self) -> str:
-        limit_ms = self._patience.idle_ms
+        limit_ms = self._timeouts.idle_ms
         if self.idle_ms <= limit_ms:
             return ""
         return f"the agent produced no output for {limit_ms // 60_000} minutes"

@@ -103,9 +103,7 @@ def load_agent_config(home: Home) -> AgentConfig:
     if data is None:
         raise ValueError("the peer is not an agent")
     fields = canonical.decode(data)
-    if "routines" not in fields and fields.get("every") == "6h":
-        fields["every"] = None  # Version 0.5 stored the default as if the user had set it.
-    fields["routines"] = [Routine(**routine) for routine in fields.get("routines", ())]
+    fields["routines"] = [Routine(**routine) for routine in fields["routines"]]
     fields |= {name: tuple(value) for name, value in fields.items() if isinstance(value, list)}
     return AgentConfig(**fields)
 

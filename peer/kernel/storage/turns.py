@@ -40,7 +40,7 @@ class Cause(NamedTuple):
         failures: The number of failed turns that it was given to.
         is_isolated: Whether it must be the only cause of its next turn.
         journal_id: The journal of the turns that serve it, or None before the first.
-        is_reported: Whether the owner gets the final text of its turn, although it is no message.
+        reports_to_owner: Whether the owner gets the final text, although it is no message.
         is_served: Whether a turn with it has succeeded, so that any further one is a continuation.
     """
 
@@ -56,7 +56,7 @@ class Cause(NamedTuple):
     failures: int = 0
     is_isolated: bool = False
     journal_id: int | None = None
-    is_reported: bool = False
+    reports_to_owner: bool = False
     is_served: bool = False
 
     @property

@@ -58,7 +58,11 @@ def collect_files(peer: LocalPeer, name: str, sleep: Callable[[int], object]) ->
         return
     _delete_unused_copies(peer, name)
     new_files = _find_new_files(store.load_files(name), listing)
-    settled = {path: each for path, each in new_files.items() if first.signatures.get(path) == each}
+    settled = {
+        path: signature
+        for path, signature in new_files.items()
+        if first.signatures.get(path) == signature
+    }
     skipped = dict(listing.skipped)
     delivered: set[str] = set()
     for batch in _split_files(settled):
@@ -67,7 +71,11 @@ def collect_files(peer: LocalPeer, name: str, sleep: Callable[[int], object]) ->
     with peer.home.transaction():
         current = store.find(name)
         if current is not None and current.watch == routine.watch:
-            old = {path: each for path, each in listing.signatures.items() if path not in new_files}
+            old = {
+                path: signature
+                for path, signature in listing.signatures.items()
+                if path not in new_files
+            }
             _remember_files(peer, name, old)  # These may have moved.
             store.update(name, folder_digest=listing.digest if is_complete else "")
             _record_problem(peer, current, listing.error, skipped)

@@ -68,12 +68,14 @@ def _add_run(peer: LocalPeer, routine: StoredRoutine, run: RoutineRun) -> str:
     home = peer.home
     now_ms = peer.clock.wall_ms()
     subjects = (f"{routine.name}/{number}" for number in count(now_ms))
-    subject = next(each for each in subjects if home.turns.find_cause("routine", each) is None)
+    subject = next(
+        candidate for candidate in subjects if home.turns.find_cause("routine", candidate) is None
+    )
     home.routines.prune_runs(now_ms - HISTORY_DAYS * DAY_MS)
     home.routines.save_run(run._replace(subject=subject))
-    is_reported = run.trigger != "slot" or not is_idle_heartbeat(peer, routine)
+    reports_to_owner = run.trigger != "slot" or not is_idle_heartbeat(peer, routine)
     cause = Cause("routine", subject, "pending", now_ms, routine.text, routine.depth)
-    activate_cause(peer, cause._replace(is_reported=is_reported))
+    activate_cause(peer, cause._replace(reports_to_owner=reports_to_owner))
     return subject
 
 

@@ -70,8 +70,8 @@ def sync_routines(home: Home, zone: str, now_ms: int) -> None:
 def _list_defined_routines(home: Home) -> dict[str, StoredRoutine]:
     config = load_agent_config(home)
     defined = [
-        StoredRoutine(each.name, each.text, each.every, each.when, each.watch)
-        for each in config.routines
+        StoredRoutine(routine.name, routine.text, routine.every, routine.when, routine.watch)
+        for routine in config.routines
     ]
     heartbeat = StoredRoutine(runs.HEARTBEAT, _HEARTBEAT_TEXT, config.every or DEFAULT_HEARTBEAT)
     if config.every != NEVER:
@@ -181,6 +181,8 @@ def _list_idle_heartbeats(peer: LocalPeer) -> list[int]:
         entries = peer.home.journal.list_entries(turn.journal_id)
         if is_goal_new or any(entry.kind != "tool_call" for entry in entries):
             break
-        if turn.outcome == "done" and any(each.get("routine") == runs.HEARTBEAT for each in causes):
+        if turn.outcome == "done" and any(
+            cause.get("routine") == runs.HEARTBEAT for cause in causes
+        ):
             times_ms.append(turn.started_at)
     return times_ms

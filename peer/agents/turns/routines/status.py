@@ -68,7 +68,7 @@ def describe_routine(agent: LocalPeer, routine: StoredRoutine) -> RoutineStatus:
         problem = _UNAPPROVED
     elif next_ms or open_runs or routine.watch:
         problem = find_agent_problem(agent) or _find_own_problem(routine, open_runs)
-        if any(each.cause.state in ("failed", "held") for each in open_runs):
+        if any(open_run.cause.state in ("failed", "held") for open_run in open_runs):
             problem = problem or f"{_SET_ASIDE}; retry it with `peer agent resume {agent.name}`"
         problem = problem or _find_scheduler_problem(agent, routine)
     return RoutineStatus(
@@ -99,9 +99,9 @@ def _find_own_problem(routine: StoredRoutine, open_runs: Sequence[OpenRun]) -> s
     if routine.folder_error:
         return routine.folder_error
     is_due = routine.poll_at or any(
-        each.cause.state == "pending" and not each.is_active for each in open_runs
+        open_run.cause.state == "pending" and not open_run.is_active for open_run in open_runs
     )
-    if is_due and any(each.is_active for each in open_runs):
+    if is_due and any(open_run.is_active for open_run in open_runs):
         return "it is due, but its last run has not ended"
     return ""
 
@@ -125,10 +125,10 @@ def summarize_problems(agent: LocalPeer) -> str:
     open_runs = list_open_runs(agent)
     names: dict[str, list[str]] = {}
     for routine in agent.home.routines.list_all():
-        own_runs = [each for each in open_runs if each.run.routine == routine.name]
+        own_runs = [open_run for open_run in open_runs if open_run.run.routine == routine.name]
         problem = _find_own_problem(routine, own_runs).partition(": ")[0]
-        is_due = routine.poll_at or any(each.cause.state == "pending" for each in own_runs)
-        if is_due and not any(each.is_active for each in own_runs) and find_obstacle(agent):
+        is_due = routine.poll_at or any(open_run.cause.state == "pending" for open_run in own_runs)
+        if is_due and not any(open_run.is_active for open_run in own_runs) and find_obstacle(agent):
             problem = "it is due, but the agent takes no turns"
         if routine.set_by != "default":
             problem = problem or _find_scheduler_problem(agent, routine).partition(";")[0]

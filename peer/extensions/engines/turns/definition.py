@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 
-from peer.agents.definition.hooks import AgentKey, AgentRequest, DefinitionHooks, list_grants
+from peer.agents.definition.hooks import AgentKey, AgentRequest, DefinitionHooks, parse_grants
 from peer.extensions.engines.sandbox.policy import list_private_paths
 from peer.extensions.engines.sandbox.probe import find_sandbox_problem
 from peer.extensions.engines.settings import WORK, check_host_names
@@ -88,7 +88,7 @@ class EngineDefinitionHooks(DefinitionHooks):
             '["example.org"]',
             parse=lambda hosts, _: tuple(dict.fromkeys(map(_parse_host, hosts))),
             dump=lambda hosts, _: list(hosts),
-            convert_option=lambda hosts, _: list_grants(hosts),
+            convert_option=lambda hosts, _: parse_grants(hosts),
         ),
         AgentKey(
             "ports",
@@ -97,7 +97,7 @@ class EngineDefinitionHooks(DefinitionHooks):
             "[5432]",
             parse=lambda ports, _: tuple(dict.fromkeys(map(_parse_port, ports))),
             dump=lambda ports, _: list(ports),
-            convert_option=lambda ports, _: list(map(_parse_port, list_grants(ports))),
+            convert_option=lambda ports, _: list(map(_parse_port, parse_grants(ports))),
         ),
         AgentKey(
             "mcp",
@@ -106,7 +106,7 @@ class EngineDefinitionHooks(DefinitionHooks):
             '["mail"]',
             parse=_approve_servers,
             dump=lambda approvals, _: list(map(_get_server_name, approvals)),
-            convert_option=lambda names, _: list_grants(names),
+            convert_option=lambda names, _: parse_grants(names),
         ),
         AgentKey(
             "sandbox",

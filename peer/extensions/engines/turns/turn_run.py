@@ -21,7 +21,7 @@ from peer.extensions.engines.selection.candidate import Candidate
 from peer.extensions.engines.selection.engines import get_engine, select_engine_variables
 from peer.extensions.engines.selection.ranking import is_model_name
 from peer.extensions.engines.settings import WORK
-from peer.extensions.engines.supervisor import EngineSupervisor, Patience, RunState, Session
+from peer.extensions.engines.supervisor import EngineSupervisor, RunState, Session, Timeouts
 from peer.extensions.engines.turns import conversations
 from peer.extensions.engines.turns.tool_journal import ToolJournal
 from peer.kernel.base.caller import GATEWAY_VARIABLE, TURN_VARIABLE
@@ -96,7 +96,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             candidate.engine,
             get_engine(turn.host, candidate.engine),
             session,
-            Patience(nudge_ms, MAX_IDLE_MS, MAX_RETRY_MS),
+            Timeouts(nudge_ms, MAX_IDLE_MS, MAX_RETRY_MS),
         )
         self.refusals = RefusalFinder(turn.host, sandbox, may_probe=True)
         self._turn = turn

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Sequence
 
-from peer.agents.definition.hooks import AgentKey, AgentRequest, DefinitionHooks, list_grants
+from peer.agents.definition.hooks import AgentKey, AgentRequest, DefinitionHooks, parse_grants
 from peer.agents.definition.paths import resolve_path, shorten_path
 from peer.kernel.base.agent_config import AgentConfig
 from peer.kernel.base.local_peer import LocalPeer
@@ -21,7 +21,7 @@ def _dump_repositories(paths: Sequence[str], request: AgentRequest) -> list[str]
 
 
 def _convert_repositories(texts: Sequence[str], request: AgentRequest) -> list[str]:
-    paths = [os.path.realpath(os.path.expanduser(text)) for text in list_grants(texts)]
+    paths = [os.path.realpath(os.path.expanduser(text)) for text in parse_grants(texts)]
     return _dump_repositories(paths, request)
 
 

@@ -31,7 +31,7 @@ from peer.extensions.engines.selection.ranking import is_model_name
 from peer.extensions.engines.selection.status import ALL_PAUSED_REASON
 from peer.extensions.engines.selection.usage_windows import get_reserve_pause
 from peer.extensions.engines.settings import WORK
-from peer.extensions.engines.supervisor import EngineSupervisor, Patience, RunState, Session
+from peer.extensions.engines.supervisor import EngineSupervisor, RunState, Session, Timeouts
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.dispatch.select_engine import EngineChoice, check_login, select_engine
@@ -145,9 +145,9 @@ class _TaskRun(EngineSupervisor[AttemptOutcome]):
         self._peer = attempt.peer
         previous = choice.previous_run
         self._task_runs = runs = attempt.peer.home[TaskStore].list_runs(attempt.task)
-        patience = Patience(nudge_ms=MAX_IDLE_MS // 2, idle_ms=MAX_IDLE_MS)
+        timeouts = Timeouts(nudge_ms=MAX_IDLE_MS // 2, idle_ms=MAX_IDLE_MS)
         session = Session(previous.session_id) if previous and previous.session_id else None
-        super().__init__(attempt.peer, choice.name, choice.engine, session, patience)
+        super().__init__(attempt.peer, choice.name, choice.engine, session, timeouts)
         self.is_resumed = previous is not None
         session_id = self.session.id
         # The name is derived, so that the log is found even if the start was never recorded.

@@ -199,7 +199,7 @@ def _list_plan_risks(plan: AgentPlan) -> Iterator[str]:
     definition = plan.definition
     if definition.edited_keys:
         yield f"{DEFINITION_FILE} has edits that take effect: {', '.join(definition.edited_keys)}"
-    if definition.is_doubtful:
+    if definition.is_engine_writable:
         yield f"the agent could have written {DEFINITION_FILE}; continue only if it is yours"
     if any(locate_formats(definition.content.decode(errors="replace"))):
         yield f"{DEFINITION_FILE} seems to hold a key; keep that in a file outside the directory"
