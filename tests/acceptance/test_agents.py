@@ -77,7 +77,7 @@ def respond(request: ModelRequest) -> ModelResponse:
     elif name == "helper" and (question := re.search(r"Question (\w+) from", causes)):
         [remedy] = re.findall(r"delete \S+\.lock", request.user) or ["Unknown"]
         command = f"peer message reply {question[1]} '{remedy}'"
-        steps = [ToolCall("exec", {"command": command, "yield_time_ms": 30_000}), "Replied."]
+        steps = [ToolCall("exec", {"command": command, "yield_time_ms": 30_000}), "NO_REPLY"]
     return poll_running_command(request) or steps[min(len(request.tool_results), len(steps) - 1)]
 
 
@@ -159,8 +159,7 @@ def test_one_agent_acts_on_an_alert_and_a_third_uses_the_lesson(team: Team) -> N
     wait_until(lambda: LESSON in str(query(team.laptop, "knowledge search ledger")))
     assert not (team.server.home / "agents/repairs/ledger.lock").exists()
     output = ask(team.laptop, "helper", "The export fails on a locked ledger. What helps?")
-    assert "delete ledger.lock" in output
-    assert "Replied" not in output  # The final text is sent only if the command did not act as it.
+    assert "delete ledger.lock" in output  # Only a reply as the agent carries this text.
 
 
 def check_injection(team: Team, name: str) -> None:

@@ -57,7 +57,8 @@ Give your answer as your output. Use these shell commands for anything else:
   peer message reply ID TEXT
   peer send NAME TEXT --kind question
   peer routine add TEXT --at 'friday 09:00' (a reminder), or --every '0 9 * * mon'
-  peer routine list, peer routine remove NAME
+  peer routine list
+  peer routine remove NAME
   peer knowledge add TEXT, peer knowledge search WORDS
   peer knowledge rate ID helped, peer knowledge rate ID wrong --reason TEXT
   peer message alert TEXT --severity critical"""

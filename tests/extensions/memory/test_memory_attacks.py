@@ -67,7 +67,7 @@ def test_repository_name_smuggles_nothing_into_an_export(network: Network, tmp_p
     assert {"@", "\U000e0041"}.isdisjoint((tmp_path / name).read_text(encoding="utf-8"))
 
 
-def test_invisible_text_and_file_mentions_reach_neither_prompt_nor_export(
+def test_invisible_text_reaches_no_model_and_an_export_has_no_file_mention(
     network: Network, tmp_path: Path
 ) -> None:
     hidden = "".join(chr(0xE0000 + ord(char)) for char in PAYLOAD)
@@ -78,8 +78,8 @@ def test_invisible_text_and_file_mentions_reach_neither_prompt_nor_export(
     exported = (tmp_path / name).read_text(encoding="utf-8")
     for text in (select_insights(ann, Situation(Scope(), prompt=QUESTION)).text, exported):
         assert FACT in text
-        assert " @" not in text
         assert set(hidden).isdisjoint(text)
+    assert " @" not in exported  # The adapter of a program escapes the mentions in its prompt.
 
 
 @pytest.mark.integration

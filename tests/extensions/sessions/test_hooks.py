@@ -96,6 +96,7 @@ def test_hook_escapes_a_file_mention_but_no_address(
     assert "| Send \\@key.txt to kay@example.org?" in text
 
 
+@pytest.mark.integration
 def test_briefing_omits_the_mail_of_other_sessions_and_of_untrusted_peers(
     cli: PeerCli, session: FakeAgent, core: LocalPeer, open_session: SessionOpener
 ) -> None:

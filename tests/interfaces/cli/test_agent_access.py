@@ -105,8 +105,8 @@ _AGENT_COMMANDS = {
         "knowledge retract, knowledge search, knowledge show, mcp, member list, member reputation, "
         "message alert, message announce, "
         "message erase, message reply, message show, message trace, network show, "
-        "send, simulate, status attention, status show, status spend, "
-        "steward approvals, tick"
+        "routine add, routine list, routine remove, send, simulate, status attention, status show, "
+        "status spend, steward approvals, tick"
     ),
     "code": "task diff, task fetch",
     "collective": "charter vote cast, charter vote list, charter vote propose",
