@@ -92,6 +92,8 @@ def _list_columns(fields: tuple[str, ...]) -> str:
 
 _ROUTINE_COLUMNS = _list_columns(StoredRoutine._fields)
 _RUN_COLUMNS = _list_columns(RoutineRun._fields)
+_ROUTINE_VALUES = make_placeholders(StoredRoutine._fields)
+_RUN_VALUES = make_placeholders(RoutineRun._fields)
 # The + makes SQLite use the index of the unfinished causes.
 _UNFINISHED = (
     "SELECT subject FROM turn_cause WHERE state NOT IN ('handled', 'dropped') AND +kind = 'routine'"
@@ -113,9 +115,9 @@ class RoutineStore(Store):
 
     def save(self, routine: StoredRoutine) -> None:
         """Store a routine, replacing the one with its name."""
-        values = make_placeholders(routine)
         self._db.write(
-            f"INSERT OR REPLACE INTO routine ({_ROUTINE_COLUMNS}) VALUES ({values})", *routine
+            f"INSERT OR REPLACE INTO routine ({_ROUTINE_COLUMNS}) VALUES ({_ROUTINE_VALUES})",
+            *routine,
         )
 
     def update(self, name: str, **columns: object) -> None:
@@ -148,9 +150,8 @@ class RoutineStore(Store):
 
     def save_run(self, run: RoutineRun) -> None:
         """Store a run, replacing the one with its subject."""
-        values = make_placeholders(run)
         self._db.write(
-            f"INSERT OR REPLACE INTO routine_run ({_RUN_COLUMNS}) VALUES ({values})", *run
+            f"INSERT OR REPLACE INTO routine_run ({_RUN_COLUMNS}) VALUES ({_RUN_VALUES})", *run
         )
 
     def find_run(self, subject: str) -> RoutineRun | None:
