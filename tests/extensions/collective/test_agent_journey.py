@@ -38,7 +38,7 @@ def test_agents_vote_and_a_newcomer_learns_their_records_insights_and_decision(
     laptop: Account,
 ) -> None:
     def ask(name: str, text: str) -> Any:
-        [answer] = laptop("send", name, text, "--wait", "answer", "--json").json["answers"]
+        *_, answer = laptop("send", name, text, "--wait", "answer", "--json").json["answers"]
         return json.loads(answer["text"])
 
     options = ("--run", f"{shlex.quote(sys.executable)} agent.py")

@@ -43,3 +43,8 @@ def escape_common_mentions(text: str) -> str:
 def escape_quotations(text: str, escape: Callable[[str], str]) -> str:
     """Apply a function only to the quotations in a text, so that the user's own mentions work."""
     return re.sub(_QUOTED_TEXT, lambda match: escape(match[0]), text)
+
+
+def measure_escaped_bytes(text: str) -> int:
+    """Return an upper bound on the size of a text in UTF-8 after any program's escaping."""
+    return len(text.encode(errors="replace")) + text.count("@") + 2 * text.count("$")

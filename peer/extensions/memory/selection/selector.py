@@ -12,6 +12,7 @@ from collections import Counter, deque
 from collections.abc import Iterable, Sequence
 from hashlib import sha256
 
+from peer.extensions.engines.base.mentions import measure_escaped_bytes
 from peer.extensions.memory.selection import formatting
 from peer.extensions.memory.selection.annotation import Annotator
 from peer.extensions.memory.selection.candidates import (
@@ -224,7 +225,7 @@ class _SelectionBuilder:
         return formatting.format_selection(ordered, titles, self._situation.closing)
 
     def _measure(self, entries: Sequence[PromptEntry], titles: Sequence[PromptEntry] = ()) -> int:
-        return len(self._format(entries, titles).encode())
+        return measure_escaped_bytes(self._format(entries, titles))
 
     def _build_entries(self, insight: RelevantInsight, max_bytes: int) -> list[PromptEntry] | None:
         """Return the unseen entries that must be shown together, or None if they cannot fit."""

@@ -21,7 +21,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-from peer.extensions.engines.base.mentions import escape_quotations
+from peer.extensions.engines.base.mentions import escape_quotations, measure_escaped_bytes
 from peer.extensions.engines.base.waker import HookPayload, Waker, select_hook_waker
 from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS, EDIT_EVENTS, list_edited_files
 from peer.extensions.memory.learning import REQUEST_PREFIX
@@ -329,7 +329,7 @@ def _take_insights(
         if is_start and not call.is_subagent:
             with peer.home.transaction(durable=False):
                 peer.home[ShownInsightStore].forget(build_match_cache_key(call.payload))
-        max_bytes = situation.max_bytes - len(other_context.encode(errors="replace"))
+        max_bytes = situation.max_bytes - measure_escaped_bytes(other_context)
         situation = replace(situation, is_start=is_start, prompt=prompt, max_bytes=max_bytes)
         selection = select_insights(peer, situation)
         text = selection.text
@@ -370,6 +370,7 @@ def _handle_before_tool(call: HookCall) -> HookResponse:
         with _best_effort(peer, "start a background sync"):
             _start_background_tick(peer)
         return _respond_to_tool(call)
+    denial = escape_quotations(denial, call.waker.escape_mentions)
     if call.event == "BeforeTool":
         return HookResponse({"decision": "deny", "reason": denial})
     return HookResponse(

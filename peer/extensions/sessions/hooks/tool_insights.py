@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from peer.extensions.engines.base.mentions import measure_escaped_bytes
 from peer.extensions.engines.base.waker import HookPayload, Waker
 from peer.extensions.memory.selection.selector import record_shown, select_insights
 from peer.extensions.memory.selection.situation import Situation
@@ -49,7 +50,7 @@ def add_tool_insights(
         situation = build_hook_situation(peer, waker, payload, session)
         if root and root != situation.root:
             situation = build_hook_situation(peer, waker, {**payload, "cwd": root}, session)
-        room = situation.max_bytes - len("".join(sections).encode(errors="replace"))
+        room = situation.max_bytes - measure_escaped_bytes("".join(sections))
         situation = replace(situation, paths=paths, error=output, max_bytes=room)
         sections.append(_take_selection(peer, situation))
         if situation.conversation:
