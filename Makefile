@@ -37,7 +37,7 @@ EXTRA_TESTS := tests/extensions/memory/test_embedding.py tests/extensions/memory
                tests/extensions/chat/test_notifications.py
 
 LAB           := tests/windows/lab.sh
-WINDOWS_TESTS := tests/kernel/platform tests/protocol tests/kernel/storage tests/contract tests/windows \
+WINDOWS_TESTS := tests/platform tests/protocol tests/home/storage tests/contract tests/windows \
                  tests/extensions/code/contract tests/extensions/tasks/windows tests/extensions/code/windows
 
 # Some environments set this, which makes every test subprocess recompile the code.
@@ -147,11 +147,11 @@ years: $(DEV)  ## Simulate two years and check that storage stays bounded
 	MONTHS=24 $(BIN)/python -m pytest tests/simulation/test_two_years.py
 
 floods: $(DEV)  ## Test with 200,000 junk files and every kind of special file
-	JUNK=200000 $(BIN)/python -m pytest tests/kernel/delivery/test_special_files.py \
+	JUNK=200000 $(BIN)/python -m pytest tests/bus/delivery/test_special_files.py \
 	  -k "thousands_of_junk or in_place_of_a_document"
 
 git-load: $(DEV)  ## Exchange 1,000 messages through a git server, with kills and an outage
-	GIT_MESSAGES=1000 $(BIN)/python -m pytest -s tests/kernel/git_remote/test_concurrent_peers.py
+	GIT_MESSAGES=1000 $(BIN)/python -m pytest -s tests/home/git_remote/test_concurrent_peers.py
 
 bugs: $(DEV)  ## Report which checker catches each planted bug
 	$(BIN)/python -m tests.simulation.bugs

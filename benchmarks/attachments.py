@@ -13,11 +13,11 @@ from pathlib import Path
 
 from benchmarks.measure import Target, Trial, compare, measure, print_verdict
 from benchmarks.network import Network, temporary_network
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.attachments import make_file_source
-from peer.kernel.mail.save_attachments import save_attachments
-from peer.kernel.mail.send import send_items
-from peer.kernel.tick.phases import run_tick
+from peer.bus.mail.attachments import make_file_source
+from peer.bus.mail.save_attachments import save_attachments
+from peer.bus.mail.send import send_items
+from peer.home.local_peer import LocalPeer
+from peer.service.tick.phases import run_tick
 from soma_protocol.messages import Note
 
 FILE_BYTES = 64 * 1024 * 1024

@@ -13,10 +13,10 @@ import orjson
 
 from benchmarks.measure import format_seconds, measure, print_verdict
 from benchmarks.network import find_tmpfs, make_notes, temporary_network
-from peer.kernel.base.clock import SystemEntropy
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.storage.paths import select_identity
-from peer.kernel.tick.phases import run_tick
+from peer.home.clock import SystemEntropy
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage.paths import select_identity
+from peer.service.tick.phases import run_tick
 from soma_protocol import canonical
 from soma_protocol.messages import ItemHead, build_item
 from soma_protocol.page import PageHeader, build_page

@@ -21,9 +21,9 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.submit import add_task
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
-from peer.kernel.base.config.settings_editor import update_settings
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.tick.phases import run_tick
+from peer.home.config.settings_editor import update_settings
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.service.tick.phases import run_tick
 from soma_protocol.messages import Insight, ItemHead, build_item
 from soma_protocol.page import ALL
 from tests.support.repositories import run_git

@@ -15,9 +15,9 @@ from statistics import median, quantiles
 
 from benchmarks.measure import format_seconds, print_verdict
 from benchmarks.network import KIBIBYTE, Network, make_notes, temporary_network
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.mail.send import send_items
-from peer.kernel.storage.paths import DATABASE_FILE, select_identity
+from peer.bus.mail.send import send_items
+from peer.home.local_peer import open_peer
+from peer.home.storage.paths import DATABASE_FILE, select_identity
 
 ROUNDS = 200  # Each candidate delivers one message per round.
 MAX_MEDIAN_SECONDS = 0.050

@@ -24,7 +24,7 @@ from statistics import mean, median
 from typing import Any
 
 from benchmarks.measure import format_seconds, print_verdict
-from peer.kernel.storage.paths import select_identity
+from peer.home.storage.paths import select_identity
 from peer.service.scheduling.service import disable_service
 from tests.support.agents.sessions import make_repository
 from tests.support.git_team import create_scheduled_team

@@ -23,7 +23,7 @@ from benchmarks.measure import print_verdict
 from peer.extensions.engines.file_names import TRANSCRIPT
 from peer.extensions.engines.json_fields import Json
 from peer.extensions.tasks.task_paths import CONVERSATION
-from peer.kernel.base.version import PEER_COMMAND
+from peer.home.version import PEER_COMMAND
 
 ROUNDS = 1
 MAX_START_S = 10

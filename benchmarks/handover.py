@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Any
 
 from benchmarks.measure import print_verdict
-from peer.kernel.base.version import PEER_COMMAND
-from peer.kernel.platform.processes import is_process_running
+from peer.home.version import PEER_COMMAND
+from peer.platform.processes import is_process_running
 
 ROUNDS = 1
 TARGETS = ("a start, a handover, a cancellation or a halt takes 5 s on a folder and 40 s over git",)

@@ -31,7 +31,7 @@ import psutil
 from benchmarks.measure import Target, compare, measure, print_verdict
 from peer import Peer
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.platform.programs import find_program
+from peer.platform.programs import find_program
 
 ROUNDS = 3
 TARGETS = (

@@ -18,12 +18,12 @@ from itertools import count
 from benchmarks import corpus
 from benchmarks.measure import Target, Trial, compare, measure
 from benchmarks.network import Network, find_tmpfs, temporary_network
+from peer.bus.mail.send import send_items
 from peer.extensions.memory import embedding
 from peer.extensions.sessions.runtime.registry import register_session
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.send import send_items
-from peer.kernel.platform.processes import describe_process
-from peer.kernel.tick.phases import run_tick
+from peer.home.local_peer import LocalPeer
+from peer.platform.processes import describe_process
+from peer.service.tick.phases import run_tick
 from soma_protocol.messages import Endorsement, Insight
 from soma_protocol.page import ALL
 

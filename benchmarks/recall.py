@@ -17,20 +17,20 @@ from unittest.mock import patch
 from benchmarks import corpus
 from benchmarks.measure import Trial, compare, measure, print_verdict
 from benchmarks.network import find_tmpfs, temporary_network
+from peer.bus.mail.send import send_items
 from peer.extensions.memory import embedding
 from peer.extensions.memory.embedding import load_embedder
 from peer.extensions.memory.embedding.search import ModelSearch
 from peer.extensions.memory.embedding.semantic import SemanticIndex
 from peer.extensions.memory.storage.vectors import NodeVector, VectorStore
-from peer.kernel.mail.send import send_items
-from peer.kernel.storage import Home, create_home, open_home
-from peer.kernel.tick.phases import run_tick
+from peer.home.storage import Home, create_home, open_home
 from peer.knowledge.insights.recall import (
     KnowledgeSearch,
     Query,
     RecallResult,
     ignore_progress,
 )
+from peer.service.tick.phases import run_tick
 from soma_protocol.messages import Endorsement, Insight, Item, ItemHead, build_item
 from soma_protocol.page import ALL
 from soma_protocol.words import split_query

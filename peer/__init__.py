@@ -16,6 +16,14 @@ if TYPE_CHECKING:
     from peer.agents.turns.briefing import TurnBriefing as TurnBriefing
     from peer.agents.turns.briefing import TurnMessage as TurnMessage
     from peer.agents.turns.routines.status import RoutineStatus as RoutineStatus
+    from peer.bus.mail.cancel import Cancelled as Cancelled
+    from peer.bus.mail.erase import Erased as Erased
+    from peer.bus.mail.message import Message as Message
+    from peer.bus.mail.save_attachments import Saved as Saved
+    from peer.bus.mail.send import Sent as Sent
+    from peer.bus.mail.trace import Event as Event
+    from peer.bus.mail.trace import Trace as Trace
+    from peer.home.tick_report import TickReport as TickReport
     from peer.interfaces.api.peer import Peer as Peer
     from peer.interfaces.api.turn import Turn as Turn
     from peer.interfaces.views.models import ActionItem as ActionItem
@@ -23,14 +31,6 @@ if TYPE_CHECKING:
     from peer.interfaces.views.models import Goal as Goal
     from peer.interfaces.views.models import Neighbour as Neighbour
     from peer.interfaces.views.models import Status as Status
-    from peer.kernel.base.tick_report import TickReport as TickReport
-    from peer.kernel.mail.cancel import Cancelled as Cancelled
-    from peer.kernel.mail.erase import Erased as Erased
-    from peer.kernel.mail.message import Message as Message
-    from peer.kernel.mail.save_attachments import Saved as Saved
-    from peer.kernel.mail.send import Sent as Sent
-    from peer.kernel.mail.trace import Event as Event
-    from peer.kernel.mail.trace import Trace as Trace
     from peer.simulation.agents.results import SimulationResult as SimulationResult
     from peer.simulation.agents.run import simulate as simulate
     from peer.simulation.agents.scenario import AgentGroup as AgentGroup
@@ -53,9 +53,9 @@ _MODULES = {
     "peer.interfaces.api.turn": ("Turn",),
     "peer.agents.turns.briefing": ("TurnBriefing", "TurnMessage"),
     "peer.agents.turns.routines.status": ("RoutineStatus",),
-    "peer.kernel.mail.cancel": ("Cancelled",),
-    "peer.kernel.mail.erase": ("Erased",),
-    "peer.kernel.mail.message": ("Message",),
+    "peer.bus.mail.cancel": ("Cancelled",),
+    "peer.bus.mail.erase": ("Erased",),
+    "peer.bus.mail.message": ("Message",),
     "peer.interfaces.views.models": (
         "ActionItem",
         "AgentSummary",
@@ -63,9 +63,9 @@ _MODULES = {
         "Neighbour",
         "Status",
     ),
-    "peer.kernel.mail.save_attachments": ("Saved",),
-    "peer.kernel.mail.send": ("Sent",),
-    "peer.kernel.mail.trace": ("Event", "Trace"),
+    "peer.bus.mail.save_attachments": ("Saved",),
+    "peer.bus.mail.send": ("Sent",),
+    "peer.bus.mail.trace": ("Event", "Trace"),
     "peer.simulation.agents.results": ("SimulationResult",),
     "peer.simulation.agents.run": ("simulate",),
     "peer.simulation.agents.scenario": (
@@ -75,7 +75,7 @@ _MODULES = {
         "OwnerMessage",
         "Scenario",
     ),
-    "peer.kernel.base.tick_report": ("TickReport",),
+    "peer.home.tick_report": ("TickReport",),
     "soma_protocol.errors": (
         "HomeError",
         "HumanNeededError",

@@ -24,7 +24,7 @@ def main() -> int:
     if sys.argv[1:2] in (["status"], ["tick"]):
         gc.set_threshold(_LARGE_THRESHOLD)
     from peer.interfaces.cli import main
-    from peer.kernel.platform import restrict_own_search_path
+    from peer.platform import restrict_own_search_path
 
     # Libraries such as webbrowser look up programs by name themselves.
     restrict_own_search_path()
@@ -45,7 +45,7 @@ def _try_fast_command(argv: list[str]) -> bool:
     """Call a command's entry in `Manifest.fast_commands`, and return whether it did the work."""
     if not argv or argv[0].startswith("-"):
         return False
-    from peer.kernel.manifest import import_manifests
+    from peer.home.manifest import import_manifests
 
     for manifest in import_manifests():
         if reference := manifest.fast_commands.get(argv[0]):

@@ -20,9 +20,9 @@ import pytest
 from huggingface_hub.constants import HF_HUB_CACHE
 from hypothesis import HealthCheck, is_hypothesis_test, settings
 
-from peer.kernel.base.caller import AGENT_MARKERS
-from peer.kernel.extension_points import list_manifests
-from peer.service import environment as user_environment
+from peer.home import environment as user_environment
+from peer.home.caller import AGENT_MARKERS
+from peer.home.extension_points import list_manifests
 from soma_protocol.cache import enable_cache
 from tests.support import fork_server, scheduler_tools
 
@@ -180,7 +180,7 @@ def own_environment(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
         if "tasks" in EXTENSIONS:
             target = "peer.extensions.tasks.dispatch.launcher.is_inhibitor_installed"
             patch.setattr(target, lambda: False)
-        patch.setattr("peer.kernel.platform.sleep.SleepInhibitor.acquire", lambda inhibitor: None)
+        patch.setattr("peer.platform.sleep.SleepInhibitor.acquire", lambda inhibitor: None)
         fork_server.get_environment()  # Record it before any test changes it.
         patch.setattr(user_environment, "start_background_process", fork_server.start_detached)
         yield

@@ -66,7 +66,7 @@ jobs:
       - run: python -m pip install -c constraints.txt -e '.[dev]'
       - run: >-
           python -m pytest -n auto --dist worksteal
-          tests/kernel/platform tests/protocol tests/kernel/storage tests/contract tests/windows
+          tests/platform tests/protocol tests/home/storage tests/contract tests/windows
           tests/extensions/code/contract tests/extensions/tasks/windows tests/extensions/code/windows
 
   install:

@@ -1,1 +1,1 @@
-"""The optional features, one package each. See `peer.kernel.manifest`."""
+"""The optional features, one package each. See `peer.home.manifest`."""

@@ -7,15 +7,15 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from peer.kernel.base.caller import Caller, get_agent_name
-from peer.kernel.storage import open_home_in
+from peer.home.caller import Caller, get_agent_name
+from peer.home.storage import open_home_in
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.kernel.base.local_peer import LocalPeer
-    from peer.kernel.storage import Home
-    from peer.kernel.storage.paths import Identity
+    from peer.home.local_peer import LocalPeer
+    from peer.home.storage import Home
+    from peer.home.storage.paths import Identity
 
 
 class PeerHandle:
@@ -105,7 +105,7 @@ class PeerHandle:
         """The internal `LocalPeer` that ticks use. It is not public API and may change."""
         home = self.home
         if self._local is None:
-            from peer.kernel.base.local_peer import open_peer
+            from peer.home.local_peer import open_peer
 
             self._local = open_peer(
                 self.folder,

@@ -19,13 +19,13 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from peer.kernel.base.agent_config import find_host_folder
-from peer.kernel.storage import paths
+from peer.home.agent_config import find_host_folder
+from peer.home.storage import paths
 from soma_protocol.errors import HomeError, NotFoundError, ShareError, UsageError, WrongShareError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.kernel.storage.paths import Identity, IdentityRole
+    from peer.home.storage.paths import Identity, IdentityRole
 
 Identities = list[tuple[str, "Identity"]]
 
@@ -268,7 +268,7 @@ class Locator:
             return []
         network, cluster = _read_marker_ids(path) if all_identities else (None, "")
         if network is None or network not in {identity.network for identity in all_identities}:
-            from peer.kernel.platform.shell import quote_argument
+            from peer.platform.shell import quote_argument
 
             _refuse_old_folder(path)
             raise WrongShareError(
@@ -286,8 +286,8 @@ class Locator:
 
 def _refuse_old_folder(path: str) -> None:
     """Raise `WrongShareError` for a directory of version 0.3 or older. No server is contacted."""
-    from peer.kernel.base.shared_folder import fetch_marker
-    from peer.kernel.storage.paths import is_url
+    from peer.home.shared_folder import fetch_marker
+    from peer.home.storage.paths import is_url
     from peer.trust.governance.verify_documents import refuse_old_marker
 
     try:
@@ -307,7 +307,7 @@ def _read_marker_ids(path: str) -> tuple[str | None, str]:
 
 def _fetch_marker_ids(path: str) -> tuple[str, str]:
     """Return the network id and cluster in a folder's marker, or raise ShareError."""
-    from peer.kernel.base.shared_folder import fetch_marker
+    from peer.home.shared_folder import fetch_marker
     from peer.trust.governance.verify_documents import verify_network_marker
 
     cluster, root = verify_network_marker(fetch_marker(path), None)

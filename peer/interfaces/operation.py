@@ -35,9 +35,9 @@ from typing import (
     overload,
 )
 
+from peer.home.caller import Caller, get_agent_name
+from peer.home.extension_points import list_manifests
 from peer.interfaces.parameters import Parameter, list_parameters
-from peer.kernel.base.caller import Caller, get_agent_name
-from peer.kernel.extension_points import list_manifests
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
 if TYPE_CHECKING:

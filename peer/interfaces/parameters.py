@@ -10,8 +10,8 @@ from typing import Annotated, Any, Literal, NamedTuple, Union, get_args, get_ori
 
 import click
 
-from peer.kernel.base.validation import check_utf8, validate_text
-from peer.kernel.storage.paths import expand_user_path
+from peer.home.storage.paths import expand_user_path
+from peer.home.validation import check_utf8, validate_text
 from soma_protocol import limits, names
 from soma_protocol.errors import RuleError, UsageError
 

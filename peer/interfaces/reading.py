@@ -8,13 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from peer.bus.mail.hooks import MailHooks
+from peer.bus.mail.mailbox import Mailbox, poll_for_changes
+from peer.bus.mail.message import Message
+from peer.home.clock import SystemClock
+from peer.home.extension_points import list_hooks
+from peer.home.storage import state_keys
 from peer.interfaces.handle import PeerHandle
-from peer.kernel.base.clock import SystemClock
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.mail.hooks import MailHooks
-from peer.kernel.mail.mailbox import Mailbox, poll_for_changes
-from peer.kernel.mail.message import Message
-from peer.kernel.storage import state_keys
 from soma_protocol.errors import HomeError, HumanNeededError, ShareError, WrongShareError
 
 RECEIVE_TIMEOUT_MS = 2_000
@@ -83,7 +83,7 @@ def _receive_new(peer: PeerHandle) -> str | None:
         return poll.warning
     # On a busy machine, the import alone could use up the time.
     remaining_ms = RECEIVE_TIMEOUT_MS - (SystemClock().monotonic_ms() - started_ms)
-    from peer.kernel.tick.receiving import receive_only
+    from peer.service.tick.receiving import receive_only
 
     try:
         local = peer.local.with_deadline(peer.local.clock.monotonic_ms() + remaining_ms)
@@ -131,7 +131,7 @@ def list_outbox(peer: PeerHandle) -> list[Message]:
     """
     if not peer.home.messages.list_unacknowledged():
         return []  # Skips a slow import.
-    from peer.kernel.mail.pending import list_pending_messages
+    from peer.bus.mail.pending import list_pending_messages
 
     return filter_readable(peer, list_pending_messages(peer.local))
 
@@ -140,7 +140,7 @@ def mark_read(peer: PeerHandle, messages: Iterable[Message]) -> None:
     """Mark the given messages as read. An agent cannot mark those of other sessions."""
     stored = [peer.home.messages.get(message.id) for message in messages]
     if stored and peer.caller.session_id is not None:
-        from peer.kernel.mail.access import filter_markable
+        from peer.bus.mail.access import filter_markable
 
         stored = filter_markable(peer.local, stored)
     if not all(message.is_local for message in stored):
@@ -152,7 +152,7 @@ def filter_readable(peer: PeerHandle, messages: list[Message]) -> list[Message]:
     messages = _exclude_untrusted(peer, messages)
     if peer.caller.session_id is None:
         return messages
-    from peer.kernel.mail.access import may_read
+    from peer.bus.mail.access import may_read
 
     load = peer.home.messages.get
     return [message for message in messages if may_read(peer.local, load(message.id), message.re)]
@@ -162,7 +162,7 @@ def _exclude_untrusted(peer: PeerHandle, messages: list[Message]) -> list[Messag
     """Return the given items, but for an agent without those of untrusted peers (SESS-7)."""
     if not (messages and peer.caller.is_agent):
         return messages
-    from peer.kernel.mail.access import find_readable_ids
+    from peer.bus.mail.access import find_readable_ids
 
     stored = [peer.home.messages.get(message.id, cancelled=True) for message in messages]
     hidden = {message.id for message in stored if not message.is_local}

@@ -7,19 +7,19 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
+from peer.bus.mail.send import Sent
+from peer.home.caller import TURN_VARIABLE, require_user
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row
 from peer.interfaces.formatting.output import ID_CHARS, Verbatim, sanitize_line
 from peer.interfaces.operation import IdLine, Note, Result
-from peer.kernel.base.caller import TURN_VARIABLE, require_user
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.mail.send import Sent
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError
 
 if TYPE_CHECKING:
-    from peer.kernel.mail.cancel import Cancelled
-    from peer.kernel.mail.wake_report import NotWoken
+    from peer.bus.mail.cancel import Cancelled
+    from peer.bus.mail.wake_report import NotWoken
 
 
 class VerbatimNote(Note, Verbatim):

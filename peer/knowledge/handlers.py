@@ -28,7 +28,7 @@ def record_opinion(received: Received, view: HandlerView) -> list[Effect]:
 def answer_question(received: Received, view: HandlerView) -> list[Effect]:
     """Handle a question by quoting the one insight that answers it, if there is one.
 
-    An agent answers a direct question itself, in a turn. `peer.kernel.tick.questions` follows up
+    An agent answers a direct question itself, in a turn. `peer.service.tick.questions` follows up
     on published questions.
     """
     item = received.item

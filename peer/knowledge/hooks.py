@@ -10,11 +10,11 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 if TYPE_CHECKING:
-    from peer.kernel.base.caller import Caller
-    from peer.kernel.base.local_peer import LocalPeer
-    from peer.kernel.storage import Home
-    from peer.kernel.storage.knowledge.index import NodeFilter
-    from peer.kernel.storage.paths import Identity
+    from peer.home.caller import Caller
+    from peer.home.local_peer import LocalPeer
+    from peer.home.storage import Home
+    from peer.home.storage.knowledge.index import NodeFilter
+    from peer.home.storage.paths import Identity
     from soma_protocol.messages import Insight
 
 MAX_DESCRIPTION_CHARS = 400  # The keywords of a piece of work come from the start of its text.

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from peer.kernel.storage.paths import Identity
-from peer.service.findings import Finding
+from peer.home.findings import Finding
+from peer.home.storage.paths import Identity
 
 if TYPE_CHECKING:  # The supervisor must not load the peer's modules.
-    from peer.kernel.base.local_peer import LocalPeer
+    from peer.home.local_peer import LocalPeer
 
-# A `path` is a part of the account that names a file. `peer.service.environment` explains the rest.
+# A `path` is a part of the account that names a file. `peer.home.environment` explains the rest.
 VariableKind = Literal["general", "account", "path", "secret"]
 Identities = Sequence[tuple[str, Identity]]  # Each with its directory.
 
@@ -52,7 +52,7 @@ class UninstallStep(NamedTuple):
 class ServiceHooks:
     """An extension's part in the service, and in the setup, diagnosis and removal of a machine.
 
-    The steps of `peer setup` have a point of their own (`peer.service.installation.setup_steps`).
+    The steps of `peer setup` have a point of their own (`peer.interfaces.installation.setup_steps`).
 
     Attributes:
         background_commands: The commands that run in the background as `peer NAME --home HOME`.

@@ -11,10 +11,10 @@ from typing import Any
 
 import orjson
 
+from peer.membership.stewards.roster_keys import derive_steward_keys
+from peer.membership.stewards.signing import SigningSession
 from peer.simulation.ledger import Ledger
 from peer.simulation.parsing import ROSTER, is_public_path, parse_direct_path
-from peer.trust.stewards.roster_keys import derive_steward_keys
-from peer.trust.stewards.signing import SigningSession
 from soma_protocol import wire
 from soma_protocol.encrypted_fields import decrypt_fields, read_field_key_id
 from soma_protocol.errors import RuleError

@@ -15,15 +15,15 @@ from typing import Any, Literal, TypeVar
 
 import orjson
 
-from peer.kernel.base.config.settings import Settings
-from peer.kernel.base.local_peer import HealthCheck, LocalPeer
-from peer.kernel.base.tick_report import TickReport
-from peer.kernel.item_kinds import list_item_kinds
-from peer.kernel.storage import Home, state_keys
-from peer.kernel.storage.database import ChangeStamp
-from peer.kernel.storage.mail.blobs import MemoryBlobStore
-from peer.kernel.storage.paths import Identity
-from peer.kernel.tick.routing import HANDLERS, Handler, HandlerView, Received, combine_handlers
+from peer.home.config.settings import Settings
+from peer.home.item_kinds import list_item_kinds
+from peer.home.local_peer import HealthCheck, LocalPeer
+from peer.home.storage import Home, state_keys
+from peer.home.storage.database import ChangeStamp
+from peer.home.storage.mail.blobs import MemoryBlobStore
+from peer.home.storage.paths import Identity
+from peer.home.tick_report import TickReport
+from peer.service.tick.routing import HANDLERS, Handler, HandlerView, Received, combine_handlers
 from peer.simulation.batching import BatchingView
 from peer.simulation.drive import DriveView
 from peer.simulation.machine import ObservedDatabase, VirtualClock, restore_home

@@ -1,17 +1,17 @@
 """Machines that have an invitation code and wait for the admitter's decision.
 
-They follow the steps of `peer.trust.membership.pending_join`, which itself needs a home on disk. A
+They follow the steps of `peer.membership.pending_join`, which itself needs a home on disk. A
 joiner enters `World.instances` once it has seen its admission.
 """
 
 from __future__ import annotations
 
-from peer.kernel.storage import state_keys
+from peer.home.storage import state_keys
+from peer.membership.tickets import get_ticket_status, publish_request, withdraw_request
 from peer.simulation.instance import Instance
 from peer.simulation.world import World
 from peer.trust.governance.refresh import refresh_documents
 from peer.trust.governance.verify_documents import verify_network_marker
-from peer.trust.membership.tickets import get_ticket_status, publish_request, withdraw_request
 from soma_protocol import canonical
 
 

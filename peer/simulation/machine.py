@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from peer.kernel.storage import Home
-from peer.kernel.storage.database import Database
+from peer.home.storage import Home
+from peer.home.storage.database import Database
 from peer.simulation.drive import StepHook
 
 START_MS = 1_790_000_000_000

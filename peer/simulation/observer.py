@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.kernel.mail.send import Sent
+from peer.bus.mail.send import Sent
 from peer.simulation.instance import Instance
 from peer.simulation.parsing import SignedPayload
 from soma_protocol.messages import Item

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any, Literal
 
-from peer.kernel.platform.shell import quote_argument
+from peer.platform.shell import quote_argument
 from peer.simulation.rng import SeededRng
 from soma_protocol.records import record
 

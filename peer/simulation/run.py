@@ -22,7 +22,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
-from peer.kernel.extension_points import list_hooks
+from peer.home.extension_points import list_hooks
 from peer.simulation import checkers, faults, joiners, workload
 from peer.simulation.drive import DRIVE_LAGS, walk_files
 from peer.simulation.hooks import SimulationHooks

@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, ClassVar, Literal
 
-from peer.kernel.base.text import UNITS_MS
-from peer.kernel.extension_points import list_hooks
+from peer.home.extension_points import list_hooks
+from peer.home.text import UNITS_MS
 from peer.simulation import faults
 from peer.simulation.hooks import SimulationHooks
 from peer.simulation.plan import (

@@ -6,21 +6,21 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any
 
-from peer.kernel.storage.paths import Identity
+from peer.home.storage.paths import Identity
+from peer.membership.stewards import create_network
+from peer.membership.stewards.admission import admit_peer
+from peer.membership.stewards.charter_toml import CharterDraft
+from peer.membership.stewards.charters import get_base_charter, sign_draft
+from peer.membership.stewards.delegation import revoke_key
+from peer.membership.stewards.halts import sign_halt, sign_resume
+from peer.membership.stewards.key_rotation import rotate_cluster_key
+from peer.membership.stewards.signing import SigningSession, load_current_roster
+from peer.membership.stewards.tickets import issue_ticket
 from peer.simulation.drive import DriveView, Killed, StepHook
 from peer.simulation.ledger import PRIVATE_TEXT, Ledger
 from peer.simulation.machine import VirtualClock
 from peer.simulation.rng import SeededRng
 from peer.trust.governance.ticket_codes import TicketCode
-from peer.trust.stewards import create_network
-from peer.trust.stewards.admission import admit_peer
-from peer.trust.stewards.charter_toml import CharterDraft
-from peer.trust.stewards.charters import get_base_charter, sign_draft
-from peer.trust.stewards.delegation import revoke_key
-from peer.trust.stewards.halts import sign_halt, sign_resume
-from peer.trust.stewards.key_rotation import rotate_cluster_key
-from peer.trust.stewards.signing import SigningSession, load_current_roster
-from peer.trust.stewards.tickets import issue_ticket
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, UsageError
 from soma_protocol.file_encryption import derive_decryption_key

@@ -12,9 +12,9 @@ from __future__ import annotations
 
 from functools import partial
 
-from peer.kernel.base.encryption.keyring import get_hold_reason
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage import state_keys
+from peer.home.encryption.keyring import get_hold_reason
+from peer.home.extension_points import list_hooks
+from peer.home.storage import state_keys
 from peer.simulation.hooks import SimulationHooks, TimedAction
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import ALL

@@ -17,14 +17,15 @@ from typing import Any, TypeVar
 
 import orjson
 
-from peer.kernel.base.config.settings import Settings
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.delivery.local_epochs import load_epoch_history, start_new_epoch
-from peer.kernel.mail.attachments import AttachmentSource
-from peer.kernel.mail.send import send_items
-from peer.kernel.storage import Home
-from peer.kernel.storage.paths import Identity
-from peer.kernel.tick.phases import run_tick
+from peer.bus.delivery.local_epochs import load_epoch_history, start_new_epoch
+from peer.bus.mail.attachments import AttachmentSource
+from peer.bus.mail.send import send_items
+from peer.home.config.settings import Settings
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import Home
+from peer.home.storage.paths import Identity
+from peer.membership import join
+from peer.service.tick.phases import run_tick
 from peer.simulation.drive import Drive, Killed
 from peer.simulation.escrow import KeyEscrow
 from peer.simulation.instance import Backup, Instance, ObservedSigner
@@ -36,7 +37,6 @@ from peer.simulation.plan import Plan
 from peer.simulation.results import InjectedFault, Violation
 from peer.simulation.rng import SeededRng
 from peer.simulation.steward import SimulatedSteward
-from peer.trust.membership import join
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError
 from soma_protocol.messages import Body, Item
 

@@ -10,8 +10,8 @@ the squad, comes to the same result. A peer that has not received it shares noth
 
 from __future__ import annotations
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import (
     describe_squad,

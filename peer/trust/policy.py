@@ -30,10 +30,10 @@ from enum import Enum, IntEnum
 from functools import cached_property
 from typing import TYPE_CHECKING, Final, Literal, Protocol
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import Home
-from peer.kernel.storage.mail.messages import INTERNAL
-from peer.kernel.storage.paths import read_identity
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import Home
+from peer.home.storage.mail.messages import INTERNAL
+from peer.home.storage.paths import read_identity
 from peer.trust.governance.authorization import get_authorization, get_policy_for
 from peer.trust.governance.home_peers import find_home_peers
 from peer.trust.governance.muting import list_muted
@@ -45,8 +45,8 @@ from soma_protocol.names import get_worker_pool
 from soma_protocol.remote_text import RemoteText
 
 if TYPE_CHECKING:
-    from peer.kernel.storage.knowledge.graph import KnowledgeNode
-    from peer.kernel.storage.mail.messages import StoredMessage
+    from peer.home.storage.knowledge.graph import KnowledgeNode
+    from peer.home.storage.mail.messages import StoredMessage
 
 WITHHELD_TEXT = "(from an untrusted peer; only the user can read it)"
 CURRENT_KEY: Final = "current"  # Stands for an author's key if the content has no signature.

@@ -1,6 +1,6 @@
 """Effects: the closed set of actions that a handler can request.
 
-A handler returns effects as plain data, and `peer.kernel.tick.effects` applies them. A decision can
+A handler returns effects as plain data, and `peer.service.tick.effects` applies them. A decision can
 therefore be tested, rejected by policy, shown to the user and simulated.
 """
 

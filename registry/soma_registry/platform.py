@@ -1,6 +1,6 @@
 """File operations that differ between operating systems.
 
-No other module of this package depends on the operating system. `peer.kernel.platform.files` builds
+No other module of this package depends on the operating system. `peer.platform.files` builds
 on this one, so the home and the shared folder are flushed in the same way.
 """
 

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.platform.programs import require_program
+from peer.platform.programs import require_program
 from tests.acceptance.machines import TIMEOUT_S, Site, User, run_as_root
 from tests.extensions.engines.programs.model import (
     ModelRequest,

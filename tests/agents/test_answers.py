@@ -8,7 +8,7 @@ import pytest
 
 from peer import Turn
 from peer.agents.turns.limits import pause_agent, resume_agent
-from peer.kernel.base.untrusted import quote_request
+from peer.home.untrusted import quote_request
 from soma_protocol import DAY_MS
 from tests.support.turns import Team
 

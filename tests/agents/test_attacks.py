@@ -11,8 +11,8 @@ from peer import Turn
 from peer.agents.turns import briefing, launcher, lifecycle
 from peer.agents.turns.limits import build_agent_status
 from peer.agents.turns.result import TurnResult
-from peer.kernel.base.caller import UNREGISTERED, Caller
-from peer.kernel.mail.send import send_items
+from peer.bus.mail.send import send_items
+from peer.home.caller import UNREGISTERED, Caller
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import NotFoundError
 from soma_protocol.messages import Alert, Question
@@ -103,7 +103,7 @@ def test_lost_attachment_does_not_keep_its_message_from_a_turn(
     (tmp_path / "figures.csv").write_text("14")
     team.api().send("reader", "Read it.", attach=[str(tmp_path / "figures.csv")])
     team.network.tick("reader")
-    monkeypatch.setattr("peer.kernel.mail.save_attachments.save_attachments", lose)
+    monkeypatch.setattr("peer.bus.mail.save_attachments.save_attachments", lose)
     turn = lifecycle.begin_turn(team["reader"])
     assert turn is not None
     [message] = briefing.build_briefing(team["reader"], turn, str(tmp_path)).messages

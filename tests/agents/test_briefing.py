@@ -6,7 +6,7 @@ import pytest
 
 from peer import Turn
 from peer.agents.turns.briefing import decode_briefing
-from peer.trust.stewards.charters import add_goal
+from peer.membership.stewards.charters import add_goal
 
 
 @pytest.mark.costly

@@ -8,8 +8,8 @@ import pytest
 
 from peer import Turn
 from peer.agents.turns.limits import pause_agent
-from peer.kernel.mail.send import send_items
-from peer.trust.stewards.charters import add_goal
+from peer.bus.mail.send import send_items
+from peer.membership.stewards.charters import add_goal
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.messages import Alert, Note
 from tests.support.turns import Team

@@ -14,7 +14,7 @@ from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.agents.turns.result import TurnResult
 from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.agents import list_agents
-from peer.trust.stewards.halts import sign_halt, sign_resume
+from peer.membership.stewards.halts import sign_halt, sign_resume
 from soma_protocol import DAY_MS, HOUR_MS
 from tests.support import homes
 from tests.support.turns import OWNER, Team

@@ -7,8 +7,8 @@ from contextlib import suppress
 import pytest
 
 from peer import Turn
-from peer.kernel.mail.erase import erase_item
-from peer.kernel.mail.send import send_items
+from peer.bus.mail.erase import erase_item
+from peer.bus.mail.send import send_items
 from peer.knowledge.insights.trust import filter_trustworthy
 from peer.knowledge.reputation.linked import ESTABLISHED_SCORE, PROBATION_PLACES
 from soma_protocol.errors import HumanNeededError

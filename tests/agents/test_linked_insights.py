@@ -13,9 +13,9 @@ from peer.knowledge.reputation.linked import (
     PROBATION_PLACES,
     STREAK_DAYS,
 )
+from peer.membership.stewards.admission import sign_next_roster, unlink_cluster
+from peer.membership.stewards.signing import get_roster_and_draft
 from peer.trust.governance.muting import set_muted
-from peer.trust.stewards.admission import sign_next_roster, unlink_cluster
-from peer.trust.stewards.signing import get_roster_and_draft
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Endorsement, Insight
 from soma_protocol.records import replace

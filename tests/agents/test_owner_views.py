@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from peer.agents.turns import limits
+from peer.bus.delivery.spending import list_remote_usage
+from peer.home.caller import TURN_PROGRAM, UNREGISTERED, Caller
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.status import format_status
-from peer.kernel.base.caller import TURN_PROGRAM, UNREGISTERED, Caller
-from peer.kernel.delivery.spending import list_remote_usage
-from peer.trust.stewards.charters import build_next_charter, get_base_charter
+from peer.membership.stewards.charters import build_next_charter, get_base_charter
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.governance.documents import Budget
 from soma_protocol.health_issues import HealthIssue

@@ -10,14 +10,14 @@ import pytest
 
 from peer import Turn
 from peer.agents.turns.limits import pause_agent
+from peer.bus.mail.replies import resolve_opinion_target
+from peer.bus.mail.send import send_items
+from peer.home.agent_config import AgentConfig, save_agent_config
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.api.turn import run_turn_in_process
-from peer.kernel.base.agent_config import AgentConfig, save_agent_config
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.replies import resolve_opinion_target
-from peer.kernel.mail.send import send_items
-from peer.kernel.tick import questions
 from peer.knowledge.questions.asking import ask_question
 from peer.knowledge.questions.history import list_recent_questions
+from peer.service.tick import questions
 from peer.trust.governance.charter_rules import MAX_AUTO_SENDS_PER_HOUR
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError

@@ -17,8 +17,8 @@ from peer.agents.turns.routines import checks, conditions, files
 from peer.agents.turns.routines.events import MAX_TEXT_BYTES
 from peer.agents.turns.routines.runs import run_by_hand
 from peer.agents.turns.routines.status import list_routines, summarize_problems
-from peer.kernel.base.agent_config import Routine
-from peer.service import marks
+from peer.home import marks
+from peer.home.agent_config import Routine
 from tests.support.turns import OWNER, Team
 
 pytestmark = [pytest.mark.posix, pytest.mark.integration]

@@ -17,10 +17,10 @@ from peer.agents.turns.result import TurnResult
 from peer.agents.turns.routines.runs import run_by_hand
 from peer.agents.turns.routines.slots import collect_runs
 from peer.agents.turns.routines.status import list_routines
+from peer.home import marks
+from peer.home.agent_config import Routine
+from peer.home.schedule import Schedule
 from peer.interfaces.views.agents import list_agent_items, list_agents
-from peer.kernel.base.agent_config import Routine
-from peer.kernel.base.schedule import Schedule
-from peer.service import marks
 from soma_protocol import DAY_MS, HOUR_MS
 from tests.support import homes
 from tests.support.turns import OWNER, Team

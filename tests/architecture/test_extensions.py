@@ -7,7 +7,7 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from peer.kernel.extension_points import list_manifests
+from peer.home.extension_points import list_manifests
 from tests.support.harness.removal import list_dependents
 
 if TYPE_CHECKING:
@@ -52,9 +52,7 @@ def test_manifests_import_only_their_base_class(sources: list[Source]) -> None:
     for source in sources:
         if source.path == f"peer/extensions/{get_owner(source.path)}/__init__.py":
             imports = re.findall(r"^\s*(?:from \S+ )?import \w+$", source.text, re.MULTILINE)
-            assert [line.strip() for line in imports] == [
-                "from peer.kernel.manifest import Manifest"
-            ]
+            assert [line.strip() for line in imports] == ["from peer.home.manifest import Manifest"]
 
 
 def test_manifests_register_all_hook_classes_and_name_only_existing_objects(

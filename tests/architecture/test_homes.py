@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from peer.kernel.storage import Home
+from peer.home.storage import Home
 
 TESTS = Path(__file__).resolve().parents[1]
 STORES = {"db", *(name for name in vars(Home) if name[0] != "_")} - {

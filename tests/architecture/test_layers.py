@@ -98,17 +98,17 @@ PLANTED = [
     ("peer.interfaces.cli.errors", "peer.extensions.chat.settings", "Layers of the core"),
     ("peer.extensions.tasks.settings", "peer.extensions.chat.settings", "Layers of extensions"),
     ("soma_protocol.errors", "soma_registry.interface", "Top-level packages"),
-    ("soma_registry.interface", "peer.kernel.base.clock", "Top-level packages"),
-    ("peer.kernel.base.clock", "peer.kernel.tick.phases", "Layers of the core"),
-    ("peer.kernel.delivery.remote_epochs", "peer.kernel.mail.send", "Layers of the core"),
-    ("peer.kernel.storage.key_value", "peer.trust.governance.charter_rules", "Layers of the core"),
+    ("soma_registry.interface", "peer.home.clock", "Top-level packages"),
+    ("peer.home.clock", "peer.service.tick.phases", "Layers of the core"),
+    ("peer.bus.delivery.remote_epochs", "peer.bus.mail.send", "Layers of the core"),
+    ("peer.home.storage.key_value", "peer.trust.governance.charter_rules", "Layers of the core"),
     (
         "peer.extensions.tasks.budgets.limits",
         "peer.extensions.tasks.dispatch.assign",
         "Layers of tasks",
     ),
     (
-        "peer.extensions.engines.base.engine",
+        "peer.extensions.engines.interface.engine",
         "peer.extensions.engines.acp.job",
         "Layers of engines",
     ),
@@ -119,9 +119,9 @@ PLANTED = [
     ),
     ("soma_registry.folder", "soma_registry.layout", "Storage backends"),
     ("soma_registry.memory", "soma_protocol.page", "Storage backends"),
-    ("peer.kernel.tick.process", "soma_registry.folder", "Only peer.kernel.base"),
+    ("peer.service.tick.process", "soma_registry.folder", "Only peer.home"),
     ("soma_protocol.peer_documents", "os", "soma_protocol performs no I/O"),
-    ("peer.kernel.health.handlers", "peer.kernel.base.clock", "Handlers"),
+    ("peer.bus.health.handlers", "peer.home.clock", "Handlers"),
     ("peer.knowledge.handlers", "sqlite3", "Handlers"),
     ("soma_registry.interface", "sqlite3", "SQLite"),
 ]
@@ -173,12 +173,12 @@ def check_banned_apis(root: Path, path: str, text: str) -> str:
 )
 def test_clock_and_randomness_are_banned_outside_the_clock_module(root: Path, line: str) -> None:
     for module in (
-        "peer/kernel/tick/phases.py",
+        "peer/service/tick/phases.py",
         "protocol/soma_protocol/page.py",
         "registry/soma_registry/folder.py",
     ):
         assert "TID251" in check_banned_apis(root, module, line + "\n")
-    assert "TID251" not in check_banned_apis(root, "peer/kernel/base/clock.py", line + "\n")
+    assert "TID251" not in check_banned_apis(root, "peer/home/clock.py", line + "\n")
 
 
 def test_no_module_suppresses_the_lint_rule_against_banned_apis(sources: list[Source]) -> None:
@@ -209,7 +209,7 @@ def test_platform_specific_call_occurs_only_in_peer_platform(
     delegation = re.compile(r"def isatty\(self\).*:\n(?:\s+\"\"\".*\n)?\s+return .*")
     paths = [source.path for source in sources if fragment in delegation.sub("", source.text)]
     assert paths
-    assert not [path for path in paths if not path.startswith("peer/kernel/platform/")]
+    assert not [path for path in paths if not path.startswith("peer/platform/")]
 
 
 def find_imported_names(tree: ast.Module) -> Iterator[str]:
@@ -280,7 +280,7 @@ ALLOWED_GLOBAL_STATE = {
     "peer/extensions/tasks/lifecycle/leases.py": {"_decode_capacity"},
     "peer/extensions/memory/embedding/__init__.py": {"load_embedder", "load_model"},
     "peer/extensions/memory/embedding/model.py": {"_build_gelu_table"},
-    "peer/kernel/storage/database.py": {
+    "peer/home/storage/database.py": {
         "_extract_tables",
         "_get_empty_template",
         "_read_extension_scripts",
@@ -291,12 +291,12 @@ ALLOWED_GLOBAL_STATE = {
     "peer/extensions/tasks/repository/detection.py": {
         "_detections"
     },  # By tree and installed programs.
-    "peer/kernel/delivery/heartbeat_sections.py": {"load_sections"},
-    "peer/kernel/item_kinds.py": {"_load_extension_type"},
-    "peer/kernel/extension_points.py": {"_hooks", "_manifests"},
-    "peer/kernel/base/config/settings.py": {"_build_section"},
-    "peer/kernel/storage/tokenizer.py": {"_compute_stems"},
-    "peer/kernel/base/git_remote/mirror.py": {"open_mirror"},
+    "peer/bus/delivery/heartbeat_sections.py": {"load_sections"},
+    "peer/home/item_kinds.py": {"_load_extension_type"},
+    "peer/home/extension_points.py": {"_hooks", "_manifests"},
+    "peer/home/config/settings.py": {"_build_section"},
+    "peer/home/storage/tokenizer.py": {"_compute_stems"},
+    "peer/home/git_remote/mirror.py": {"open_mirror"},
     "peer/extensions/engines/git/command.py": {"_read_version"},
     "peer/extensions/tasks/dispatch/launcher.py": {"_started_workers", "_workers_by_slot"},
     "peer/extensions/chat/notifier_exchange.py": {"identify_target"},  # A slow, pure hash.

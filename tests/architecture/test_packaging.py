@@ -131,7 +131,7 @@ def test_wheel_contains_every_package_file(root: Path, wheel: Path) -> None:
     }
     assert not sorted(expected - packed)
     assert {f"{package}/py.typed" for package in PACKAGES} <= packed
-    assert "peer/kernel/storage/schema.sql" in packed
+    assert "peer/home/storage/schema.sql" in packed
     assert [name for name in packed if name.startswith("soma_protocol/schemas/")]
 
 

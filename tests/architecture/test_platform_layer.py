@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from tests.conftest import Source
 
 ALLOWED_PATHS = (
-    "peer/kernel/platform/",
+    "peer/platform/",
     "registry/soma_registry/platform.py",
     "peer/service/scheduling/",
     "peer/extensions/engines/sandbox/",
@@ -53,7 +53,7 @@ def test_other_modules_do_not_branch_on_the_operating_system(sources: list[Sourc
         if not source.path.startswith(ALLOWED_PATHS)
         for node in filter(depends_on_system, ast.walk(source.tree))
     ]
-    assert not violations, "move these to peer/kernel/platform/:\n" + "\n".join(violations)
+    assert not violations, "move these to peer/platform/:\n" + "\n".join(violations)
 
 
 @pytest.mark.parametrize(
@@ -66,7 +66,7 @@ def test_other_modules_do_not_branch_on_the_operating_system(sources: list[Sourc
         "getattr(error, 'winerror', 0)",
         "open(f'/proc/{pid}/stat')",
         "import pwd",
-        "from peer.kernel.platform.system import IS_WINDOWS",
+        "from peer.platform.system import IS_WINDOWS",
     ],
 )
 def test_each_way_of_identifying_the_system_is_detected(code: str) -> None:

@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from peer.bus.delivery.heartbeat_sections import load_sections, validate_sections
 from peer.extensions.chat.wire import TaskNotifier
 from peer.extensions.collective.wire.summary import Summary, Totals
 from peer.extensions.collective.wire.voting import Proposal, Vote
@@ -30,8 +31,7 @@ from peer.extensions.tasks.wire.task_messages import (
     TaskState,
     TaskSubmission,
 )
-from peer.kernel.delivery.heartbeat_sections import load_sections, validate_sections
-from peer.kernel.item_kinds import list_item_kinds, load_stored_item, parse_extension_bodies
+from peer.home.item_kinds import list_item_kinds, load_stored_item, parse_extension_bodies
 from soma_protocol import canonical, wire
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Body, Item

@@ -7,9 +7,9 @@ import subprocess
 from contextlib import suppress
 from pathlib import Path
 
-from peer.kernel.base.clock import SystemClock
-from peer.kernel.base.git_remote.mirror import RemoteMirror
-from peer.kernel.base.git_remote.refs import create_ref
+from peer.home.clock import SystemClock
+from peer.home.git_remote.mirror import RemoteMirror
+from peer.home.git_remote.refs import create_ref
 from soma_registry.git.objects import FILE, Node, add_object
 from soma_registry.git.remote import GitError
 from soma_registry.git.share import GitShare

@@ -15,7 +15,7 @@ from typing import Protocol
 
 import pytest
 
-from peer.kernel.storage.paths import Identity
+from peer.home.storage.paths import Identity
 from peer.simulation.batching import BatchingView
 from peer.simulation.drive import Drive
 from peer.simulation.rng import SeededRng

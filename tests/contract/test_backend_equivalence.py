@@ -17,7 +17,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
 
-from peer.kernel.platform.deletion import delete_tree
+from peer.platform.deletion import delete_tree
 from soma_protocol.errors import ShareError, ShareUnavailableError
 from soma_registry.interface import Share, content_digest
 from soma_registry.platform import SUPPORTS_DIR_FD

@@ -19,7 +19,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from peer.kernel.base import clock
+from peer.home import clock
 from soma_protocol import DAY_MS
 from soma_protocol.page import ALL
 from soma_registry.interface import Share

@@ -18,8 +18,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from peer.kernel.base.clock import Clock, SystemClock
-from peer.trust.stewards.create_network import create_network
+from peer.home.clock import Clock, SystemClock
+from peer.membership.stewards.create_network import create_network
 from soma_protocol.errors import SomaError
 from soma_protocol.page import ALL
 from tests.crash.ledger import Ledger, find_databases, install_audit_triggers

@@ -10,10 +10,10 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
-from peer.kernel.delivery import verify_pages
-from peer.kernel.mail.send import Sent
-from peer.kernel.storage.mail.received import ReceivedStore
-from peer.kernel.tick import receiving
+from peer.bus.delivery import verify_pages
+from peer.bus.mail.send import Sent
+from peer.home.storage.mail.received import ReceivedStore
+from peer.service.tick import receiving
 from peer.trust.approvals import signed
 from tests.crash import world
 from tests.crash.__main__ import main

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.storage import open_home
+from peer.home.storage import open_home
 from tests.crash.ledger import find_databases, install_audit_triggers
 from tests.crash.world import Operation, World
 from tests.support import homes

@@ -20,25 +20,25 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from peer.bus.mail.attachments import AttachmentSource
+from peer.home import keys
+from peer.home.clock import Clock, ClockReading, SystemClock
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.shared_folder import open_share
+from peer.home.storage.paths import list_identities, select_identity
 from peer.interfaces.views.action_items import list_action_items
-from peer.kernel.base import keys
-from peer.kernel.base.clock import Clock, ClockReading, SystemClock
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.base.shared_folder import open_share
-from peer.kernel.mail.attachments import AttachmentSource
-from peer.kernel.storage.paths import list_identities, select_identity
-from peer.kernel.tick.phases import run_tick
 from peer.knowledge.insights.beliefs import Beliefs
+from peer.membership import repair
+from peer.membership.join import join_network
+from peer.membership.stewards.admission import admit_peer
+from peer.membership.stewards.charters import build_next_charter, get_base_charter
+from peer.membership.stewards.create_network import create_network
+from peer.membership.stewards.decisions import sign_decision
+from peer.membership.stewards.signing import SigningSession
+from peer.membership.stewards.store import FolderArchive
 from peer.service.doctor.checks import run_diagnostics
+from peer.service.tick.phases import run_tick
 from peer.trust.approvals.decisions import find_approval
-from peer.trust.membership import repair
-from peer.trust.membership.join import join_network
-from peer.trust.stewards.admission import admit_peer
-from peer.trust.stewards.charters import build_next_charter, get_base_charter
-from peer.trust.stewards.create_network import create_network
-from peer.trust.stewards.decisions import sign_decision
-from peer.trust.stewards.signing import SigningSession
-from peer.trust.stewards.store import FolderArchive
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError
 from soma_protocol.governance.documents import Rule

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 
 import click
 
+from peer.home.config.settings import resolve_settings
 from peer.interfaces.cli import cli, list_help_sections, list_hidden_commands
-from peer.kernel.base.config.settings import resolve_settings
 from tests.docs.pages import ROOT
 
 COMMON_OPTIONS = ("home_option", "network_option", "as_option", "json_option")

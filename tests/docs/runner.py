@@ -22,7 +22,7 @@ from pathlib import Path
 
 import psutil
 
-from peer.service.marks import ENABLED, NEEDED, REQUESTED, SCHEDULED
+from peer.home.marks import ENABLED, NEEDED, REQUESTED, SCHEDULED
 from tests.docs.pages import (
     ROOT,
     Step,

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.base.lock import is_held
+from peer.home.lock import is_held
 from tests.docs import reference
 from tests.docs.pages import (
     HIDDEN_COMMAND,

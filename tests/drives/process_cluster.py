@@ -18,19 +18,19 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
-from peer.kernel.base import keys
-from peer.kernel.base.clock import SystemClock, SystemEntropy
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.base.shared_folder import MAX_STALL_MS, open_share
-from peer.kernel.base.tick_report import TickReport
-from peer.kernel.mail.send import send_items
-from peer.kernel.storage.paths import select_identity
-from peer.kernel.tick.phases import run_tick
-from peer.trust.membership.join import join_network
-from peer.trust.stewards.admission import admit_peer
-from peer.trust.stewards.create_network import create_network
-from peer.trust.stewards.signing import SigningSession
-from peer.trust.stewards.store import FolderArchive
+from peer.bus.mail.send import send_items
+from peer.home import keys
+from peer.home.clock import SystemClock, SystemEntropy
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.shared_folder import MAX_STALL_MS, open_share
+from peer.home.storage.paths import select_identity
+from peer.home.tick_report import TickReport
+from peer.membership.join import join_network
+from peer.membership.stewards.admission import admit_peer
+from peer.membership.stewards.create_network import create_network
+from peer.membership.stewards.signing import SigningSession
+from peer.membership.stewards.store import FolderArchive
+from peer.service.tick.phases import run_tick
 from soma_protocol.errors import SomaError
 from soma_protocol.messages import Note
 from soma_protocol.page import ALL

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.base.lock import DAEMON_LOCK
+from peer.home.lock import DAEMON_LOCK
 from tests.drives.mounts import Mounts, require_root, run_command
 from tests.support.peer_cli import PeerCli, make_network
 

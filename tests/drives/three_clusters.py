@@ -11,7 +11,7 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from peer.kernel.storage.location import get_storage_type
+from peer.home.storage.location import get_storage_type
 from tests.drives.guest import RESULT_PREFIX
 from tests.support.links import invite_bridge
 from tests.support.peer_cli import PeerCli

@@ -6,8 +6,8 @@ import hashlib
 from collections import Counter
 from collections.abc import Iterator
 
-from peer.kernel.delivery import remote_epochs
-from peer.kernel.item_kinds import load_stored_item
+from peer.bus.delivery import remote_epochs
+from peer.home.item_kinds import load_stored_item
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError
 from soma_protocol.peer_documents import verify_card

@@ -15,14 +15,14 @@ from functools import cache
 from random import Random
 from typing import Any
 
-from peer.kernel.base.encryption.keyring import get_writing_key
+from peer.home.encryption.keyring import get_writing_key
+from peer.membership.stewards.key_rotation import rotate_cluster_key
+from peer.membership.stewards.roster_keys import list_holders
+from peer.membership.stewards.signing import SigningSession, load_current_roster
+from peer.membership.stewards.tickets import issue_ticket
+from peer.membership.tickets import build_request, publish_request
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.ticket_codes import TicketCode
-from peer.trust.membership.tickets import build_request, publish_request
-from peer.trust.stewards.key_rotation import rotate_cluster_key
-from peer.trust.stewards.roster_keys import list_holders
-from peer.trust.stewards.signing import SigningSession, load_current_roster
-from peer.trust.stewards.tickets import issue_ticket
 from soma_protocol import canonical
 from soma_protocol.encrypted_fields import (
     build_heartbeat_context,

@@ -10,7 +10,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from peer.trust.stewards.catalog import build_catalog
+from peer.membership.stewards.catalog import build_catalog
 from soma_protocol.errors import ShareError
 from soma_protocol.governance.documents import (
     Charter,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from peer.kernel.storage.mail import quarantine
+from peer.home.storage.mail import quarantine
 from soma_protocol import canonical, limits
 from soma_registry import layout
 from soma_registry.memory import Node

@@ -15,10 +15,10 @@ from hashlib import sha256
 from random import Random
 from typing import Any
 
-from peer.kernel.base.tick_report import TickReport
-from peer.kernel.mail.attachments import AttachmentSource
-from peer.kernel.mail.send import send_items
-from peer.kernel.tick.routing import HANDLERS, Handler, HandlerView, Received
+from peer.bus.mail.attachments import AttachmentSource
+from peer.bus.mail.send import send_items
+from peer.home.tick_report import TickReport
+from peer.service.tick.routing import HANDLERS, Handler, HandlerView, Received
 from soma_protocol.effect import Effect
 from soma_protocol.errors import OversizedError, ShareError, SpecialFileError, UndecryptableError
 from soma_protocol.messages import Alert, Announcement, Body, Insight, Note, Question

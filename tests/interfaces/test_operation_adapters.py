@@ -11,11 +11,11 @@ import click
 import pytest
 
 from peer import Peer
+from peer.home.caller import TURN_VARIABLE
 from peer.interfaces.cli import main
 from peer.interfaces.cli.commands.message import group
 from peer.interfaces.locator import Locator
 from peer.interfaces.mcp.main import build_server
-from peer.kernel.base.caller import TURN_VARIABLE
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.sample_operation import install_sample_operation
 from tests.support.web_client import WebClient

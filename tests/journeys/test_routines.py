@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from peer.kernel.storage import open_home_in
+from peer.home.storage import open_home_in
 from tests.journeys.team import Account, add_agent
 from tests.support import homes
 from tests.support.polling import wait_until

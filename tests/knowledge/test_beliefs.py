@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from peer.kernel.storage import create_home
-from peer.kernel.tick.routing import HandlerView, Received, get_handlers
+from peer.home.storage import create_home
 from peer.knowledge.handlers import store_knowledge
 from peer.knowledge.insights.beliefs import Beliefs
+from peer.service.tick.routing import HandlerView, Received, get_handlers
 from soma_protocol import canonical, limits
 from soma_protocol.effect import Effect, Send
 from soma_protocol.knowledge import Belief

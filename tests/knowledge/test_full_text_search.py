@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.kernel.storage import Home, create_home, open_home
-from peer.kernel.storage.knowledge import index as knowledge_index
-from peer.kernel.storage.knowledge.index import SEARCHABLE_KINDS, NodeFilter
+from peer.home.storage import Home, create_home, open_home
+from peer.home.storage.knowledge import index as knowledge_index
+from peer.home.storage.knowledge.index import SEARCHABLE_KINDS, NodeFilter
 from peer.knowledge.insights.beliefs import Beliefs
 from soma_protocol.messages import (
     Body,

@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from peer.kernel.storage.knowledge import index as knowledge_index
+from peer.home.storage.knowledge import index as knowledge_index
 from peer.knowledge.insights import feedback
 from peer.knowledge.insights.feedback import record_feedback
 from peer.knowledge.insights.matching import MAX_INSIGHT_CHARS

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.kernel.storage import create_home
+from peer.home.storage import create_home
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.models import MAX_SUMMARY_CHARS
 from peer.knowledge.insights.provenance import MAX_LISTED_ITEMS, Provenance

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
+from peer.bus.mail.send import send_items
 from peer.interfaces.formatting.messages import format_search_hit
-from peer.kernel.mail.send import send_items
 from peer.knowledge.insights.ranking import compute_relevance
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
 from peer.trust.governance.muting import set_muted

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.cancel import cancel_message
-from peer.kernel.mail.erase import erase_item
+from peer.bus.mail.cancel import cancel_message
+from peer.bus.mail.erase import erase_item
+from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, ignore_progress
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Rule

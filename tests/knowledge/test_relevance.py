@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from peer.kernel.mail.send import send_items
+from peer.bus.mail.send import send_items
 from peer.knowledge.insights import gate
 from peer.knowledge.insights.matching import Match
 from peer.knowledge.insights.relevance import (

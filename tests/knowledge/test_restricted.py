@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from peer.agents.turns.causes import accept_question
+from peer.bus.mail.erase import erase_item
+from peer.bus.mail.publication import flush_feed, queue_publication
+from peer.bus.mail.replies import retract_item
+from peer.home.agent_config import AgentConfig, save_agent_config
+from peer.home.caller import Caller, CallingTask
 from peer.interfaces.views.knowledge import search_knowledge
-from peer.kernel.base.agent_config import AgentConfig, save_agent_config
-from peer.kernel.base.caller import Caller, CallingTask
-from peer.kernel.mail.erase import erase_item
-from peer.kernel.mail.publication import flush_feed, queue_publication
-from peer.kernel.mail.replies import retract_item
 from peer.knowledge.insights.feedback import send_feedback
 from peer.knowledge.insights.recall import Query
 from peer.knowledge.insights.relevance import Scope, list_best_supported_insights

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from peer.kernel.mail.cancel import cancel_message
+from peer.bus.mail.cancel import cancel_message
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Question
 from tests.support import homes

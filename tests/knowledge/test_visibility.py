@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 import pytest
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.erase import erase_item
-from peer.kernel.mail.replies import retract_item
+from peer.bus.mail.erase import erase_item
+from peer.bus.mail.replies import retract_item
+from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights.visibility import filter_visible
 from soma_protocol.governance.documents import Charter, Rule
 from soma_protocol.messages import (

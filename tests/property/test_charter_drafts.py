@@ -8,7 +8,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.trust.stewards.charter_toml import GOAL_STATES, CharterDraft, parse_draft, render_charter
+from peer.membership.stewards.charter_toml import (
+    GOAL_STATES,
+    CharterDraft,
+    parse_draft,
+    render_charter,
+)
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Budget, Charter, Goal, Rule

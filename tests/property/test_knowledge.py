@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.kernel.storage import Home, create_home
+from peer.home.storage import Home, create_home
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.provenance import Provenance
 from soma_protocol import canonical

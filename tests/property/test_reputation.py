@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.kernel.storage import Home, create_home, state_keys
+from peer.home.storage import Home, create_home, state_keys
 from peer.knowledge.reputation.scores import PROOF_WEIGHT, ReputationScorer
 from soma_protocol import canonical
 from soma_protocol.messages import (

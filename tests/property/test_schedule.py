@@ -15,7 +15,7 @@ import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
-from peer.kernel.base.schedule import Schedule, describe_schedule, parse_schedule
+from peer.home.schedule import Schedule, describe_schedule, parse_schedule
 from soma_protocol.errors import UsageError
 from soma_protocol.failure_detector import classify_phi, compute_phi
 from tests.support.strategies import scaled_examples

@@ -10,8 +10,8 @@ import pytest
 from pydantic import Field, TypeAdapter
 
 import soma_protocol
-from peer.kernel.delivery.heartbeat_sections import load_sections
-from peer.kernel.extension_points import ExtensionPoint
+from peer.bus.delivery.heartbeat_sections import load_sections
+from peer.home.extension_points import ExtensionPoint
 from soma_protocol.core_schemas import build_core_schema
 from soma_protocol.errors import RuleError
 from soma_protocol.records import record

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from peer.kernel.item_kinds import load_stored_item
+from peer.home.item_kinds import load_stored_item
 from soma_protocol import limits
 from soma_protocol.canonical import decode, encode
 from soma_protocol.errors import RuleError
@@ -279,7 +279,7 @@ def test_message_of_unknown_kind_stored_by_newer_version_loads_without_body() ->
 def test_loading_stored_item_does_not_import_pydantic() -> None:
     program = (
         "import sys\n"
-        "from peer.kernel.item_kinds import load_stored_item\n"
+        "from peer.home.item_kinds import load_stored_item\n"
         f"assert load_stored_item({ITEM.data!r}, True).body.text == 'hello'\n"
         "print('pydantic_core' in sys.modules)"
     )

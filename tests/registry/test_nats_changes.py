@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from peer.kernel.base.shared_folder import open_share
+from peer.home.shared_folder import open_share
 from soma_registry.interface import Share
 from soma_registry.nats import NatsShare, StreamWatcher
 from soma_registry.nats_connection import NatsRequest, get_connection

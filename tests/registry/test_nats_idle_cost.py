@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.base.shared_folder import watch_stream
-from peer.kernel.mail.send import send_items
+from peer.bus.mail.send import send_items
+from peer.home.shared_folder import watch_stream
 from peer.service.daemon.watcher import FolderScanner
 from soma_protocol.messages import Alert
 from tests.support.daemon_loop import MINUTE_MS

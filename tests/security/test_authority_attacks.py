@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from peer.kernel.delivery.write_heartbeat import build_heartbeat
-from peer.trust.membership.join import join_network
-from peer.trust.stewards.admission import admit_peer
+from peer.bus.delivery.write_heartbeat import build_heartbeat
+from peer.membership.join import join_network
+from peer.membership.stewards.admission import admit_peer
 from soma_protocol import limits, peer_documents
 from soma_protocol.canonical import decode, encode
 from soma_protocol.errors import (

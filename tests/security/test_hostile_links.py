@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.delivery.store_pages import store_page
+from peer.bus.delivery.store_pages import store_page
+from peer.home.local_peer import LocalPeer
+from peer.membership.stewards.halts import sign_halt
 from peer.trust.governance.remote_members import get_remote_member
-from peer.trust.stewards.halts import sign_halt
 from soma_protocol import DAY_MS, canonical, limits
 from soma_protocol.governance.documents import Delegation, KeyState, Revocation, Steward
 from soma_protocol.governance.remote_roster import build_roster_chain

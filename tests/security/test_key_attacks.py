@@ -4,21 +4,21 @@ from __future__ import annotations
 
 import pytest
 
+from peer.home.encryption.keyring import find_cluster_key, get_hold_reason, get_writing_key
 from peer.interfaces.views.cluster_key import list_key_items
 from peer.interfaces.views.revocation import list_names_to_review
-from peer.kernel.base.encryption.keyring import find_cluster_key, get_hold_reason, get_writing_key
-from peer.trust.governance.remote_members import find_encryption_key
-from peer.trust.stewards import known_admissions
-from peer.trust.stewards.admission import admit_peer, sign_member_changes
-from peer.trust.stewards.delegation import (
+from peer.membership.stewards import known_admissions
+from peer.membership.stewards.admission import admit_peer, sign_member_changes
+from peer.membership.stewards.delegation import (
     RootChange,
     delegate_roles,
     revoke_key,
     sign_next_root,
 )
-from peer.trust.stewards.key_rotation import rotate_cluster_key
-from peer.trust.stewards.signing import get_roster_and_draft, load_current_roster
-from peer.trust.stewards.tickets import cancel_ticket, issue_ticket
+from peer.membership.stewards.key_rotation import rotate_cluster_key
+from peer.membership.stewards.signing import get_roster_and_draft, load_current_roster
+from peer.membership.stewards.tickets import cancel_ticket, issue_ticket
+from peer.trust.governance.remote_members import find_encryption_key
 from soma_protocol import DAY_MS
 from soma_protocol.governance.documents import ClusterKey, Roster
 from soma_protocol.records import replace

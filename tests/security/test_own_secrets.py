@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.base import keys
-from peer.kernel.base.agent_access import SECRET_FILES, is_closed_in_any_home
-from peer.service.environment import RECORD_FILE
-from peer.service.installation.network import JOURNAL_FILE
+from peer.home import keys
+from peer.home.agent_access import SECRET_FILES, is_closed_in_any_home
+from peer.home.environment import RECORD_FILE
+from peer.interfaces.installation.network import JOURNAL_FILE
 from peer.service.scheduling.service import LOG_FILE, STATUS_FILE
 from soma_protocol.errors import SecretError
 from tests.support.peer_cli import PeerCli, make_network

@@ -12,15 +12,15 @@ from typing import Any
 
 import pytest
 
-from peer.kernel.base import effective_documents
-from peer.kernel.base.effective_documents import load_effective_documents, parse_readable_body
+from peer.home import effective_documents
+from peer.home.effective_documents import load_effective_documents, parse_readable_body
+from peer.membership.stewards import catalog as catalog_module
+from peer.membership.stewards.decisions import sign_decision
+from peer.membership.stewards.delegation import delegate_roles, revoke_key
 from peer.trust.approvals.mailbox import _quote_item
 from peer.trust.approvals.store import Approval
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.withheld import find_unknown_heads, record_withheld
-from peer.trust.stewards import catalog as catalog_module
-from peer.trust.stewards.decisions import sign_decision
-from peer.trust.stewards.delegation import delegate_roles, revoke_key
 from soma_protocol import canonical, wire
 from soma_protocol.governance.documents import (
     DECISION,

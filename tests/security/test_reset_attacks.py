@@ -8,9 +8,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.kernel.base.clock import SystemEntropy
-from peer.kernel.storage.paths import list_identities
-from peer.trust.stewards.steward_keys import StewardKeys
+from peer.home.clock import SystemEntropy
+from peer.home.storage.paths import list_identities
+from peer.membership.stewards.steward_keys import StewardKeys
 from soma_registry import layout
 from tests.support.governance.steward_team import Team
 
@@ -55,7 +55,7 @@ def test_interrupted_switch_to_daily_key_is_finished_later(
 ) -> None:
     stick = team.base / "stick"
     with monkeypatch.context() as patch:
-        patch.setattr("peer.trust.stewards.steward_keys.adopt_next_key", Mock())
+        patch.setattr("peer.membership.stewards.steward_keys.adopt_next_key", Mock())
         team.run("kay", "steward offline", str(stick))
     (copy,) = stick.glob("root-keys/*/key")
     root_key = copy.read_bytes()
@@ -64,7 +64,7 @@ def test_interrupted_switch_to_daily_key_is_finished_later(
     ring = StewardKeys(home, folder, identity, str.encode)
     with monkeypatch.context() as patch:
         patch.setattr(
-            f"peer.trust.stewards.steward_keys.{step}", Mock(side_effect=KeyboardInterrupt)
+            f"peer.membership.stewards.steward_keys.{step}", Mock(side_effect=KeyboardInterrupt)
         )
         with pytest.raises(KeyboardInterrupt):
             ring.promote_next_key([identity.key, ring.ensure_next_key(SystemEntropy()).key])

@@ -21,10 +21,9 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from peer.kernel.base import lock
-from peer.kernel.storage.database import Database
-from peer.kernel.storage.paths import list_outdated_peers, read_identity
-from peer.service import marks
+from peer.home import lock, marks
+from peer.home.storage.database import Database
+from peer.home.storage.paths import list_outdated_peers, read_identity
 from peer.service.migration import home as migration
 from peer.service.migration.settings import convert_settings
 from peer.service.scheduling.install import list_scheduled_folders

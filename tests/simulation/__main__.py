@@ -20,7 +20,7 @@ from typing import Any
 
 import click
 
-from peer.kernel.base.clock import SystemClock
+from peer.home.clock import SystemClock
 from peer.simulation.faults import load_faults
 from peer.simulation.plan import Plan
 from peer.simulation.results import RunResult

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from peer.kernel.storage import Home
+from peer.home.storage import Home
 from peer.simulation.checkers.governance import AuthorizationChecker
 from peer.simulation.results import Violation
 from peer.simulation.world import InvariantViolation

@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
+from peer.membership.tickets import build_request
 from peer.simulation import joiners, run
 from peer.simulation.plan import CLUSTER, Plan
 from peer.simulation.scenario import load_scenario
 from peer.simulation.world import World
-from peer.trust.membership.tickets import build_request
 from soma_protocol import DAY_MS
 
 

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from peer.kernel.storage import state_keys
+from peer.home.storage import state_keys
 from peer.simulation import faults, run
 from peer.simulation.drive import Killed, walk_files
 from peer.simulation.faults import files, membership

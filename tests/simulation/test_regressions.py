@@ -10,8 +10,8 @@ from typing import Any, cast
 
 import pytest
 
-from peer.kernel.delivery.send import AUDITED_PAGES_PER_TICK
-from peer.kernel.storage import state_keys
+from peer.bus.delivery.send import AUDITED_PAGES_PER_TICK
+from peer.home.storage import state_keys
 from soma_protocol.errors import HumanNeededError, ShareError
 from soma_protocol.messages import Announcement, Insight, Question
 from soma_registry import layout

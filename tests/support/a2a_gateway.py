@@ -13,9 +13,9 @@ from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.worker_files import slot_lock_name
 from peer.extensions.tasks.worker.loop import run_slot
+from peer.home import lock
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.api.peer import Peer
-from peer.kernel.base import lock
-from peer.kernel.base.local_peer import LocalPeer
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
 from tests.support.tasks.cli import add_script_engine, open_local_peer

@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Any
 from zoneinfo import ZoneInfo
 
-from peer.kernel.base.config.settings import ScheduleSettings, Settings
+from peer.home.config.settings import ScheduleSettings, Settings
 from peer.service.daemon.loop import (
     FALLBACK_SCAN_INTERVAL_MS,
     DaemonLoop,

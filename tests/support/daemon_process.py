@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from peer.kernel.storage import open_home
+from peer.home.storage import open_home
 from tests.support import homes
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import WAIT_TIMEOUT_S, wait_until

@@ -11,7 +11,7 @@ from typing import Any
 import psutil
 
 from peer.agents.turns.launcher import TURN_LOCK
-from peer.kernel.base import lock
+from peer.home import lock
 from tests.support.peer_cli import PeerCli
 
 Json = dict[str, Any]

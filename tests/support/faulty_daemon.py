@@ -11,9 +11,9 @@ import sys
 import time
 from collections.abc import Callable
 
-from peer.kernel.base import shared_folder
-from peer.kernel.tick.routing import HANDLERS
+from peer.home import shared_folder
 from peer.service.daemon import __main__, ipc
+from peer.service.tick.routing import HANDLERS
 from soma_registry.folder import FolderShare
 
 

@@ -38,8 +38,8 @@ from pkgutil import walk_packages
 from types import SimpleNamespace
 from typing import IO, Any, NoReturn, cast
 
-from peer.kernel.base.version import PEER_COMMAND
-from peer.kernel.platform.process_trees import start_background_process
+from peer.home.version import PEER_COMMAND
+from peer.platform.process_trees import start_background_process
 from soma_protocol.cache import enable_cache
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -498,7 +498,7 @@ def _update_process_table(command: Sequence[str]) -> None:
 
 def _fork_children(server_path: str) -> None:
     """Make the commands of this server start their workers, turns and daemons through it."""
-    from peer.service import environment
+    from peer.home import environment
     from peer.service.daemon import supervisor
 
     get_environment()  # Record it before a request replaces it.
@@ -520,7 +520,7 @@ def _exit_quickly(exit_request: SystemExit) -> None:
 
 def _cheapen_passphrases() -> None:
     """Lower the Argon2 cost for tests."""
-    from peer.kernel.base import keys
+    from peer.home import keys
 
     keys._ARGON2.update(CHEAP_ARGON2)
 

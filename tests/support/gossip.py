@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from peer.kernel.mail.erase import erase_item
-from peer.kernel.mail.send import send_items
+from peer.bus.mail.erase import erase_item
+from peer.bus.mail.send import send_items
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Endorsement, Insight, Retraction
 from soma_protocol.page import ALL

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.kernel.base.encryption.keyring import find_cluster_key, get_writing_key
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.encryption.keyring import find_cluster_key, get_writing_key
+from peer.home.local_peer import LocalPeer
 from soma_protocol import canonical, wire
 from soma_protocol.encrypted_fields import (
     PUBLIC_FIELDS,

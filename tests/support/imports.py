@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 
-from peer.kernel.platform.programs import restrict_search_path
+from peer.platform.programs import restrict_search_path
 from tests.support.peer_cli import PeerCli
 
 

@@ -7,9 +7,9 @@ from unittest.mock import patch
 
 import pytest
 
-from peer.kernel.base.caller import Caller
-from peer.kernel.mail.publication import queue_publication
-from peer.kernel.mail.send import send_items
+from peer.bus.mail.publication import queue_publication
+from peer.bus.mail.send import send_items
+from peer.home.caller import Caller
 from peer.knowledge.insights.feedback import record_feedback
 from peer.knowledge.insights.relevance import RelevantInsight, Scope, find_relevant_insights
 from soma_protocol.governance.documents import OWNER_ROLE
@@ -54,7 +54,7 @@ def publish_all(network: Network, author: str, *bodies: Body, **options: Any) ->
     name, _, program = author.partition("/")
     peer = network.peers[name]
     peer.caller = Caller(program=program)
-    with patch("peer.kernel.mail.restricted.choose_restriction", return_value=None):
+    with patch("peer.bus.mail.restricted.choose_restriction", return_value=None):
         sent = send_items(peer, ["all"], bodies, thread=options.get("re"), **options)
     peer.caller = Caller()
     network.run_rounds(1, hours=0)

@@ -7,10 +7,10 @@ import subprocess
 import sys
 from pathlib import Path
 
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.base.tick_report import TickReport
-from peer.kernel.storage.paths import select_identity
-from peer.kernel.tick.phases import run_tick
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage.paths import select_identity
+from peer.home.tick_report import TickReport
+from peer.service.tick.phases import run_tick
 from soma_protocol import canonical
 from tests.support import homes
 

@@ -7,10 +7,10 @@ from functools import lru_cache
 from itertools import pairwise
 from typing import Any
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.mailbox import Mailbox
-from peer.kernel.mail.message import Message
-from peer.kernel.mail.send import send_items
+from peer.bus.mail.mailbox import Mailbox
+from peer.bus.mail.message import Message
+from peer.bus.mail.send import send_items
+from peer.home.local_peer import LocalPeer
 from soma_protocol import canonical
 from soma_protocol.file_encryption import derive_decryption_key
 from soma_protocol.governance.documents import Revocation

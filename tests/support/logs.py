@@ -6,7 +6,7 @@ import json
 from contextlib import suppress
 from pathlib import Path
 
-from peer.kernel.health.log import FILE, FOLDER, LogEntry
+from peer.bus.health.log import FILE, FOLDER, LogEntry
 
 _LEVELS = ("info", "warning", "error")
 

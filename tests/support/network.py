@@ -21,31 +21,31 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
-from peer.kernel.base import keys
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.base.shared_folder import open_share
-from peer.kernel.base.tick_report import TickReport
-from peer.kernel.delivery.local_epochs import load_epoch_history, start_new_epoch
-from peer.kernel.item_kinds import list_item_kinds
-from peer.kernel.mail.send import Sent, send_items
-from peer.kernel.storage import Home
-from peer.kernel.storage.database import Database
-from peer.kernel.storage.mail.messages import StoredMessage
-from peer.kernel.storage.paths import Identity, select_identity
-from peer.kernel.tick import routing
-from peer.kernel.tick.phases import run_tick
+from peer.bus.delivery.local_epochs import load_epoch_history, start_new_epoch
+from peer.bus.mail.send import Sent, send_items
+from peer.home import keys
+from peer.home.item_kinds import list_item_kinds
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.shared_folder import open_share
+from peer.home.storage import Home
+from peer.home.storage.database import Database
+from peer.home.storage.mail.messages import StoredMessage
+from peer.home.storage.paths import Identity, select_identity
+from peer.home.tick_report import TickReport
+from peer.membership.join import join_network
+from peer.membership.stewards.admission import admit_peer
+from peer.membership.stewards.catalog import DocumentCatalog, build_catalog
+from peer.membership.stewards.create_network import create_network
+from peer.membership.stewards.halts import sign_halt, sign_resume
+from peer.membership.stewards.known_admissions import KnownAdmissions
+from peer.membership.stewards.roster_keys import attach_cluster_key, derive_steward_keys
+from peer.membership.stewards.signing import SigningSession
+from peer.membership.stewards.store import FolderArchive
+from peer.membership.stewards.texts import TextKeys
+from peer.service.tick import routing
+from peer.service.tick.phases import run_tick
 from peer.simulation.drive import Killed
 from peer.trust.governance.verify_documents import verify_network_marker
-from peer.trust.membership.join import join_network
-from peer.trust.stewards.admission import admit_peer
-from peer.trust.stewards.catalog import DocumentCatalog, build_catalog
-from peer.trust.stewards.create_network import create_network
-from peer.trust.stewards.halts import sign_halt, sign_resume
-from peer.trust.stewards.known_admissions import KnownAdmissions
-from peer.trust.stewards.roster_keys import attach_cluster_key, derive_steward_keys
-from peer.trust.stewards.signing import SigningSession
-from peer.trust.stewards.store import FolderArchive
-from peer.trust.stewards.texts import TextKeys
 from soma_protocol import HOUR_MS, canonical, peer_documents
 from soma_protocol.effect import Effect
 from soma_protocol.errors import NotFoundError

@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing
 from pathlib import Path
 
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.storage.paths import Identity, select_identity
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage.paths import Identity, select_identity
 from soma_protocol.file_encryption import (
     DecryptionKey,
     FileKey,

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from peer.extensions.pools.pool_worker import check_lease
 from peer.extensions.pools.state_keys import LEASE_REQUEST
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
+from peer.membership.stewards.tickets import issue_ticket
+from peer.membership.tickets import build_request
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import find_squad_coordinator
 from peer.trust.governance.ticket_codes import TicketCode
-from peer.trust.membership.tickets import build_request
-from peer.trust.stewards.tickets import issue_ticket
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.governance.documents import PoolTerms
 from soma_protocol.governance.verify_tickets import derive_worker_name

@@ -14,16 +14,16 @@ from pathlib import Path
 from peer import Peer
 from peer.extensions.tasks.operations.task import get_task
 from peer.extensions.tasks.views.models import TaskSummary
-from peer.kernel.base.version import PEER_COMMAND
-from peer.kernel.platform.processes import KILL, find_processes_by_variable, signal_process
-from peer.kernel.platform.shell import join_posix
+from peer.home.version import PEER_COMMAND
+from peer.platform.processes import KILL, find_processes_by_variable, signal_process
+from peer.platform.shell import join_posix
 from tests.support.polling import wait_until
 
 # The grandchild has no parent, no inherited descriptor and no task ID, so only its tree reveals it.
 # It appends to the file `runs` whether the grandchild of an earlier run was still alive.
 _JOB = """
 import os, subprocess, sys, time
-from peer.kernel.platform.locks import try_lock
+from peer.platform.locks import try_lock
 os.chdir(os.path.dirname(__file__))
 os.environ.pop("PEER_TASK", None)
 if len(sys.argv) < 3:

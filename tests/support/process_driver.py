@@ -22,9 +22,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from peer.kernel.base import shared_folder
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import Home
+from peer.home import shared_folder
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import Home
 from soma_protocol.messages import Note, Question
 from tests.support import homes
 from tests.support.faulty_share import Fault, FaultyShare

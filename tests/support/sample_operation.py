@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from peer.home import extension_points
 from peer.interfaces import operation
-from peer.kernel import extension_points
 
 MANIFEST = """\
-from peer.kernel.manifest import Manifest
+from peer.home.manifest import Manifest
 
 class Extension(Manifest):
     pass

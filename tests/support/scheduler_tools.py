@@ -11,7 +11,7 @@ import os
 import sys
 from pathlib import Path
 
-from peer.service.marks import ENABLED, SCHEDULED
+from peer.home.marks import ENABLED, SCHEDULED
 from peer.service.scheduling.service import disable_service
 
 # These are shell scripts because a test calls them fifty times, and Python starts ten times slower.

@@ -14,11 +14,11 @@ from typing import Any
 
 import orjson
 
-from peer.extensions.collective.wire.summary import Summary
-from peer.kernel.delivery.heartbeat_sections import (
+from peer.bus.delivery.heartbeat_sections import (
     load_sections,
 )
-from peer.kernel.item_kinds import find_body_type, list_item_kinds
+from peer.extensions.collective.wire.summary import Summary
+from peer.home.item_kinds import find_body_type, list_item_kinds
 from soma_protocol import limits, page, wire
 from soma_protocol.governance.documents import (
     Charter,

@@ -13,9 +13,9 @@ from itertools import count
 from queue import Empty, Queue
 from typing import Any
 
-from peer.kernel.base.version import PEER_COMMAND, VERSION
-from peer.kernel.platform.process_trees import signal_process_tree, start_process_tree
-from peer.kernel.platform.processes import KILL
+from peer.home.version import PEER_COMMAND, VERSION
+from peer.platform.process_trees import signal_process_tree, start_process_tree
+from peer.platform.processes import KILL
 from soma_protocol.errors import SomaError
 from tests.support.peer_cli import PeerCli
 

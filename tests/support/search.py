@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.kernel.storage import Home, create_home
+from peer.home.storage import Home, create_home
 from peer.knowledge.hooks import SemanticSearch
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, ignore_progress
 from soma_protocol.messages import (

@@ -8,13 +8,13 @@ from typing import Any
 
 from peer import Peer, Turn, TurnBriefing
 from peer.agents.turns.routines.slots import sync_routines
+from peer.home.agent_config import HOST_FILE, AgentConfig, save_agent_config
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.storage.turns import TurnRecord
 from peer.interfaces.api.turn import TurnFunction, run_turn_in_process
-from peer.kernel.base.agent_config import HOST_FILE, AgentConfig, save_agent_config
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.turns import TurnRecord
-from peer.trust.stewards.admission import sign_member_changes
-from peer.trust.stewards.signing import get_roster_and_draft
+from peer.membership.stewards.admission import sign_member_changes
+from peer.membership.stewards.signing import get_roster_and_draft
 from soma_protocol.governance.documents import AGENT_ROLE_PREFIX
 from soma_protocol.records import replace
 from tests.support import homes

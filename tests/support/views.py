@@ -6,6 +6,9 @@ from dataclasses import replace
 from itertools import combinations
 from unittest.mock import patch
 
+from peer.home.caller import UNREGISTERED, Caller
+from peer.home.local_peer import LocalPeer
+from peer.home.sections import Entry
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.status import format_status
 from peer.interfaces.views.action_items import list_action_items, summarize_action_items
@@ -14,9 +17,6 @@ from peer.interfaces.web.graphs import BOX_HEIGHT, Drawing
 from peer.interfaces.web.models import PageRequest
 from peer.interfaces.web.pages import render_page
 from peer.interfaces.web.team import build_team_page
-from peer.kernel.base.caller import UNREGISTERED, Caller
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.sections import Entry
 
 
 def assert_views_agree(peer: LocalPeer, *kinds: str) -> None:

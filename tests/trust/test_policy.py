@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from peer.bus.mail.trace import build_trace, fetch_reported_events
+from peer.home.caller import UNREGISTERED, Caller
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.briefing import build_briefing
-from peer.kernel.base.caller import UNREGISTERED, Caller
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.trace import build_trace, fetch_reported_events
 from peer.trust import policy
 from peer.trust.governance.muting import set_muted
 from peer.trust.policy import Action, Party, Verdict, classify, decide, find_allowed_ids, is_allowed

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.base.clock import SystemClock
-from peer.kernel.base.git_remote.mirror import open_mirror
+from peer.home.clock import SystemClock
+from peer.home.git_remote.mirror import open_mirror
 from soma_registry.git.share import GitShare
 from tests.contract.git_rig import GitRig
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.platform.processes import KILL, find_processes_by_variable, signal_process
+from peer.platform.processes import KILL, find_processes_by_variable, signal_process
 from tests.docs.pages import HIDDEN_COMMAND, output_matches, parse_steps, replace_ids
 from tests.support.repositories import run_git
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from peer.agents.definition.hooks import DefinitionHooks
-from peer.kernel.base.agent_config import AgentConfig, Routine
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.schedule import NEVER
-from peer.kernel.base.text import format_count, format_exact_duration, format_usd
-from peer.kernel.extension_points import list_hooks
+from peer.home.agent_config import AgentConfig, Routine
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.schedule import NEVER
+from peer.home.text import format_count, format_exact_duration, format_usd
 from peer.trust.governance.authorization import get_authorization
 
 

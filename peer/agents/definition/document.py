@@ -19,12 +19,12 @@ from peer.agents.definition.file import check_size, read_definition
 from peer.agents.definition.hooks import AgentRequest, DefinitionHooks
 from peer.agents.definition.keys import list_keys
 from peer.agents.turns.directory import DEFINITION_FILE
-from peer.kernel.base.agent_config import AgentConfig, Routine
-from peer.kernel.base.config.toml_source import decode_source, find_line, parse_toml
-from peer.kernel.base.schedule import NEVER, parse_schedule
-from peer.kernel.base.validation import check_utf8, validate_text
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.platform.encoding import decode_text
+from peer.home.agent_config import AgentConfig, Routine
+from peer.home.config.toml_source import decode_source, find_line, parse_toml
+from peer.home.extension_points import list_hooks
+from peer.home.schedule import NEVER, parse_schedule
+from peer.home.validation import check_utf8, validate_text
+from peer.platform.encoding import decode_text
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
 
@@ -149,7 +149,7 @@ class _Document:
     def render(self) -> bytes:
         """Return the file's content with the present values, and with its comments."""
         # tomlkit is slow to import, and every command of the group `agent` loads this module.
-        from peer.kernel.base.config.toml_editor import TomlError, update_toml
+        from peer.home.config.toml_editor import TomlError, update_toml
 
         if self._original and not self._request.options:
             return self._original

@@ -12,9 +12,9 @@ import os
 from contextlib import suppress
 
 from peer.agents.turns.directory import DEFINITION_FILE
-from peer.kernel.base.agent_config import load_agent_config
-from peer.kernel.platform.untrusted_files import open_untrusted_file, overwrite_untrusted_file
-from peer.kernel.storage import Home, state_keys
+from peer.home.agent_config import load_agent_config
+from peer.home.storage import Home, state_keys
+from peer.platform.untrusted_files import open_untrusted_file, overwrite_untrusted_file
 from soma_protocol.errors import UsageError
 
 MAX_DEFINITION_BYTES = 64 * 1024
@@ -63,6 +63,6 @@ def find_pending_edit(home: Home) -> str:
 
 
 def _parse_values(data: bytes) -> dict[str, object]:
-    from peer.kernel.base.config.toml_source import decode_source, parse_toml
+    from peer.home.config.toml_source import decode_source, parse_toml
 
     return parse_toml(DEFINITION_FILE, decode_source(DEFINITION_FILE, data))

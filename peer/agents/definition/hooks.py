@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from peer.kernel.base.agent_config import AgentConfig
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.agent_config import AgentConfig
+from peer.home.local_peer import LocalPeer
 
 NO_GRANTS = "none"  # As the only value of a repeatable option, it withdraws the earlier ones.
 

@@ -8,10 +8,10 @@ import re
 
 from peer.agents.definition.hooks import AgentKey, AgentRequest, DefinitionHooks
 from peer.agents.definition.paths import shorten_path
-from peer.kernel.base.schedule import parse_optional_schedule
-from peer.kernel.base.text import format_exact_duration
-from peer.kernel.base.validation import parse_duration_ms
-from peer.kernel.extension_points import list_hooks
+from peer.home.extension_points import list_hooks
+from peer.home.schedule import parse_optional_schedule
+from peer.home.text import format_exact_duration
+from peer.home.validation import parse_duration_ms
 from soma_protocol import limits
 from soma_protocol.errors import UsageError
 

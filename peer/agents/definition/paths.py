@@ -16,19 +16,19 @@ from pathlib import PurePath
 
 from peer.agents.definition.hooks import AgentRequest, DefinitionHooks
 from peer.agents.turns.directory import SCRIPT_SUFFIXES
-from peer.kernel.base.agent_config import (
+from peer.home.agent_config import (
     AgentConfig,
     find_host_folder,
     is_agent_home,
     load_agent_config,
 )
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.validation import check_utf8
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.platform.drives import is_inside
-from peer.kernel.platform.shell import split_script
-from peer.kernel.storage import open_home_in
-from peer.kernel.storage.paths import get_home_root, get_share_directory, list_identities
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import open_home_in
+from peer.home.storage.paths import get_home_root, get_share_directory, list_identities
+from peer.home.validation import check_utf8
+from peer.platform.drives import is_inside
+from peer.platform.shell import split_script
 from soma_protocol.errors import UsageError
 
 _MAX_LINKS = 40  # As in Linux.

@@ -16,14 +16,14 @@ from peer.agents.runner.context import RunningTurn
 from peer.agents.turns import launcher
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.result import TurnResult
-from peer.kernel.base import lock
-from peer.kernel.base.caller import TURN_PROGRAM, Caller
-from peer.kernel.base.clock import sleep_ms
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.base.shared_folder import start_watchdog
-from peer.kernel.extension_points import ExtensionPoint, list_hooks
-from peer.kernel.storage.paths import read_identity
-from peer.service.environment import use_user_environment
+from peer.home import lock
+from peer.home.caller import TURN_PROGRAM, Caller
+from peer.home.clock import sleep_ms
+from peer.home.environment import use_user_environment
+from peer.home.extension_points import ExtensionPoint, list_hooks
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.shared_folder import start_watchdog
+from peer.home.storage.paths import read_identity
 from peer.trust.governance.home_peers import open_host
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
@@ -47,7 +47,7 @@ def main(folder: str, turn_id: int) -> None:
             sleep_ms(_LOCK_RETRY_MS)
         for hooks in list_hooks(TurnHooks):
             hooks.follow_turn(peer, host)
-        from peer.service.ticks.agents import tick_agent, tick_unattended_agents
+        from peer.service.tick.agents import tick_agent, tick_unattended_agents
 
         host.raw_share = peer.raw_share = start_watchdog(peer.raw_share, peer.clock)
         with suppress(SomaError):  # The next scheduled tick reports it.

@@ -12,13 +12,13 @@ from contextlib import suppress
 from peer.agents.turns.routines import checks
 from peer.agents.turns.routines.conditions import poll_condition
 from peer.agents.turns.routines.files import collect_files, record_copy_failure
-from peer.kernel.base import lock
-from peer.kernel.base.clock import sleep_ms
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.base.shared_folder import start_watchdog
-from peer.kernel.storage.paths import read_identity
-from peer.service.environment import use_user_environment
-from peer.service.ticks.agents import tick_agent
+from peer.home import lock
+from peer.home.clock import sleep_ms
+from peer.home.environment import use_user_environment
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.shared_folder import start_watchdog
+from peer.home.storage.paths import read_identity
+from peer.service.tick.agents import tick_agent
 from peer.trust.governance.home_peers import open_host
 from soma_protocol.errors import HomeError, SomaError
 

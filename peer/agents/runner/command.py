@@ -8,9 +8,9 @@ from collections import deque
 
 from peer.agents.runner.context import RunningTurn
 from peer.agents.turns.result import TurnResult
-from peer.kernel.base.child_process import TaskProcess
-from peer.kernel.base.version import python_command
-from peer.kernel.platform.shell import build_shell_command
+from peer.home.child_process import TaskProcess
+from peer.home.version import python_command
+from peer.platform.shell import build_shell_command
 
 EXIT_UNAVAILABLE = 75  # EX_TEMPFAIL in sysexits.h.
 MAX_OUTPUT_CHARS = 1_000_000

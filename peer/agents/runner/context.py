@@ -9,14 +9,14 @@ from contextlib import suppress
 from peer.agents.turns import launcher
 from peer.agents.turns.limits import PAUSED_BY_USER
 from peer.agents.turns.result import CANCELLED, TurnResult
-from peer.kernel.base import lock
-from peer.kernel.base.agent_config import is_agent_home, load_agent_config
-from peer.kernel.base.caller import PROGRAM_VARIABLE, TURN_PROGRAM, TURN_VARIABLE
-from peer.kernel.base.child_process import TaskProcess
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_exact_duration
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.paths import get_home_root, open_private
+from peer.home import lock
+from peer.home.agent_config import is_agent_home, load_agent_config
+from peer.home.caller import PROGRAM_VARIABLE, TURN_PROGRAM, TURN_VARIABLE
+from peer.home.child_process import TaskProcess
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.storage.paths import get_home_root, open_private
+from peer.home.text import format_exact_duration
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import read_local_documents
 from soma_protocol.errors import SomaError
@@ -122,14 +122,14 @@ class RunningTurn:
 
     def _tick_teammates(self) -> None:
         """Let the agents that the turn waits for take their turns, also without the service."""
-        from peer.service.ticks.agents import tick_unattended_agents
+        from peer.service.tick.agents import tick_unattended_agents
 
         deadline_ms = self.host.clock.monotonic_ms() + _FETCH_INTERVAL_MS
         tick_unattended_agents(self.host.with_deadline(deadline_ms))
 
     def _contact_folder(self) -> None:
-        from peer.kernel.delivery.between_ticks import fetch_orders
-        from peer.service.ticks.agents import tick_agent
+        from peer.bus.delivery.between_ticks import fetch_orders
+        from peer.service.tick.agents import tick_agent
 
         if self._is_announced:
             fetch_orders(self.peer)

@@ -9,9 +9,9 @@ import os
 import sys
 
 from peer.agents.turns.briefing import decode_briefing
+from peer.home.caller import TURN_VARIABLE
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.api.turn import Turn, load_function
-from peer.kernel.base.caller import TURN_VARIABLE
 
 
 def main(reference: str) -> None:

@@ -6,11 +6,11 @@ from collections.abc import Iterable, Iterator
 
 from peer.agents.turns import causes
 from peer.agents.turns.final_text import CANCELLATION, NOTICE
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row
-from peer.kernel.mail.sender import find_message
-from peer.kernel.mail.turn_mail import ITEM
-from peer.kernel.storage.journal import JournalEntry
+from peer.bus.mail.sender import find_message
+from peer.bus.mail.turn_mail import ITEM
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.journal import JournalEntry
+from peer.home.text import Row
 from soma_protocol.messages import Completion
 from soma_protocol.page import ALL
 

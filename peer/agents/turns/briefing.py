@@ -21,13 +21,13 @@ from peer.agents.turns.limits import compute_remaining_budget, count_remaining_t
 from peer.agents.turns.routines.events import unpack_event
 from peer.agents.turns.routines.runs import HEARTBEAT
 from peer.agents.turns.routines.status import list_routines
-from peer.kernel.base.agent_config import load_agent_config
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import JsonModel, Row, format_timestamp, one_line
-from peer.kernel.mail.sender import find_message
-from peer.kernel.storage.journal import JournalEntry
-from peer.kernel.storage.mail.messages import StoredMessage
-from peer.kernel.storage.turns import Cause, TurnRecord
+from peer.bus.mail.sender import find_message
+from peer.home.agent_config import load_agent_config
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.journal import JournalEntry
+from peer.home.storage.mail.messages import StoredMessage
+from peer.home.storage.turns import Cause, TurnRecord
+from peer.home.text import JsonModel, Row, format_timestamp, one_line
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import Action, find_allowed_ids
 from soma_protocol import canonical
@@ -373,7 +373,7 @@ def _quote_message(peer: LocalPeer, message: StoredMessage, max_chars: int | Non
 
 def _save_files(peer: LocalPeer, message: StoredMessage, inputs: str) -> list[str] | None:
     """Return the paths of a message's saved attachments, or None if one is lost or damaged."""
-    from peer.kernel.mail.save_attachments import save_attachments
+    from peer.bus.mail.save_attachments import save_attachments
 
     folder = os.path.join(inputs, message.id[:8])
     os.makedirs(folder, exist_ok=True)

@@ -7,7 +7,7 @@ import re
 import stat
 from contextlib import suppress
 
-from peer.kernel.platform.untrusted_files import open_untrusted_file
+from peer.platform.untrusted_files import open_untrusted_file
 from soma_protocol.errors import UsageError
 
 CHECKLIST_FILE = "HEARTBEAT.md"

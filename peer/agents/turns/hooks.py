@@ -9,11 +9,11 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage.mail.messages import StoredMessage
-from peer.kernel.storage.turns import Cause
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.mail.messages import StoredMessage
+from peer.home.storage.turns import Cause
+from peer.home.text import Row
 
 if TYPE_CHECKING:
     from peer.knowledge.insights.team_work import AnnouncedWork

@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.agents.turns.hooks import are_insights_shown
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row, one_line
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
-from peer.kernel.storage.knowledge.index import NodeFilter
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.storage.knowledge.graph import KnowledgeNode
+from peer.home.storage.knowledge.index import NodeFilter
+from peer.home.text import Row, one_line
 from peer.knowledge.insights import relevance
 from peer.knowledge.insights.relevance import build_scope
 from peer.knowledge.insights.trust import LinkedFilter, filter_trustworthy, record_linked_input

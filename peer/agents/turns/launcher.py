@@ -22,17 +22,17 @@ from peer.agents.turns.result import TurnResult
 from peer.agents.turns.routines.checks import list_due_checks, start_checks
 from peer.agents.turns.routines.slots import collect_runs
 from peer.agents.turns.routines.status import summarize_problems
-from peer.kernel.base import lock
-from peer.kernel.base.agent_config import find_host_folder, list_agent_folders, load_agent_config
-from peer.kernel.base.caller import TOOL_PROCESS_SUFFIX, TURN_VARIABLE
-from peer.kernel.base.clock import sleep_ms
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.safe_call import call_safely
-from peer.kernel.base.version import python_command
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.paths import get_home_root, make_private_folder, write_private
-from peer.kernel.storage.turns import TurnRecord
+from peer.home import lock
+from peer.home.agent_config import find_host_folder, list_agent_folders, load_agent_config
+from peer.home.caller import TOOL_PROCESS_SUFFIX, TURN_VARIABLE
+from peer.home.clock import sleep_ms
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.safe_call import call_safely
+from peer.home.storage import state_keys
+from peer.home.storage.paths import get_home_root, make_private_folder, write_private
+from peer.home.storage.turns import TurnRecord
+from peer.home.version import python_command
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import open_hosted_agent
 from soma_protocol import canonical, wire
@@ -166,7 +166,7 @@ def end_dead_turn(peer: LocalPeer) -> None:
     if (turn := find_dead_turn(peer)) is None:
         return
     from peer.agents.turns.lifecycle import end_turn
-    from peer.kernel.base.child_process import kill_leftover_processes
+    from peer.home.child_process import kill_leftover_processes
 
     assert peer.folder is not None
     # The lock keeps a late process from starting the turn while it is being ended.
@@ -269,7 +269,7 @@ def _write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:
 
 
 def _start_process(peer: LocalPeer, turn: TurnRecord) -> subprocess.Popen[bytes]:
-    from peer.service.environment import start_user_process
+    from peer.home.environment import start_user_process
 
     assert peer.folder is not None
     command = [*python_command("peer.agents.runner"), peer.folder, str(turn.id)]

@@ -23,11 +23,11 @@ from peer.agents.turns.limits import find_obstacle, list_due_causes
 from peer.agents.turns.result import CANCELLED, TurnResult
 from peer.agents.turns.routines.reminders import set_follow_up
 from peer.agents.turns.states import UNFINISHED_REQUEST_STATES, apply_event
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import mask_secrets
-from peer.kernel.base.text import one_line, truncate
-from peer.kernel.storage import state_keys, statistics
-from peer.kernel.storage.turns import Cause, TurnRecord
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import mask_secrets
+from peer.home.storage import state_keys, statistics
+from peer.home.storage.turns import Cause, TurnRecord
+from peer.home.text import one_line, truncate
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical
 from soma_protocol.errors import HomeError, HumanNeededError, NotFoundError, SomaError, UsageError

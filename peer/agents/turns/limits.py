@@ -8,13 +8,13 @@ from contextlib import suppress
 
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.states import UNFINISHED_REQUEST_STATES, apply_event
-from peer.kernel.base.agent_config import load_agent_config
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_usd, one_line
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.turns import Cause
-from peer.kernel.storage.usage import UsageStore
+from peer.home.agent_config import load_agent_config
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.storage.turns import Cause
+from peer.home.storage.usage import UsageStore
+from peer.home.text import format_usd, one_line
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS, limits
 from soma_protocol.errors import NotFoundError

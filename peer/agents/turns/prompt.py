@@ -15,12 +15,12 @@ from peer.agents.turns.final_text import NO_REPLY, UNKNOWN
 from peer.agents.turns.hooks import TurnHooks, list_sections
 from peer.agents.turns.routines.runs import HEARTBEAT
 from peer.agents.turns.routines.status import format_local_time, format_routine
-from peer.kernel.base.agent_config import load_agent_config
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row, format_count, format_usd
-from peer.kernel.base.untrusted import quote_request, quote_untrusted
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage.turns import TurnRecord
+from peer.home.agent_config import load_agent_config
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.turns import TurnRecord
+from peer.home.text import Row, format_count, format_usd
+from peer.home.untrusted import quote_request, quote_untrusted
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 

@@ -10,10 +10,10 @@ import json
 from collections import Counter, defaultdict
 
 from peer.agents.turns.hooks import TurnHooks
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row, one_line
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.knowledge.graph import KnowledgeNode
+from peer.home.text import Row, one_line
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.team_work import AnnouncedWork, list_announced_items
 from peer.knowledge.insights.visibility import build_owner_beliefs

@@ -9,7 +9,7 @@ are all that it can read, `tasks` converts them to A2A tasks, and `sync` ticks w
 waits. `peer.extensions.a2a.server` is the HTTP server.
 """
 
-from peer.kernel.manifest import Manifest
+from peer.home.manifest import Manifest
 
 
 class Extension(Manifest):

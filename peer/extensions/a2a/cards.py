@@ -6,7 +6,7 @@ The public card needs no token, so it has only the name and the URL that the rea
 from __future__ import annotations
 
 from peer.extensions.a2a.ledger import Kind
-from peer.kernel.base.text import Row
+from peer.home.text import Row
 
 PROTOCOL_VERSION = "1.0"
 _SKILLS: dict[Kind, tuple[str, str]] = {

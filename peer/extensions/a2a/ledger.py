@@ -12,7 +12,7 @@ import orjson
 
 from peer.extensions.a2a.state_keys import A2A_LEDGER
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.storage import Home
+from peer.home.storage import Home
 
 Kind = Literal["message", "task"]
 MAX_ENTRIES = 1_000

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple, TypeVar
 import orjson
 
 from peer.extensions.a2a.ledger import Kind
-from peer.kernel.base.text import Row
+from peer.home.text import Row
 
 T = TypeVar("T")
 

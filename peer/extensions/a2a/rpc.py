@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import datetime
 
+from peer.bus.mail.send import build_message_body, send_items
 from peer.extensions.a2a import ledger
 from peer.extensions.a2a.ledger import Entry
 from peer.extensions.a2a.requests import ErrorCode, RpcError, Submission, get_field
@@ -23,10 +24,9 @@ from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.wire.tasks import AGENT
+from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.status import list_neighbours
-from peer.kernel.base.text import Row
-from peer.kernel.mail.send import build_message_body, send_items
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 
 MAX_OPEN_TASKS = 20  # Each may take one of the places for requests to the stewards.

@@ -40,13 +40,13 @@ from peer.extensions.a2a.requests import (
     parse_submission,
 )
 from peer.extensions.a2a.sync import Synchronizer
+from peer.home.caller import Caller
+from peer.home.clock import SystemClock
+from peer.home.storage import open_home_in
+from peer.home.storage.paths import Identity
+from peer.home.text import Row, one_line
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.server import read_body
-from peer.kernel.base.caller import Caller
-from peer.kernel.base.clock import SystemClock
-from peer.kernel.base.text import Row, one_line
-from peer.kernel.storage import open_home_in
-from peer.kernel.storage.paths import Identity
 from peer.service.daemon.upgrade import is_installation_replaced
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 

@@ -1,6 +1,6 @@
-"""The keys of this extension in the key-value table. See `peer.kernel.storage.state_keys`."""
+"""The keys of this extension in the key-value table. See `peer.home.storage.state_keys`."""
 
-from peer.kernel.storage.state_keys import BytesKey, IntKey, KeyFamily, TextKey
+from peer.home.storage.state_keys import BytesKey, IntKey, KeyFamily, TextKey
 
 A2A_LEDGER = BytesKey("a2a_ledger")
 A2A_URL = TextKey("a2a_url")

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from threading import Lock, Thread
 
+from peer.home.clock import sleep_ms
+from peer.home.safe_call import call_safely
+from peer.home.storage.paths import Identity, get_home_root, list_identities
 from peer.interfaces.api.peer import Peer
-from peer.kernel.base.clock import sleep_ms
-from peer.kernel.base.safe_call import call_safely
-from peer.kernel.storage.paths import Identity, get_home_root, list_identities
-from peer.service.ticks.request import request_tick
+from peer.service.tick.request import request_tick
 from soma_protocol.errors import HomeError, SomaError
 
 THREAD_NAME = "a2a-sync"

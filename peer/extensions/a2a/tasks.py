@@ -20,6 +20,7 @@ import mimetypes
 import os
 from collections.abc import Iterator
 
+from peer.bus.mail.mailbox import Mailbox
 from peer.extensions.a2a.ledger import Entry
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence, qualify_state
 from peer.extensions.tasks.progress.assess import assess_progress
@@ -30,10 +31,9 @@ from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.tasks.task_secrets import open_detector
 from peer.extensions.tasks.transfer.artifacts import unpack_pending
 from peer.extensions.tasks.views.tasks import get_displayed_state
+from peer.home.text import Row, format_timestamp
 from peer.interfaces.api.peer import Peer
-from peer.kernel.base.text import Row, format_timestamp
-from peer.kernel.mail.mailbox import Mailbox
-from peer.kernel.platform.untrusted_files import open_untrusted_file
+from peer.platform.untrusted_files import open_untrusted_file
 from soma_protocol.errors import UsageError
 
 STATE_PREFIX = "TASK_STATE_"

@@ -7,9 +7,9 @@ and neither of those is accepted as a token.
 from __future__ import annotations
 
 from peer.extensions.a2a.state_keys import A2A_TOKEN, A2A_URL
+from peer.home.clock import Clock, Entropy
+from peer.home.storage import Home
 from peer.interfaces.web.auth import get_secret_key, issue_secret
-from peer.kernel.base.clock import Clock, Entropy
-from peer.kernel.storage import Home
 from soma_protocol import DAY_MS
 
 A2A_TOKEN_TTL_MS = 30 * DAY_MS

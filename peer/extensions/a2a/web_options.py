@@ -9,12 +9,12 @@ from typing import Any, NamedTuple
 import click
 
 from peer.extensions.a2a import tokens
+from peer.home import lock
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import ExtraOptions
 from peer.interfaces.formatting import output
-from peer.kernel.base import lock
-from peer.kernel.platform.terminal import is_terminal
+from peer.platform.terminal import is_terminal
 from soma_protocol.errors import NotFoundError, UsageError
 
 DEFAULT_A2A_PORT = 8421

@@ -15,7 +15,7 @@ Only workers and `peer config test-notification` send, so a slow service never d
 `peer.extensions.chat.scan` tells a tick when to start a worker.
 """
 
-from peer.kernel.manifest import Manifest
+from peer.home.manifest import Manifest
 
 
 class Extension(Manifest):

@@ -7,9 +7,9 @@ from typing import NamedTuple
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.action_kinds import get_task_id
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line, truncate
 from peer.interfaces.views.models import ActionItem
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line, truncate
 from soma_protocol import DAY_MS
 
 RESULT_AGE_LIMIT_MS = 7 * DAY_MS

@@ -15,8 +15,8 @@ from peer.extensions.chat.content import Notification
 from peer.extensions.chat.state_keys import NOTIFICATION_BACKOFF, NOTIFICATIONS_SENT
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_secrets import open_detector
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_count, format_minute, format_timestamp
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_count, format_minute, format_timestamp
 from soma_protocol import DAY_MS, HOUR_MS, canonical
 from soma_protocol.errors import SomaError
 

@@ -5,6 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 
+from peer.bus.mail.replies import send_reply
+from peer.bus.mail.send import Sent, build_message_body, send_items
+from peer.bus.mail.wake_report import explain_sent
 from peer.extensions.chat.content import quote_text
 from peer.extensions.tasks.lifecycle.evidence import qualify_state
 from peer.extensions.tasks.lifecycle.states import OPEN_STATES
@@ -16,12 +19,9 @@ from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.task_secrets import open_detector
 from peer.extensions.tasks.views.tasks import describe_agent
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
-from peer.kernel.mail.replies import send_reply
-from peer.kernel.mail.send import Sent, build_message_body, send_items
-from peer.kernel.mail.wake_report import explain_sent
-from peer.service.ticks.agents import tick_unattended_agents
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
+from peer.service.tick.agents import tick_unattended_agents
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError, ShareError

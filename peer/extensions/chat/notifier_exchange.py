@@ -34,11 +34,11 @@ from peer.extensions.tasks.replication.receive import receive_task_message
 from peer.extensions.tasks.state_keys import (
     NOTIFIER_STATE,
 )
-from peer.kernel.base.caller import get_agent_name
-from peer.kernel.base.config.settings import Settings, load_settings
-from peer.kernel.base.encryption.decryption import decrypt_pairwise_field
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_files import read_secret
+from peer.home.caller import get_agent_name
+from peer.home.config.settings import Settings, load_settings
+from peer.home.encryption.decryption import decrypt_pairwise_field
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.files import read_secret
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import find_encryption_key
 from peer.trust.governance.squads import list_own_squads, list_squad_members

@@ -15,9 +15,9 @@ from click import unstyle
 
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_secrets import open_detector
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.operation import Operation, list_operations
 from peer.interfaces.parameters import Parameter
-from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import DAY_MS
 from soma_protocol.errors import UsageError
 

@@ -18,9 +18,9 @@ from peer.extensions.chat.state_keys import (
     NOTIFIER_UPDATES,
 )
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import statistics
-from peer.kernel.storage.database import Database
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import statistics
+from peer.home.storage.database import Database
 
 SCAN_INTERVAL_MS = 15 * 60_000
 BUSY_SCAN_INTERVAL_MS = 50_000  # Stalls and replies change nothing in the home.

@@ -15,7 +15,7 @@ from peer.extensions.tasks.lifecycle.states import is_unaccepted
 from peer.extensions.tasks.policy.notifiers import is_steward, is_unowned
 from peer.extensions.tasks.progress import machines
 from peer.extensions.tasks.storage.rows import Task
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 
 
 def is_left_to_coordinator(

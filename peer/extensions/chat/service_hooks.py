@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.service.hooks import ServiceHooks
 
 
@@ -17,7 +17,7 @@ class ChatServiceHooks(ServiceHooks):
         if not name.startswith(("notify.", "telegram.")):
             return
         from peer.extensions.chat.notifier_exchange import share_targets
-        from peer.service.environment import record_user_environment
+        from peer.home.environment import record_user_environment
 
         peer = open_peer()
         # Ticks will now start tasks, and a scheduler does not give them the user's PATH.

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from peer.kernel.base.config.setting_checks import (
+from peer.home.config.setting_checks import (
     check_url,
 )
-from peer.kernel.base.config.setting_sections import (
+from peer.home.config.setting_sections import (
     Section,
     define_setting,
 )
-from peer.kernel.base.config.settings import Settings
+from peer.home.config.settings import Settings
 from soma_protocol.records import record
 
 

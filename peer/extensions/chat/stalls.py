@@ -18,8 +18,8 @@ from peer.extensions.tasks.replication import standby
 from peer.extensions.tasks.storage.standby import StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.progress import list_pending_tasks, list_progress_items
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.views.models import ActionItem, make_action_item
-from peer.kernel.base.local_peer import LocalPeer
 
 # The progress codes of stalls that a coordinator cannot see.
 _SUBMITTER_CODES = ("commits_missing", "unconfirmed", "unsent")

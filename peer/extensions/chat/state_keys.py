@@ -1,6 +1,6 @@
-"""The keys of this extension in the key-value table. See `peer.kernel.storage.state_keys`."""
+"""The keys of this extension in the key-value table. See `peer.home.storage.state_keys`."""
 
-from peer.kernel.storage.state_keys import BytesKey, IntKey, KeyFamily, TextKey
+from peer.home.storage.state_keys import BytesKey, IntKey, KeyFamily, TextKey
 
 NOTIFICATION_DUE_AT = IntKey("notification_due_at")
 NOTIFICATION_STAMP = TextKey("notification_stamp")

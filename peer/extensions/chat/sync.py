@@ -23,8 +23,8 @@ from peer.extensions.chat.wire import NotifierState
 from peer.extensions.tasks.lifecycle.updates import flush_outbox
 from peer.extensions.tasks.policy.notifiers import is_steward
 from peer.extensions.tasks.storage.standby import StandbyStore
-from peer.kernel.base import lock
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home import lock
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import UsageError
 

@@ -18,9 +18,9 @@ from peer.extensions.chat.content import Notification
 from peer.extensions.chat.delivery import Channel, SendError
 from peer.extensions.chat.notifier_exchange import identify_target
 from peer.extensions.engines.http import HttpRequestError, send_request
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.safe_call import call_safely
-from peer.kernel.base.text import truncate
+from peer.home.local_peer import LocalPeer
+from peer.home.safe_call import call_safely
+from peer.home.text import truncate
 
 TIMEOUT_S = 15
 # Services disagree on how to escape markup, so its characters are replaced with look-alikes.

@@ -20,10 +20,10 @@ from peer.extensions.tasks.views.progress import list_explaining_kinds
 from peer.extensions.tasks.views.task_items import list_task_items
 from peer.extensions.tasks.wire.task_messages import TaskRecord
 from peer.extensions.tasks.wire.tasks import PLAN
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
 from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.models import ActionItem
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError
 

@@ -11,8 +11,8 @@ from peer.extensions.tasks.hooks import TaskHooks, WorkerStage
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.storage.rows import Task
-    from peer.kernel.base.local_peer import LocalPeer
-    from peer.kernel.base.text import Row
+    from peer.home.local_peer import LocalPeer
+    from peer.home.text import Row
 
 
 class ChatTaskHooks(TaskHooks):

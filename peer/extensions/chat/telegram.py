@@ -17,6 +17,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
+from peer.bus.mail.mailbox import Mailbox
 from peer.extensions.chat import machine_commands, operation_commands
 from peer.extensions.chat.content import (
     RESULT_AGE_LIMIT_MS,
@@ -32,10 +33,9 @@ from peer.extensions.chat.state_keys import (
 from peer.extensions.chat.wire import TelegramBot
 from peer.extensions.engines.http import HttpRequestError, post_json
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.base.clock import sleep_ms
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import mask_secrets
-from peer.kernel.mail.mailbox import Mailbox
+from peer.home.clock import sleep_ms
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import mask_secrets
 from soma_protocol.errors import SomaError
 
 CHAT_CHANNEL = "telegram-chat"  # The subject of a problem with reading the chat.

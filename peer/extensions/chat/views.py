@@ -9,8 +9,8 @@ from peer.extensions.chat.scan import has_own_targets
 from peer.extensions.chat.state_keys import NOTIFIER_STAMP
 from peer.extensions.tasks.policy import notifiers
 from peer.extensions.tasks.storage.rows import Task
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import JsonModel
+from peer.home.local_peer import LocalPeer
+from peer.home.text import JsonModel
 from soma_protocol.records import record
 
 

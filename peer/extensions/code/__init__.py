@@ -1,6 +1,6 @@
 """Tasks that change a repository: checkouts, checks, the merge queue, the gate and the merge."""
 
-from peer.kernel.manifest import Manifest
+from peer.home.manifest import Manifest
 
 
 class Extension(Manifest):

@@ -11,7 +11,7 @@ from peer.extensions.tasks.worker.hooks import AttemptHooks
 if TYPE_CHECKING:
     from peer.extensions.tasks.storage.rows import Task
     from peer.extensions.tasks.worker.attempt import Attempt
-    from peer.kernel.base.local_peer import LocalPeer
+    from peer.home.local_peer import LocalPeer
 
 
 class CodeAttemptHooks(AttemptHooks):

@@ -8,8 +8,8 @@ import re
 from peer.extensions.code.demo.project import ENGINE_FILE, write_project
 from peer.interfaces.demo.hooks import DemoHooks
 from peer.interfaces.demo.scenes import Demo, require_output
-from peer.kernel.platform.programs import find_program, get_console_python
-from peer.kernel.platform.shell import join_command
+from peer.platform.programs import find_program, get_console_python
+from peer.platform.shell import join_command
 from soma_protocol.errors import SomaError
 
 

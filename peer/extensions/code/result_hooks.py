@@ -13,8 +13,8 @@ from soma_protocol.errors import SomaError
 if TYPE_CHECKING:
     from peer.extensions.tasks.policy.acceptance import Finding
     from peer.extensions.tasks.storage.rows import Task
-    from peer.kernel.base.local_peer import LocalPeer
-    from peer.kernel.base.text import Row
+    from peer.home.local_peer import LocalPeer
+    from peer.home.text import Row
 
 
 class CodeResultHooks(ResultHooks):

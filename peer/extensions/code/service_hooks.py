@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_count
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_count
 from peer.service.hooks import ServiceHooks
 
 

@@ -10,7 +10,7 @@ from peer.extensions.code.simulation import faults, merge_queue, user, workers
 from peer.extensions.code.simulation.checkers import night, status, tasks
 from peer.extensions.code.simulation.state import ENGINE, TaskLedger
 from peer.extensions.engines.wire import LEVELS
-from peer.kernel.platform.shell import quote_posix
+from peer.platform.shell import quote_posix
 from peer.simulation.hooks import SimulationHooks, TimedAction
 from peer.simulation.instance import Instance
 from peer.simulation.world import World

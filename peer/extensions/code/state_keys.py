@@ -1,5 +1,5 @@
-"""The keys of this extension in the key-value table. See `peer.kernel.storage.state_keys`."""
+"""The keys of this extension in the key-value table. See `peer.home.storage.state_keys`."""
 
-from peer.kernel.storage.state_keys import TextKey
+from peer.home.storage.state_keys import TextKey
 
 WEB_MERGE = TextKey("web_merge")

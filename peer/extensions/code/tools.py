@@ -15,10 +15,10 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.tools.task_access import TaskAccess
 from peer.extensions.tasks.tools.task_views import TaskViewer, format_page
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES
+from peer.home.text import format_count
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
 from peer.interfaces.mcp.toolbox import Toolbox
-from peer.kernel.base.text import format_count
 from soma_protocol.records import replace
 
 

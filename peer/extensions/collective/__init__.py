@@ -1,6 +1,6 @@
 """Mentoring, voting, and the summaries of regions."""
 
-from peer.kernel.manifest import Manifest
+from peer.home.manifest import Manifest
 
 
 class Extension(Manifest):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.extensions.collective.regions.summaries import exchange_summaries
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.knowledge.gossip.hooks import GossipHooks
 
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.delivery.heartbeat_sections import (
+from peer.bus.delivery.heartbeat_sections import (
     HeartbeatSection,
 )
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.neighbours import Neighbour
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.storage.neighbours import Neighbour
 from soma_protocol.peer_documents import Heartbeat
 from soma_protocol.records import record
 from soma_protocol.wire import Hash

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.extensions.collective.statistics import has_any_vote
-from peer.kernel.tick.jobs import Job, Tick
+from peer.service.tick.jobs import Job, Tick
 
 
 def _count_votes(tick: Tick) -> None:

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from peer.kernel.base.agent_config import load_agent_config
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row, one_line
+from peer.home.agent_config import load_agent_config
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row, one_line
 from peer.knowledge.insights.relevance import (
     RelevantInsight,
     build_scope,

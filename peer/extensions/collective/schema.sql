@@ -1,4 +1,4 @@
--- The tables of this extension. They follow the conventions of peer/kernel/storage/schema.sql.
+-- The tables of this extension. They follow the conventions of peer/home/storage/schema.sql.
 
 -- The published proposals, by the id of their item, and whether this home has seen them pass.
 CREATE TABLE IF NOT EXISTS team_proposal (

@@ -1,6 +1,6 @@
-"""The keys of this extension in the key-value table. See `peer.kernel.storage.state_keys`."""
+"""The keys of this extension in the key-value table. See `peer.home.storage.state_keys`."""
 
-from peer.kernel.storage.state_keys import BytesKey, IntKey, KeyFamily, TextKey
+from peer.home.storage.state_keys import BytesKey, IntKey, KeyFamily, TextKey
 
 SUMMARY_REVISION = IntKey("summary_revision")  # Increases when a stored summary changes.
 SUMMARY_BUNDLE = KeyFamily(BytesKey, "summary_bundle")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.kernel.storage.database import Database
+from peer.home.storage.database import Database
 
 
 def has_any_vote(db: Database) -> bool:

@@ -31,8 +31,8 @@ from peer.extensions.collective.wire.summary import (
     check_summary_signer,
     verify_summary,
 )
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import (
     fetch_remote_roster,

@@ -6,12 +6,12 @@ from collections.abc import Iterator, Sequence
 from types import MappingProxyType
 
 from peer.agents.turns.hooks import BriefingSection, TurnHooks, are_insights_shown
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row, one_line
-from peer.kernel.base.untrusted import quote_untrusted
-from peer.kernel.mail.sender import find_message
-from peer.kernel.storage.mail.messages import StoredMessage
-from peer.kernel.storage.turns import Cause
+from peer.bus.mail.sender import find_message
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.mail.messages import StoredMessage
+from peer.home.storage.turns import Cause
+from peer.home.text import Row, one_line
+from peer.home.untrusted import quote_untrusted
 
 _SCANNED_TURNS = 200
 _REASON_CHARS = 400

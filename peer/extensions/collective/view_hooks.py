@@ -7,15 +7,15 @@ from contextlib import closing
 from typing import TYPE_CHECKING
 
 from peer.extensions.collective import statistics
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage.paths import Identity, list_identities
+from peer.home.text import Row, format_count
 from peer.interfaces.formatting.status import format_fact
 from peer.interfaces.views.hooks import (
     StatusPlace,
     ViewHooks,
 )
 from peer.interfaces.views.models import ActionItem, Status
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.base.text import Row, format_count
-from peer.kernel.storage.paths import Identity, list_identities
 from peer.trust.governance.authorization import get_authorization
 
 if TYPE_CHECKING:

@@ -1,6 +1,6 @@
 """Engines: the agent programs and model APIs that run turns and tasks, and their sandbox."""
 
-from peer.kernel.manifest import Manifest
+from peer.home.manifest import Manifest
 
 
 class Extension(Manifest):

@@ -11,9 +11,9 @@ from collections.abc import Mapping, Sequence
 from http import HTTPStatus
 from typing import Any
 
-from peer.kernel.base import version
-from peer.kernel.base.secrets import SecretDetector
-from peer.kernel.base.text import one_line
+from peer.home import version
+from peer.home.secrets.detection import SecretDetector
+from peer.home.text import one_line
 from soma_protocol.records import record
 
 _MAX_BODY_BYTES = 64 << 20

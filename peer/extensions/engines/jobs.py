@@ -6,7 +6,7 @@ import os
 
 from peer.extensions.engines.file_names import CONVERSATIONS
 from peer.extensions.engines.state_keys import ENGINE_COOLDOWN
-from peer.kernel.tick.jobs import Job, Tick
+from peer.service.tick.jobs import Job, Tick
 
 
 def _has_cooldowns(tick: Tick) -> bool:

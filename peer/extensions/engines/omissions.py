@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from itertools import groupby
 
+from peer.home.text import JsonModel
 from peer.interfaces.formatting.output import sanitize_line
-from peer.kernel.base.text import JsonModel
 from soma_protocol.records import record
 from soma_protocol.wire import Text
 

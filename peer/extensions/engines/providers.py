@@ -11,7 +11,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from peer.extensions.engines.settings import MODEL_API, PROVIDERS, ApiSettings, ProviderSettings
-from peer.kernel.base.config.settings import Settings
+from peer.home.config.settings import Settings
 from soma_protocol.records import record
 
 API: Final = "api"

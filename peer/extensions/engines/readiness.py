@@ -8,11 +8,11 @@ from contextlib import closing, suppress
 from peer.extensions.engines.connect.connector import list_connectors
 from peer.extensions.engines.selection.engines import get_engine, lacks_login, list_missing_secrets
 from peer.extensions.engines.selection.status import list_engine_programs, list_installed_engines
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.storage.paths import Identity
-from peer.service.environment import load_account
-from peer.service.findings import Findings, finding_warn
-from peer.service.marks import ENABLED, has_mark
+from peer.home.environment import load_account
+from peer.home.findings import Findings, finding_warn
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.marks import ENABLED, has_mark
+from peer.home.storage.paths import Identity
 from soma_protocol.errors import SomaError
 
 NO_AGENT = finding_warn(

@@ -6,9 +6,9 @@ import os
 from collections.abc import Callable, Iterator, Mapping
 
 from peer.extensions.engines.state_keys import ENGINES_STAMP
-from peer.kernel.base.agent_config import find_host_folder
-from peer.kernel.base.local_peer import LocalPeer
-from peer.service.findings import Findings
+from peer.home.agent_config import find_host_folder
+from peer.home.findings import Findings
+from peer.home.local_peer import LocalPeer
 from peer.service.hooks import Identities, ServiceHooks, UninstallStep, VariableKind
 
 
@@ -16,7 +16,7 @@ class EngineServiceHooks(ServiceHooks):
     """The hooks of this extension."""
 
     def classify_variables(self, peer: LocalPeer | None) -> Mapping[str, VariableKind]:
-        from peer.extensions.engines.base.accounts import classify_variables
+        from peer.extensions.engines.interface.accounts import classify_variables
 
         return classify_variables(peer)
 
@@ -59,7 +59,7 @@ class EngineServiceHooks(ServiceHooks):
 
     def plan_uninstall(self, home: str) -> Iterator[UninstallStep]:
         from peer.extensions.engines.sandbox.launch import tools_directory
-        from peer.kernel.platform.deletion import delete_tree
+        from peer.platform.deletion import delete_tree
 
         if os.path.isdir(tools := tools_directory()):
             description = f"delete the sandbox in {tools}"

@@ -9,22 +9,22 @@ from typing import Any
 
 from peer.extensions.engines.catalog import format_default_engines, list_built_in_engines
 from peer.extensions.engines.resource_limits import check_limits
-from peer.kernel.base.config.setting_checks import (
+from peer.home.config.setting_checks import (
     check_command,
     check_url,
     in_range,
     is_custom_name,
     one_of,
 )
-from peer.kernel.base.config.setting_sections import (
+from peer.home.config.setting_sections import (
     CommandSection,
     Section,
     SettingValue,
     define_setting,
     define_switch,
 )
-from peer.kernel.base.validation import validate_topics
-from peer.kernel.platform.shell import split_command
+from peer.home.validation import validate_topics
+from peer.platform.shell import split_command
 from soma_protocol.records import declared_defaults, field_names, record
 
 _KEY_DESCRIPTION = (

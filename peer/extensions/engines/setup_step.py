@@ -10,9 +10,9 @@ from peer.extensions.engines.sandbox.doctor import check_sandbox
 from peer.extensions.engines.sandbox.launch import SRT_PACKAGE, tools_directory
 from peer.extensions.engines.sandbox.probe import find_missing_programs
 from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, WORK
-from peer.kernel.base.config.settings import load_settings
-from peer.kernel.platform.programs import find_program
-from peer.service.installation.setup_steps import SetupResult, SetupStep
+from peer.home.config.settings import load_settings
+from peer.interfaces.installation.setup_steps import SetupResult, SetupStep
+from peer.platform.programs import find_program
 
 
 class EngineSetup(SetupStep):

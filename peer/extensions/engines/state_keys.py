@@ -1,6 +1,6 @@
-"""The keys of this extension in the key-value table. See `peer.kernel.storage.state_keys`."""
+"""The keys of this extension in the key-value table. See `peer.home.storage.state_keys`."""
 
-from peer.kernel.storage.state_keys import KeyFamily, TextKey
+from peer.home.storage.state_keys import KeyFamily, TextKey
 
 ENGINES_STAMP = TextKey("engines_stamp")  # Without it, an idle tick searches for engines.
 CONNECTED_PROGRAMS = TextKey("connected_programs")

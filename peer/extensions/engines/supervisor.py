@@ -22,23 +22,23 @@ from collections.abc import Callable
 from typing import Generic, Literal, NamedTuple, TypeVar
 from uuid import UUID
 
-from peer.extensions.engines.base.command import CommandEngine
-from peer.extensions.engines.base.engine import (
+from peer.extensions.engines.interface.command import CommandEngine
+from peer.extensions.engines.interface.engine import (
     STUCK_NOTE,
     Engine,
     EngineEvent,
     EngineRequest,
     InterruptibleEngine,
 )
-from peer.extensions.engines.base.engine_events import clean_event
-from peer.extensions.engines.base.error_kinds import is_lost_session
-from peer.extensions.engines.base.mentions import escape_quotations
-from peer.extensions.engines.base.turn_progress import TurnProgress
+from peer.extensions.engines.interface.engine_events import clean_event
+from peer.extensions.engines.interface.error_kinds import is_lost_session
+from peer.extensions.engines.interface.mentions import escape_quotations
+from peer.extensions.engines.interface.turn_progress import TurnProgress
 from peer.extensions.engines.json_fields import clean_text
 from peer.extensions.engines.selection.billing import estimate_cost
 from peer.extensions.engines.selection.rate_limits import record_usage_windows
-from peer.kernel.base.child_process import TaskProcess
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.child_process import TaskProcess
+from peer.home.local_peer import LocalPeer
 from soma_protocol.records import replace
 
 POLL_INTERVAL_S = 0.5

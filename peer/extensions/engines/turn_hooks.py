@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from peer.agents.turns.hooks import TurnHooks
 from peer.extensions.engines.file_names import CONVERSATIONS
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 
 
 class EngineTurnHooks(TurnHooks):

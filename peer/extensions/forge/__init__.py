@@ -1,6 +1,6 @@
 """Issues and pull requests on GitHub, Gitea and Forgejo."""
 
-from peer.kernel.manifest import Manifest
+from peer.home.manifest import Manifest
 
 
 class Extension(Manifest):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.kernel.tick.jobs import Job, Tick
+from peer.service.tick.jobs import Job, Tick
 
 
 def _has_pull_requests(tick: Tick) -> bool:

@@ -9,9 +9,9 @@ from peer.extensions.forge.pull_requests.state import has_unpublished_work
 from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.lifecycle.merge_records import is_for_pull_request
 from peer.extensions.tasks.storage.rows import Task
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
 from peer.interfaces.views.models import ActionItem, make_action_item
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
 
 
 class ForgeMergeHooks(MergeHooks):

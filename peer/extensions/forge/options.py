@@ -9,9 +9,9 @@ import click
 
 from peer.extensions.forge.polling.commands import prepare_named_issue
 from peer.extensions.tasks.commands.do import reject_in_turn
+from peer.home.caller import TURN_PROGRAM, Caller, get_agent_name
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import ExtraOptions
-from peer.kernel.base.caller import TURN_PROGRAM, Caller, get_agent_name
 from soma_protocol.errors import UsageError
 
 _CONTRADICT_ISSUE = {"text": "TEXT", "plan_path": "--plan", "key": "--key", "no_repo": "--no-repo"}

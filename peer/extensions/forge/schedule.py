@@ -9,9 +9,9 @@ from __future__ import annotations
 import zlib
 
 from peer.extensions.forge.state_keys import PUBLICATION_RETRY_AT, PUBLICATION_STAMP
-from peer.kernel.base import lock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage.database import Database
+from peer.home import lock
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.database import Database
 from soma_protocol import HOUR_MS
 
 POLL_LOCK = "forge.lock"

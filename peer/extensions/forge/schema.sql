@@ -1,4 +1,4 @@
--- The tables of this extension. They follow the conventions of peer/kernel/storage/schema.sql.
+-- The tables of this extension. They follow the conventions of peer/home/storage/schema.sql.
 
 -- See `peer.extensions.forge.storage.pull_requests.PullRequestRow`. `tasks` and `feedback` are JSON.
 CREATE TABLE IF NOT EXISTS pull_request (

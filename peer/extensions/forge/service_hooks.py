@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from peer.extensions.forge.schedule import is_poll_due, is_watching
 from peer.extensions.tasks.heartbeat.cadence import BUSY_TICK_INTERVAL_MS
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.service.hooks import ServiceHooks
 
 

@@ -1,6 +1,6 @@
-"""The keys of this extension in the key-value table. See `peer.kernel.storage.state_keys`."""
+"""The keys of this extension in the key-value table. See `peer.home.storage.state_keys`."""
 
-from peer.kernel.storage.state_keys import IntKey
+from peer.home.storage.state_keys import IntKey
 
 PUBLICATION_STAMP = IntKey("publication_stamp")  # The results that the last poll has seen.
 PUBLICATION_RETRY_AT = IntKey("publication_retry_at")

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from peer.extensions.tasks.pull_requests import PullRequestSummary, RemoteBase
     from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
     from peer.extensions.tasks.storage.rows import Task
-    from peer.kernel.base.local_peer import LocalPeer
+    from peer.home.local_peer import LocalPeer
     from soma_protocol.errors import SomaError
 
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from peer.extensions.forge.schedule import list_poll_times
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.views.hooks import (
     ViewHooks,
 )
 from peer.interfaces.views.models import ActionItem
-from peer.kernel.base.local_peer import LocalPeer
 
 
 class ForgeViewHooks(ViewHooks):

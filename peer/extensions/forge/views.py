@@ -15,10 +15,10 @@ from peer.extensions.forge.storage.forge import (
 from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.tasks import summarize_task
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.text import Row, format_timestamp
 from peer.interfaces.views.models import ActionItem, make_action_item
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row, format_timestamp
-from peer.kernel.storage import state_keys
 from peer.trust.policy import show
 
 _STALE_AFTER_MS = 30 * 60_000

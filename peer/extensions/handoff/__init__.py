@@ -1,6 +1,6 @@
 """Tasks that continue an interactive session, and the return of their work."""
 
-from peer.kernel.manifest import Manifest
+from peer.home.manifest import Manifest
 
 
 class Extension(Manifest):

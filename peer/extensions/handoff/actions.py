@@ -19,8 +19,8 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.syncing import start_worker_for, sync_tasks
 from peer.extensions.tasks.views.models import TaskSummary
-from peer.kernel.base.clock import sleep_ms
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.clock import sleep_ms
+from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import SomaError
 
 STOP_WAIT_MS = 120_000

@@ -6,6 +6,7 @@ vendor than the preview has named.
 
 from __future__ import annotations
 
+from peer.bus.delivery.between_ticks import refresh_heartbeats
 from peer.extensions.tasks.dispatch.engine_offers import (
     list_peer_engines,
     split_engine_option,
@@ -17,8 +18,7 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission.destination import describe_obstacle
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.wire.tasks import AGENT
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.delivery.between_ticks import refresh_heartbeats
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.refresh import read_local_documents
 from peer.trust.policy import Action, is_allowed, list_own_machines
 from soma_protocol.errors import HumanNeededError, UsageError

@@ -8,9 +8,9 @@ from peer.extensions.code.merging.hooks import MergeHooks
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.questions import is_awaiting_user
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
 from peer.interfaces.views.models import ActionItem, make_action_item
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
 
 
 class HandoffMergeHooks(MergeHooks):

@@ -12,13 +12,13 @@ import os
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from peer.extensions.engines.base.conversation import (
+from peer.extensions.engines.export.masking import create_mask
+from peer.extensions.engines.export.reader import describe_error
+from peer.extensions.engines.interface.conversation import (
     Conversation,
     ConversationEntry,
     format_conversation,
 )
-from peer.extensions.engines.export.masking import create_mask
-from peer.extensions.engines.export.reader import describe_error
 from peer.extensions.engines.omissions import format_omissions
 from peer.extensions.handoff.destination import (
     choose_destination,
@@ -41,10 +41,10 @@ from peer.extensions.tasks.submission.submit import SubmittedTasks, submit_tasks
 from peer.extensions.tasks.task_paths import CONVERSATION
 from peer.extensions.tasks.transfer.submissions import send_submissions
 from peer.extensions.tasks.wire.tasks import AGENT
-from peer.kernel.base.caller import get_agent_name
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_count, one_line
-from peer.service.environment import record_user_environment
+from peer.home.caller import get_agent_name
+from peer.home.environment import record_user_environment
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_count, one_line
 from peer.trust.policy import list_own_machines
 from soma_protocol import wire
 from soma_protocol.errors import UsageError

@@ -9,26 +9,30 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
-from peer.extensions.engines.base.conversation import (
+from peer.extensions.engines.catalog import get_program
+from peer.extensions.engines.export.masking import MASKED_SECRETS, create_mask
+from peer.extensions.engines.export.reader import UNEXPORTED_RECORDS
+from peer.extensions.engines.interface.conversation import (
     Conversation,
     ConversationEntry,
     format_conversation,
     parse_conversation,
 )
-from peer.extensions.engines.base.transcript import MAX_ENTRY_CHARS, read_transcript, summarize_call
-from peer.extensions.engines.catalog import get_program
-from peer.extensions.engines.export.masking import MASKED_SECRETS, create_mask
-from peer.extensions.engines.export.reader import UNEXPORTED_RECORDS
+from peer.extensions.engines.interface.transcript import (
+    MAX_ENTRY_CHARS,
+    read_transcript,
+    summarize_call,
+)
 from peer.extensions.engines.omissions import Omission, format_omissions
 from peer.extensions.sessions.runtime.registry import list_live_sessions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import CONVERSATION, FILES, get_task_dir
-from peer.kernel.base.agent_programs import PROGRAM_NAMES
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import MASK, mask_secrets
-from peer.kernel.base.untrusted import quote_untrusted
-from peer.kernel.platform.shell import quote_argument
+from peer.home.agent_programs import PROGRAM_NAMES
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import MASK, mask_secrets
+from peer.home.untrusted import quote_untrusted
+from peer.platform.shell import quote_argument
 
 OMISSIONS_HEADING = "This record of the conversation is incomplete."
 

@@ -10,7 +10,7 @@ from peer.extensions.memory.storage.shown_insights import ShownInsightStore
 from peer.extensions.sessions.runtime.hooks import SessionHooks
 
 if TYPE_CHECKING:
-    from peer.kernel.base.local_peer import LocalPeer
+    from peer.home.local_peer import LocalPeer
 
 _WARNING = (
     "peer: the unfinished change in this repository was handed off as task {}, which does not see"

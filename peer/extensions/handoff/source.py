@@ -16,10 +16,10 @@ from peer.extensions.sessions.runtime.registry import end_dead_sessions
 from peer.extensions.sessions.storage.agent_sessions import AgentSession, AgentSessionStore
 from peer.extensions.tasks.policy.provenance import get_calling_task
 from peer.extensions.tasks.storage.options import SourceSession
-from peer.kernel.base.caller import UNREGISTERED, get_agent_name
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.repository import find_repository
-from peer.kernel.base.text import format_duration
+from peer.home.caller import UNREGISTERED, get_agent_name
+from peer.home.local_peer import LocalPeer
+from peer.home.repository import find_repository
+from peer.home.text import format_duration
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 

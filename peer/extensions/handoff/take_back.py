@@ -43,10 +43,10 @@ from peer.extensions.tasks.submission.commands import stage_command, submit_comm
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.transfer.artifacts import unpack_received
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES
-from peer.kernel.base.caller import require_user
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import JsonModel
-from peer.kernel.storage.paths import make_private_folder, write_private
+from peer.home.caller import require_user
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import make_private_folder, write_private
+from peer.home.text import JsonModel
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.records import record, replace
 

@@ -15,10 +15,10 @@ from peer.extensions.tasks.tools.outcomes import OutcomeFormatter
 from peer.extensions.tasks.tools.task_access import TaskAccess
 from peer.extensions.tasks.tools.team_tools import format_state
 from peer.extensions.tasks.views.models import TaskSummary
+from peer.home.untrusted import quote_untrusted
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import sanitize_line
 from peer.interfaces.mcp.toolbox import Toolbox
-from peer.kernel.base.untrusted import quote_untrusted
 
 
 def add_tools(toolbox: Toolbox) -> None:

@@ -1,6 +1,6 @@
 """Memory for agent programs: triggers, lessons, Markdown import and export, and embeddings."""
 
-from peer.kernel.manifest import Manifest
+from peer.home.manifest import Manifest
 
 
 class Extension(Manifest):

@@ -26,9 +26,9 @@ from peer.extensions.engines.references import (
     list_references,
 )
 from peer.extensions.memory.storage.imports import ImportStore
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.files import O_BINARY, O_NONBLOCK
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.knowledge.graph import KnowledgeNode
+from peer.platform.files import O_BINARY, O_NONBLOCK
 from soma_protocol import canonical
 
 _MAX_FILE_BYTES = 256 * 1024

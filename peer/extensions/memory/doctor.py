@@ -10,9 +10,9 @@ from peer.extensions.memory.embedding import INDEX_COMMAND
 from peer.extensions.memory.embedding.postgres import SharedIndexError, open_shared_index
 from peer.extensions.memory.indexing import get_marker_path
 from peer.extensions.memory.settings import MEMORY
-from peer.kernel.base.config.settings import load_settings
-from peer.kernel.storage.paths import Identity
-from peer.service.findings import Findings, finding_ok, finding_warn
+from peer.home.config.settings import load_settings
+from peer.home.findings import Findings, finding_ok, finding_warn
+from peer.home.storage.paths import Identity
 from soma_protocol.errors import SomaError
 
 

@@ -13,10 +13,10 @@ from contextlib import closing, suppress
 from peer.extensions.memory.settings import MEMORY
 from peer.extensions.memory.state_keys import VECTOR_DELETION_FAILED_AT
 from peer.extensions.memory.storage.vectors import VectorStore
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.tick_report import TickReport
-from peer.kernel.storage import state_keys, statistics
-from peer.kernel.storage.paths import get_home_root, read_private, write_private
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys, statistics
+from peer.home.storage.paths import get_home_root, read_private, write_private
+from peer.home.tick_report import TickReport
 from soma_protocol.errors import HomeError
 
 MARKER_FILE = "embedding-model"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.extensions.memory.indexing import embed_new_items, prepare_for_hooks
-from peer.kernel.tick.jobs import Job
+from peer.service.tick.jobs import Job
 
 WRITTEN = (
     Job("search index", lambda tick: prepare_for_hooks(tick.peer), acts=False),

@@ -12,11 +12,11 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection
     from contextlib import AbstractContextManager
 
-    from peer.kernel.base.caller import Caller
-    from peer.kernel.base.local_peer import LocalPeer
-    from peer.kernel.storage import Home
-    from peer.kernel.storage.knowledge.index import NodeFilter
-    from peer.kernel.storage.paths import Identity
+    from peer.home.caller import Caller
+    from peer.home.local_peer import LocalPeer
+    from peer.home.storage import Home
+    from peer.home.storage.knowledge.index import NodeFilter
+    from peer.home.storage.paths import Identity
     from peer.knowledge.hooks import PathHistory, SemanticSearch
     from soma_protocol.messages import Insight
 
@@ -28,7 +28,7 @@ class MemoryKnowledgeHooks(KnowledgeHooks):
         """Return the search with the embedding model."""
         from peer.extensions.memory.embedding.postgres import open_shared_index
         from peer.extensions.memory.embedding.search import ModelSearch
-        from peer.kernel.base.config.settings import load_settings
+        from peer.home.config.settings import load_settings
 
         url = load_settings(folder, os.environ)[MEMORY].postgres
         return ModelSearch(home, open_shared_index(url, identity))
@@ -50,7 +50,7 @@ class MemoryKnowledgeHooks(KnowledgeHooks):
     ) -> PathHistory | None:
         """Return the history of the caller's working tree, unless that is untrusted."""
         from peer.extensions.memory.staleness import FileHistory
-        from peer.kernel.base.repository import find_repository
+        from peer.home.repository import find_repository
         from peer.knowledge.insights.scope import find_caller_directory
 
         if caller.task is not None:

@@ -1,4 +1,4 @@
--- The tables of this extension. They follow the conventions of peer/kernel/storage/schema.sql.
+-- The tables of this extension. They follow the conventions of peer/home/storage/schema.sql.
 
 -- The paths and errors that an insight concerns. `key` occurs in everything that `pattern` matches.
 CREATE TABLE IF NOT EXISTS node_trigger (

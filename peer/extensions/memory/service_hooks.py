@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from peer.extensions.memory.indexing import MARKER_FILE
-from peer.kernel.base.local_peer import LocalPeer
-from peer.service.findings import Findings
+from peer.home.findings import Findings
+from peer.home.local_peer import LocalPeer
 from peer.service.hooks import Identities, ServiceHooks
 
 

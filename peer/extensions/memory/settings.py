@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 
-from peer.kernel.base.config.setting_checks import (
+from peer.home.config.setting_checks import (
     one_of,
 )
-from peer.kernel.base.config.setting_sections import (
+from peer.home.config.setting_sections import (
     Section,
     define_setting,
     define_switch,

@@ -13,8 +13,8 @@ from functools import cached_property
 from itertools import takewhile
 
 from peer.extensions.memory.triggers.paths import is_literal, list_cited_paths
-from peer.kernel.base.repository import identify_repository, query_git
-from peer.kernel.base.text import format_timestamp, one_line
+from peer.home.repository import identify_repository, query_git
+from peer.home.text import format_timestamp, one_line
 from peer.knowledge.insights.matching import MAX_INSIGHT_CHARS
 from soma_protocol.messages import Insight
 from soma_protocol.records import record, replace

@@ -1,6 +1,6 @@
-"""The keys of this extension in the key-value table. See `peer.kernel.storage.state_keys`."""
+"""The keys of this extension in the key-value table. See `peer.home.storage.state_keys`."""
 
-from peer.kernel.storage.state_keys import IntKey
+from peer.home.storage.state_keys import IntKey
 
 TRIGGERS_INDEXED_ROW = IntKey("triggers_indexed_row")  # The last node in the trigger index.
 VECTOR_DELETION_FAILED_AT = IntKey("vector_deletion_failed_at")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from peer.agents.turns.hooks import TurnHooks
 from peer.extensions.memory.settings import MEMORY
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 
 
 class MemoryTurnHooks(TurnHooks):

@@ -1,6 +1,6 @@
 """Worker pools: short-lived workers that join with one reusable token and have no cluster key."""
 
-from peer.kernel.manifest import Manifest
+from peer.home.manifest import Manifest
 
 
 class Extension(Manifest):

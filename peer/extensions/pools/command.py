@@ -8,10 +8,10 @@ import signal
 from collections.abc import Callable
 
 from peer.extensions.pools.worker.foreground import PoolWorker, PoolWorkerOptions
-from peer.kernel.base.config.settings import parse_settings_text
-from peer.kernel.base.validation import parse_duration_ms
-from peer.kernel.platform.encoding import decode_text
-from peer.kernel.platform.system import list_stop_signals
+from peer.home.config.settings import parse_settings_text
+from peer.home.validation import parse_duration_ms
+from peer.platform.encoding import decode_text
+from peer.platform.system import list_stop_signals
 from peer.service.daemon.supervisor import DaemonSpec, EventFields
 from soma_protocol.errors import UsageError
 

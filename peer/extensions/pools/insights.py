@@ -8,7 +8,7 @@ from peer.extensions.tasks.lifecycle.context_files import TEAM_CONVENTIONS, TEAM
 from peer.extensions.tasks.policy.provenance import find_lesson_owner, list_readers
 from peer.extensions.tasks.repository.repositories import identify_task_repository
 from peer.extensions.tasks.storage.rows import Task
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights.relevance import build_scope
 from soma_protocol.records import replace
 

@@ -8,14 +8,14 @@ from typing import Any
 
 import click
 
+from peer.home.text import format_count
+from peer.home.validation import parse_duration_ms
 from peer.interfaces.cli.commands.member.invite import issue, print_ticket
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import ExtraOptions
 from peer.interfaces.formatting import output
 from peer.interfaces.parameters import parse_name
-from peer.kernel.base.text import format_count
-from peer.kernel.base.validation import parse_duration_ms
-from peer.kernel.platform.terminal import is_world_readable_file
+from peer.platform.terminal import is_world_readable_file
 from soma_protocol import limits
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import PoolTerms

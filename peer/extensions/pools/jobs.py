@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.extensions.pools.state_keys import POOL_CLEANUP_STAMP
-from peer.kernel.tick.jobs import Job, Tick
+from peer.service.tick.jobs import Job, Tick
 from peer.trust.governance.admissions import list_coordinated_pools
 from peer.trust.governance.authorization import get_authorization
 

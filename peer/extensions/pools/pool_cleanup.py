@@ -12,8 +12,8 @@ from contextlib import suppress
 
 from peer.extensions.pools.state_keys import POOL_CLEANUP_STAMP, POOL_NAME
 from peer.extensions.pools.store import delete_departed_workers
-from peer.kernel.base.effective_documents import load_lease_list
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.effective_documents import load_lease_list
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import HOUR_MS, limits
 from soma_protocol.errors import MissingError, ShareDeniedError, SpecialFileError

@@ -9,13 +9,13 @@ from __future__ import annotations
 from contextlib import suppress
 from itertools import islice
 
-from peer.kernel.base.clock import read_clock
-from peer.kernel.base.effective_documents import load_lease_list
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.delivery.heartbeat_age import measure_heartbeat_age_ms
+from peer.bus.delivery.heartbeat_age import measure_heartbeat_age_ms
+from peer.home.clock import read_clock
+from peer.home.effective_documents import load_lease_list
+from peer.home.local_peer import LocalPeer
+from peer.membership.admitter import may_admit
 from peer.trust.governance import admissions
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.membership.admitter import may_admit
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError
 from soma_protocol.governance.documents import Ticket

@@ -10,21 +10,21 @@ from contextlib import closing
 from typing import Literal
 
 from peer.extensions.pools.state_keys import LEASE_REQUEST
-from peer.kernel.base.clock import Clock, Entropy
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import open_home_in, state_keys
-from peer.kernel.storage.join_files import REQUEST_FILE, remove_mark
-from peer.kernel.storage.paths import Identity
-from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.refresh import refresh_documents
-from peer.trust.governance.ticket_codes import parse_code
-from peer.trust.membership.join import (
+from peer.home.clock import Clock, Entropy
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import open_home_in, state_keys
+from peer.home.storage.join_files import REQUEST_FILE, remove_mark
+from peer.home.storage.paths import Identity
+from peer.membership.join import (
     leave_network,
     redeem_ticket,
     verify_network,
 )
-from peer.trust.membership.pending_join import JoinRefusedError, load_request
-from peer.trust.membership.tickets import publish_request, withdraw_request
+from peer.membership.pending_join import JoinRefusedError, load_request
+from peer.membership.tickets import publish_request, withdraw_request
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.refresh import refresh_documents
+from peer.trust.governance.ticket_codes import parse_code
 from soma_protocol import canonical, limits, names
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.verify_tickets import derive_worker_name

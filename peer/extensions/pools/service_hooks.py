@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from peer.extensions.tasks.heartbeat.cadence import BUSY_TICK_INTERVAL_MS
-from peer.kernel.base.effective_documents import load_lease_list
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.effective_documents import load_lease_list
+from peer.home.local_peer import LocalPeer
 from peer.service.hooks import Pace, ServiceHooks
 from peer.trust.governance.admissions import list_coordinated_pools
 

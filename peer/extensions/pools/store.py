@@ -15,7 +15,7 @@ from peer.extensions.tasks.state_keys import (
     RECORDS_SENT_AT,
     TASK_SIGNER,
 )
-from peer.kernel.storage import Home, state_keys
+from peer.home.storage import Home, state_keys
 from soma_protocol.names import get_worker_pool
 
 # Each of these columns holds a short name, or a full address.

@@ -9,7 +9,7 @@ from peer.trust.governance.squads import is_pool_worker
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.storage.rows import Task
-    from peer.kernel.base.local_peer import LocalPeer
+    from peer.home.local_peer import LocalPeer
 
 
 class PoolTaskHooks(TaskHooks):

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row
 from peer.interfaces.views.hooks import (
     MemberListing,
     StatusPlace,
     ViewHooks,
 )
 from peer.interfaces.views.models import Neighbour, Status
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row
 from peer.trust.governance.authorization import get_authorization
 
 

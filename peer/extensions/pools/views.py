@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from peer.bus.health.liveness import evaluate_liveness
 from peer.extensions.tasks.progress.machines import find_admission_problem
-from peer.kernel.base.clock import read_clock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row, format_timestamp
-from peer.kernel.health.liveness import evaluate_liveness
+from peer.home.clock import read_clock
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row, format_timestamp
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.names import get_worker_pool
 

@@ -1,6 +1,6 @@
 """The open sessions of agent programs: their hooks, their tools, and waking them for mail."""
 
-from peer.kernel.manifest import Manifest
+from peer.home.manifest import Manifest
 
 
 class Extension(Manifest):

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from peer.bus.delivery.hooks import DeliveryHooks, Disclosure
 from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.state_keys import AGENT_LIFECYCLE
-from peer.kernel.delivery.hooks import DeliveryHooks, Disclosure
 
 if TYPE_CHECKING:
-    from peer.kernel.base.local_peer import LocalPeer
+    from peer.home.local_peer import LocalPeer
 
 _TIMEOUT_MS = 15 * 60_000  # No hook reports that a window was closed.
 

@@ -15,8 +15,6 @@ from itertools import chain
 from pathlib import Path
 from typing import NamedTuple
 
-from peer.extensions.engines.base.conversation import Conversation, ConversationEntry
-from peer.extensions.engines.base.transcript import shorten_text
 from peer.extensions.engines.catalog import get_program, list_programs
 from peer.extensions.engines.catalog.descriptor import AgentProgram
 from peer.extensions.engines.export.masking import MASKED_SECRETS, create_mask
@@ -28,13 +26,15 @@ from peer.extensions.engines.export.reader import (
     FilePart,
     SessionReader,
 )
+from peer.extensions.engines.interface.conversation import Conversation, ConversationEntry
+from peer.extensions.engines.interface.transcript import shorten_text
 from peer.extensions.engines.omissions import Omission
 from peer.extensions.memory.markdown.files import locate_program_directory
 from peer.extensions.sessions.runtime.notices import contains_wake_notice, remove_quotations
 from peer.extensions.sessions.state_keys import PROGRAM_DIRECTORY
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import MASK
-from peer.kernel.base.text import format_count
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import MASK
+from peer.home.text import format_count
 from soma_protocol.errors import SomaError
 
 # By kind of entry. The newest entry of a kind is kept even if it exceeds the total.

@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 from peer.knowledge.hooks import CallerContext, KnowledgeHooks
 
 if TYPE_CHECKING:
-    from peer.kernel.base.caller import Caller
-    from peer.kernel.storage import Home
+    from peer.home.caller import Caller
+    from peer.home.storage import Home
 
 
 class SessionKnowledgeHooks(KnowledgeHooks):

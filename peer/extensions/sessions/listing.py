@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.extensions.sessions.runtime.presence import list_cluster_sessions
-from peer.interfaces.formatting import output
-from peer.interfaces.formatting.hints import complete_hints
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import (
+from peer.home.local_peer import LocalPeer
+from peer.home.text import (
     JsonModel,
     format_timestamp,
     truncate,
 )
+from peer.interfaces.formatting import output
+from peer.interfaces.formatting.hints import complete_hints
 from soma_protocol.records import record
 
 

@@ -11,17 +11,17 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from peer.bus.mail.hooks import MailHooks, Routing, SenderFields
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
-from peer.kernel.base.agent_programs import PROGRAM_NAMES
-from peer.kernel.mail.hooks import MailHooks, Routing, SenderFields
+from peer.home.agent_programs import PROGRAM_NAMES
 from soma_protocol.errors import SomaError
 
 if TYPE_CHECKING:
-    from peer.kernel.base.caller import Caller
-    from peer.kernel.base.local_peer import LocalPeer
-    from peer.kernel.base.text import Row
-    from peer.kernel.storage import Home
-    from peer.kernel.storage.mail.messages import StoredMessage
+    from peer.home.caller import Caller
+    from peer.home.local_peer import LocalPeer
+    from peer.home.storage import Home
+    from peer.home.storage.mail.messages import StoredMessage
+    from peer.home.text import Row
     from soma_protocol.messages import Item
 
 
@@ -68,7 +68,7 @@ class SessionMailHooks(MailHooks):
     def describe_sender(self, peer: LocalPeer) -> SenderFields:
         """Describe the calling session, or else the caller's repository (SESS-9)."""
         from peer.extensions.sessions.settings import SESSIONS
-        from peer.kernel.base.repository import find_repository
+        from peer.home.repository import find_repository
 
         caller = peer.caller
         is_public = peer.settings[SESSIONS].publish == "yes"

@@ -1,4 +1,4 @@
--- The tables of this extension. They follow the conventions of peer/kernel/storage/schema.sql.
+-- The tables of this extension. They follow the conventions of peer/home/storage/schema.sql.
 
 -- The sessions in each neighbour's latest heartbeat. Times are on the local clock.
 CREATE TABLE IF NOT EXISTS remote_session (

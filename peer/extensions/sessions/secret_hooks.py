@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import SecretHooks
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import SecretHooks
 
 
 class SessionSecretHooks(SecretHooks):

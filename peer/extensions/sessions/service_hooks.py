@@ -5,9 +5,9 @@ from __future__ import annotations
 import glob
 from collections.abc import Iterable
 
-from peer.kernel.base import lock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.service.findings import Findings
+from peer.home import lock
+from peer.home.findings import Findings
+from peer.home.local_peer import LocalPeer
 from peer.service.hooks import Identities, ServiceHooks, UninstallStep
 
 _MIN_TICK_INTERVAL_MS = 20_000  # For the ticks that notice a dead session, or a due notification.

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from peer.kernel.base.config.setting_checks import (
+from peer.home.config.setting_checks import (
     in_range,
     one_of,
 )
-from peer.kernel.base.config.setting_sections import (
+from peer.home.config.setting_sections import (
     Section,
     define_setting,
     define_switch,

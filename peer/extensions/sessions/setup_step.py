@@ -13,14 +13,14 @@ from peer.extensions.sessions.connect.connect import connect_agent
 from peer.extensions.sessions.connect.connections import list_installed_agents
 from peer.extensions.sessions.connect.manual_steps import check_search_path, list_manual_steps
 from peer.extensions.sessions.export import record_program_directories
+from peer.home.config.settings import resolve_settings
+from peer.home.config.settings_editor import save_setting
+from peer.home.local_peer import open_peer
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import ExtraOptions
 from peer.interfaces.formatting import output
+from peer.interfaces.installation.setup_steps import SetupResult, SetupStep
 from peer.interfaces.locator import Locator
-from peer.kernel.base.config.settings import resolve_settings
-from peer.kernel.base.config.settings_editor import save_setting
-from peer.kernel.base.local_peer import open_peer
-from peer.service.installation.setup_steps import SetupResult, SetupStep
 from soma_protocol.errors import SomaError
 
 _LEARNING_CHANGE = "save sessions' lessons for your machines (unless --no-learning)"

@@ -1,6 +1,6 @@
-"""The keys of this extension in the key-value table. See `peer.kernel.storage.state_keys`."""
+"""The keys of this extension in the key-value table. See `peer.home.storage.state_keys`."""
 
-from peer.kernel.storage.state_keys import BytesKey, IntKey, KeyFamily, TextKey
+from peer.home.storage.state_keys import BytesKey, IntKey, KeyFamily, TextKey
 
 PROGRAM_DIRECTORY = KeyFamily(TextKey, "program_directory")  # By agent program.
 IS_LEARNING = IntKey("is_learning")  # A flag for the fast hook, which reads no settings.

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.extensions.sessions.storage.events import SessionEventStore
-from peer.kernel.storage.database import Database
-from peer.kernel.storage.hooks import StorageHooks
+from peer.home.storage.database import Database
+from peer.home.storage.hooks import StorageHooks
 
 
 class SessionStorageHooks(StorageHooks):

@@ -6,13 +6,13 @@ from collections.abc import Iterable, Mapping
 
 from peer.extensions.sessions.listing import Session, format_short_table, list_sessions
 from peer.extensions.sessions.views import list_stuck_session_items
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row
 from peer.interfaces.views.hooks import (
     StatusPlace,
     ViewHooks,
 )
 from peer.interfaces.views.models import ActionItem, Status
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row
 
 
 class SessionViewHooks(ViewHooks):

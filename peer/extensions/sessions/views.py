@@ -10,9 +10,9 @@ from peer.extensions.sessions.runtime.registry import (
     list_unrecorded_deaths,
 )
 from peer.extensions.sessions.storage.agent_sessions import AgentSession, AgentSessionStore
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.views.models import ActionItem, make_action_item
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.extension_points import list_hooks
 from peer.trust.policy import list_own_machines
 from soma_protocol.records import replace
 

@@ -5,7 +5,7 @@ can have several of these roles. Each decision is made in one database transacti
 runs the agents.
 """
 
-from peer.kernel.manifest import Manifest
+from peer.home.manifest import Manifest
 
 # The kinds of action items that are about one task, whose short ID is their subject.
 TASK_KINDS = (

@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from peer.bus.delivery.hooks import DeliveryHooks, Disclosure
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.heartbeat import cadence
 from peer.extensions.tasks.storage.spending import SpendingStore
 from peer.extensions.tasks.storage.statistics import has_any_task
-from peer.kernel.delivery.hooks import DeliveryHooks, Disclosure
 
 if TYPE_CHECKING:
-    from peer.kernel.base.local_peer import LocalPeer
-    from peer.kernel.storage.usage import Usage
+    from peer.home.local_peer import LocalPeer
+    from peer.home.storage.usage import Usage
 
 _LATEST_STATE = (
     "(SELECT state FROM agent_run WHERE task_row_id = task.row_id ORDER BY row_id DESC LIMIT 1)"

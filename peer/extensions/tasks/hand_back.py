@@ -12,11 +12,11 @@ from peer.extensions.tasks.storage.slots import list_worker_slots
 from peer.extensions.tasks.storage.statistics import list_task_roles
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.worker_files import slot_lock_name
-from peer.kernel.base import lock
-from peer.kernel.base.departure import DEPARTURE_REASON, announce_departure
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.tick.phases import run_tick
+from peer.home import lock
+from peer.home.departure import DEPARTURE_REASON, announce_departure
+from peer.home.local_peer import LocalPeer
 from peer.service.scheduling.service import wait_until
+from peer.service.tick.phases import run_tick
 
 _SAVE_TIMEOUT_MS = 20_000
 _TICK_LOCK_TIMEOUT_MS = 5_000

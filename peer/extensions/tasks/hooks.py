@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Literal
 
-from peer.kernel.extension_points import list_hooks
+from peer.home.extension_points import list_hooks
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.pull_requests import PullRequestSummary, RemoteBase
     from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
     from peer.extensions.tasks.storage.rows import Task
-    from peer.kernel.base.local_peer import LocalPeer
-    from peer.kernel.base.text import Row
+    from peer.home.local_peer import LocalPeer
+    from peer.home.text import Row
     from soma_protocol.errors import SomaError
 
 WorkerStage = Literal["start", "before_tasks", "after_tasks"]

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from peer.kernel.base.text import one_line
+from peer.home.text import one_line
 from peer.knowledge.hooks import KnowledgeHooks, PrivateRecord
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-    from peer.kernel.base.caller import Caller
-    from peer.kernel.base.local_peer import LocalPeer
-    from peer.kernel.storage import Home
+    from peer.home.caller import Caller
+    from peer.home.local_peer import LocalPeer
+    from peer.home.storage import Home
     from peer.knowledge.hooks import PathHistory, WorkResult
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from peer.kernel.base.validation import DIMENSIONS, select_dimension
+from peer.home.validation import DIMENSIONS, select_dimension
 
 
 def accepts_labels(accepted: Collection[str], labels: Collection[str]) -> bool:

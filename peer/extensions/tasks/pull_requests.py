@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
-from peer.kernel.base.text import JsonModel
+from peer.home.text import JsonModel
 from soma_protocol.records import record
 
 

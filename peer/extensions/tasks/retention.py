@@ -36,9 +36,9 @@ from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.extensions.tasks.storage.worker_files import name_merge_lock
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.workspace.in_use import unregister_workspace
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.platform.deletion import delete_tree
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.platform.deletion import delete_tree
 from soma_protocol.errors import SomaError
 
 _STANDBY_DAYS = 14  # Since the last message about a task.

@@ -1,4 +1,4 @@
--- The tables of this extension. They follow the conventions of peer/kernel/storage/schema.sql.
+-- The tables of this extension. They follow the conventions of peer/home/storage/schema.sql.
 
 -- The task queue. Up to `cost_limit`, the columns are the fields of `rows.Task`, which describes
 -- them. Records are stored as JSON. The row of a task's coordinator is authoritative; every other

@@ -9,10 +9,10 @@ from pathlib import Path
 from peer.extensions.tasks.heartbeat.cadence import BUSY_TICK_INTERVAL_MS, is_ticking_often
 from peer.extensions.tasks.storage.statistics import has_any_task, list_task_roles
 from peer.extensions.tasks.storage.worker_files import OPEN_ATTEMPTS, slot_lock_name
-from peer.kernel.base import lock
-from peer.kernel.base.agent_config import find_host_folder
-from peer.kernel.base.local_peer import LocalPeer
-from peer.service.findings import Findings
+from peer.home import lock
+from peer.home.agent_config import find_host_folder
+from peer.home.findings import Findings
+from peer.home.local_peer import LocalPeer
 from peer.service.hooks import Identities, Pace, ServiceHooks
 from peer.trust.governance.squads import list_own_squads
 
@@ -57,7 +57,7 @@ class TaskServiceHooks(ServiceHooks):
 
     def clean_up(self, folder: str, peer: LocalPeer | None) -> None:
         from peer.extensions.tasks.worker.orphans import clean_up_attempts
-        from peer.kernel.base.child_process import kill_leftover_processes
+        from peer.home.child_process import kill_leftover_processes
 
         for path in Path(folder).glob(f"{OPEN_ATTEMPTS}/*"):
             with suppress(OSError), open(path, encoding="utf-8", errors="replace") as record:

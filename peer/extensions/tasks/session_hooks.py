@@ -9,8 +9,8 @@ from peer.extensions.sessions.runtime.hooks import SessionHooks, Update
 from peer.extensions.tasks.storage.session_tasks import SessionTaskStore
 
 if TYPE_CHECKING:
-    from peer.kernel.base.local_peer import LocalPeer
-    from peer.kernel.storage import Home
+    from peer.home.local_peer import LocalPeer
+    from peer.home.storage import Home
 
 
 class TaskSessionHooks(SessionHooks):

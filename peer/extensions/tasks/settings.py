@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.kernel.base.config.setting_sections import (
+from peer.home.config.setting_sections import (
     CommandSection,
 )
 

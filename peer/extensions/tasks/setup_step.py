@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from peer.kernel.platform.programs import find_program
-from peer.kernel.storage.paths import list_identities
-from peer.service.findings import finding_warn
-from peer.service.installation.setup_steps import SetupResult, SetupStep
+from peer.home.findings import finding_warn
+from peer.home.storage.paths import list_identities
+from peer.interfaces.installation.setup_steps import SetupResult, SetupStep
+from peer.platform.programs import find_program
 
 _NO_GIT = finding_warn("git", "git is not installed, and tasks need it", "install git")
 

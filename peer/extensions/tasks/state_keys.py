@@ -1,6 +1,6 @@
-"""The keys of this extension in the key-value table. See `peer.kernel.storage.state_keys`."""
+"""The keys of this extension in the key-value table. See `peer.home.storage.state_keys`."""
 
-from peer.kernel.storage.state_keys import BytesKey, IntKey, KeyFamily, TextKey
+from peer.home.storage.state_keys import BytesKey, IntKey, KeyFamily, TextKey
 
 TASKS_UNPUBLISHED = IntKey("tasks_unpublished")  # A flag: no heartbeat has the list yet.
 ANNOUNCED_TASKS = KeyFamily(BytesKey, "announced_tasks")  # Also for the local peer.

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from peer.kernel.storage.database import Database
-from peer.kernel.storage.hooks import StorageHooks
+from peer.home.storage.database import Database
+from peer.home.storage.hooks import StorageHooks
 
 
 class TaskStorageHooks(StorageHooks):

@@ -11,17 +11,17 @@ from typing import TYPE_CHECKING
 from peer.extensions.tasks.policy.hooks import ResultHooks
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES
-from peer.kernel.base.caller import Caller
-from peer.kernel.base.clock import sleep_ms
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage import state_keys
+from peer.home.caller import Caller
+from peer.home.clock import sleep_ms
+from peer.home.extension_points import list_hooks
+from peer.home.storage import state_keys
 from soma_protocol.errors import SomaError, TimedOutError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.storage.rows import Task
     from peer.extensions.tasks.views.models import TaskSummary
-    from peer.kernel.base.local_peer import LocalPeer
+    from peer.home.local_peer import LocalPeer
 
 POLL_INTERVAL_MS = 250
 _RUNNING_TICK_WAIT_MS = 8_000
@@ -36,7 +36,7 @@ def sync_tasks(peer: LocalPeer) -> str | None:
     """
     if peer.folder is None or not peer.home[TaskStore].has_shared():
         return None
-    from peer.kernel.mail.mailbox import poll_for_changes
+    from peer.bus.mail.mailbox import poll_for_changes
 
     try:
         poll = poll_for_changes(peer.home, peer.identity)
@@ -65,7 +65,7 @@ def complete_tick(peer: LocalPeer) -> None:
     Raises:
         SomaError: The other tick takes too long, or this one could not process its input.
     """
-    from peer.service.ticks.hosts import tick_peer
+    from peer.service.tick.hosts import tick_peer
 
     peer = replace(peer, caller=Caller())  # Items that a tick sends are no session's.
     deadline_ms = peer.clock.monotonic_ms() + _RUNNING_TICK_WAIT_MS

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 
 TASKS_DIR = "tasks"  # In the identity's directory: one subdirectory per task.

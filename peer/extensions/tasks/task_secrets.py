@@ -7,8 +7,8 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from peer.extensions.tasks.task_paths import WORKSPACE, get_task_dir
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import SecretDetector
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import SecretDetector
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.storage.rows import Task

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING
 from peer.agents.turns.hooks import BriefingSection, TurnHooks
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.turns.task_records import compute_task_cost, list_ended_tasks
-from peer.kernel.base.agent_config import load_agent_config
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row
-from peer.kernel.base.untrusted import quote_untrusted
-from peer.kernel.storage.turns import Cause
+from peer.home.agent_config import load_agent_config
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.turns import Cause
+from peer.home.text import Row
+from peer.home.untrusted import quote_untrusted
 
 if TYPE_CHECKING:
     from peer.knowledge.insights.team_work import AnnouncedWork

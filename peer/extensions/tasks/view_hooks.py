@@ -8,6 +8,11 @@ from typing import TYPE_CHECKING
 
 from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.task_paths import get_skills_dir
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.sections import Entry, Section
+from peer.home.text import Row, one_line
+from peer.home.untrusted import quote_untrusted
 from peer.interfaces.formatting.status import FACT_INDENT, format_fact
 from peer.interfaces.views.hooks import (
     MemberListing,
@@ -15,15 +20,10 @@ from peer.interfaces.views.hooks import (
     ViewHooks,
 )
 from peer.interfaces.views.models import ActionItem, Status
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.sections import Entry, Section
-from peer.kernel.base.text import Row, one_line
-from peer.kernel.base.untrusted import quote_untrusted
-from peer.kernel.extension_points import list_hooks
 from peer.trust.governance.goals import load_effective_charters
 
 if TYPE_CHECKING:
-    from peer.kernel.storage.usage import Usage
+    from peer.home.storage.usage import Usage
 
 _MAX_TITLE_CHARS = 50
 _DAILY_COUNTS = ("to_answer", "to_review", "to_accept", "held", "to_merge", "done", "failed")

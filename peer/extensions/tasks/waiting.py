@@ -15,9 +15,9 @@ from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.progress import list_progress_items
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES
-from peer.kernel.base.clock import sleep_ms
-from peer.kernel.base.local_peer import LocalPeer
-from peer.service.ticks.request import request_tick
+from peer.home.clock import sleep_ms
+from peer.home.local_peer import LocalPeer
+from peer.service.tick.request import request_tick
 from soma_protocol.errors import SomaError, TimedOutError
 from soma_protocol.records import replace
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from contextlib import closing
 
+from peer.home.agent_config import find_host_folder
+from peer.home.local_peer import open_peer
+from peer.home.storage.paths import list_identities
+from peer.home.text import Row
 from peer.interfaces.views.agents import list_agents
-from peer.kernel.base.agent_config import find_host_folder
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.base.text import Row
-from peer.kernel.storage.paths import list_identities
-from peer.kernel.tick.receiving import fetch_presence
 from peer.knowledge.gossip.status import LinkStatus, list_link_statuses
+from peer.service.tick.receiving import fetch_presence
 from soma_protocol.records import replace
 
 

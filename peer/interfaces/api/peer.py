@@ -27,9 +27,9 @@ from collections.abc import Callable, Sequence
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Self
 
+from peer.home.caller import UNREGISTERED, Caller, get_agent_name
 from peer.interfaces.handle import PeerHandle
 from peer.interfaces.locator import Locator
-from peer.kernel.base.caller import UNREGISTERED, Caller, get_agent_name
 
 
 class _Deferred:
@@ -62,10 +62,10 @@ if TYPE_CHECKING:
     import peer.interfaces.operations.send
     import peer.interfaces.operations.status.show
     import peer.interfaces.operations.status.spend  # noqa: F401
+    from peer.bus.mail.replies import Stage
+    from peer.home.local_peer import LocalPeer
+    from peer.home.tick_report import TickReport
     from peer.interfaces import operations, reading
-    from peer.kernel.base.local_peer import LocalPeer
-    from peer.kernel.base.tick_report import TickReport
-    from peer.kernel.mail.replies import Stage
 else:
     operations, reading = _Deferred("operations"), _Deferred("reading")
 
@@ -160,9 +160,9 @@ class Peer(PeerHandle):
         Raises:
             ShareError: The shared folder cannot be used.
         """
-        from peer.kernel.base.clock import SystemClock
-        from peer.service.ticks.hosts import tick_peer
-        from peer.service.ticks.runner import reporting_errors
+        from peer.home.clock import SystemClock
+        from peer.service.tick.hosts import tick_peer
+        from peer.service.tick.runner import reporting_errors
 
         with reporting_errors(self.folder, self.name, SystemClock()):
             peer = self.local
@@ -191,9 +191,9 @@ class Peer(PeerHandle):
             TimedOutError: A message did not reach the stage in time.
         """
         from peer.agents.turns.launcher import release_slot
-        from peer.kernel.base.validation import validate_timeout
-        from peer.kernel.mail.replies import wait_for_stage
-        from peer.service.ticks.request import request_tick
+        from peer.bus.mail.replies import wait_for_stage
+        from peer.home.validation import validate_timeout
+        from peer.service.tick.request import request_tick
 
         def sleep(seconds: float) -> None:
             request_tick(self.local)  # The shared folder may return before the timeout.

@@ -26,14 +26,14 @@ from peer.agents.turns.prompt import fit_briefing, format_briefing
 from peer.agents.turns.result import TurnResult
 from peer.agents.turns.routines import reminders
 from peer.agents.turns.routines.status import RoutineStatus, list_routines
+from peer.home import lock
+from peer.home.caller import TURN_PROGRAM, UNREGISTERED, Caller
+from peer.home.local_peer import LocalPeer
+from peer.home.safe_call import call_safely
+from peer.home.storage.turns import TurnRecord
+from peer.home.text import Row
 from peer.interfaces import reading
 from peer.interfaces.api.peer import Peer
-from peer.kernel.base import lock
-from peer.kernel.base.caller import TURN_PROGRAM, UNREGISTERED, Caller
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.safe_call import call_safely
-from peer.kernel.base.text import Row
-from peer.kernel.storage.turns import TurnRecord
 from peer.knowledge.reputation.scores import ReputationScorer
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace

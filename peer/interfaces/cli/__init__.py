@@ -16,6 +16,7 @@ from collections.abc import Sequence
 
 import click
 
+from peer.home.extension_points import list_commands_with, list_manifests
 from peer.interfaces.cli.errors import format_guesses, run_cli
 from peer.interfaces.cli.groups import (
     EXTENSION_COMMANDS,
@@ -25,7 +26,6 @@ from peer.interfaces.cli.groups import (
 )
 from peer.interfaces.cli.options import make_common_options, make_help_option, make_version_option
 from peer.interfaces.formatting.output import format_examples
-from peer.kernel.extension_points import list_commands_with, list_manifests
 from soma_protocol.errors import UsageError
 
 # The summary of each command, by section of `peer help --all`.

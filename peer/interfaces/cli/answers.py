@@ -4,6 +4,12 @@ from __future__ import annotations
 
 from typing import Any
 
+from peer.bus.mail.access import may_read
+from peer.bus.mail.message import Message
+from peer.bus.mail.replies import Stage
+from peer.bus.mail.send import Sent
+from peer.bus.mail.wake_report import explain_sent
+from peer.home.validation import validate_timeout
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import print_operation_result
@@ -13,12 +19,6 @@ from peer.interfaces.operation import Result
 from peer.interfaces.operations.send import send
 from peer.interfaces.reading import open_mailbox
 from peer.interfaces.views.agents import list_agents
-from peer.kernel.base.validation import validate_timeout
-from peer.kernel.mail.access import may_read
-from peer.kernel.mail.message import Message
-from peer.kernel.mail.replies import Stage
-from peer.kernel.mail.send import Sent
-from peer.kernel.mail.wake_report import explain_sent
 from peer.trust.governance.home_peers import has_agents
 from soma_protocol.errors import SomaError, UsageError
 

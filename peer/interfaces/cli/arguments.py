@@ -15,14 +15,14 @@ from typing import Any, TypeVar
 
 import click
 
-from peer.interfaces.cli.options import PeerCommand, context_option
-from peer.interfaces.parameters import parse_path
-from peer.kernel.base.validation import (
+from peer.home.storage.paths import is_git_url, is_url
+from peer.home.validation import (
     check_utf8,
 )
-from peer.kernel.platform.encoding import decode_text
-from peer.kernel.platform.terminal import END_OF_INPUT_KEYS, is_terminal
-from peer.kernel.storage.paths import is_git_url, is_url
+from peer.interfaces.cli.options import PeerCommand, context_option
+from peer.interfaces.parameters import parse_path
+from peer.platform.encoding import decode_text
+from peer.platform.terminal import END_OF_INPUT_KEYS, is_terminal
 from soma_protocol import limits
 from soma_protocol.errors import UsageError
 

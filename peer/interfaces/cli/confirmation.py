@@ -10,7 +10,7 @@ from collections.abc import Iterable
 import click
 
 from peer.interfaces.formatting import output
-from peer.kernel.platform.terminal import is_terminal
+from peer.platform.terminal import is_terminal
 from soma_protocol.errors import HumanNeededError
 
 YES_OPTION = click.option("--yes", "-y", is_flag=True, help="Make the changes without asking")

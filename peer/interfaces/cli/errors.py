@@ -31,7 +31,7 @@ from peer.interfaces.formatting.output import (
     print_line,
     sanitize_line,
 )
-from peer.kernel.platform.terminal import get_columns, is_broken_pipe, is_terminal
+from peer.platform.terminal import get_columns, is_broken_pipe, is_terminal
 from soma_protocol.errors import SomaError
 
 EXIT_INTERRUPTED = 130

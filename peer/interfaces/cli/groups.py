@@ -8,8 +8,8 @@ from collections.abc import Sequence
 
 import click
 
+from peer.home.extension_points import ExtensionPoint
 from peer.interfaces.cli.options import ExtraOptions, PeerCommand
-from peer.kernel.extension_points import ExtensionPoint
 
 EXTENSION_COMMANDS = ExtensionPoint[click.Command]("commands")
 _EXTRA_OPTIONS = ExtensionPoint[ExtraOptions]("options")

@@ -7,8 +7,8 @@ import sys
 
 import click
 
-from peer.kernel.platform.encoding import decode_text
-from peer.kernel.platform.terminal import is_terminal
+from peer.platform.encoding import decode_text
+from peer.platform.terminal import is_terminal
 from peer.trust.governance.ticket_codes import is_code
 from soma_protocol.errors import UsageError
 

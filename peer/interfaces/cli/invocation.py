@@ -10,19 +10,19 @@ import os
 from contextlib import suppress
 from typing import TYPE_CHECKING, TypeVar
 
+from peer.bus.mail.hooks import MailHooks
+from peer.home.caller import TURN_VARIABLE, UNREGISTERED, Caller, get_agent_name
+from peer.home.environment import refresh_connection
+from peer.home.extension_points import list_hooks
+from peer.home.storage.join_files import ADMITTER_FILE, REQUEST_FILE, list_marked_folders
 from peer.interfaces.formatting.output import print_note
 from peer.interfaces.handle import PeerHandle
 from peer.interfaces.locator import Locator
-from peer.kernel.base.caller import TURN_VARIABLE, UNREGISTERED, Caller, get_agent_name
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.mail.hooks import MailHooks
-from peer.kernel.storage.join_files import ADMITTER_FILE, REQUEST_FILE, list_marked_folders
-from peer.service.environment import refresh_connection
 from soma_protocol.errors import SomaError
 
 if TYPE_CHECKING:
+    from peer.home.local_peer import LocalPeer
     from peer.interfaces.api.peer import Peer
-    from peer.kernel.base.local_peer import LocalPeer
 
 PeerT = TypeVar("PeerT", bound="PeerHandle")
 
@@ -64,7 +64,7 @@ class Invocation(Locator):
             admitters = _omit_running(list_marked_folders(self.home, ADMITTER_FILE))
             joiners = _omit_running(list_marked_folders(self.home, REQUEST_FILE))
             if admitters or joiners:
-                from peer.service.ticks.joins import advance_joins
+                from peer.service.tick.joins import advance_joins
 
                 return advance_joins(admitters, joiners)
         return []
@@ -106,6 +106,6 @@ class Invocation(Locator):
 def _omit_running(folders: list[str]) -> list[str]:
     if not folders:
         return []
-    from peer.kernel.base import lock
+    from peer.home import lock
 
     return [folder for folder in folders if not lock.is_held(folder, lock.DAEMON_LOCK)]

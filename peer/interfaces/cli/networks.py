@@ -6,18 +6,18 @@ from typing import Any
 
 import click
 
+from peer.home.clock import SystemClock, SystemEntropy
+from peer.home.environment import build_rehearsal_environment
+from peer.home.git_remote.access import describe_unattended_problem
+from peer.home.keys import read_protection
+from peer.home.storage.paths import is_git_url
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.signing import obtain_new_secret
 from peer.interfaces.formatting import output
 from peer.interfaces.parameters import parse_name
-from peer.kernel.base.clock import SystemClock, SystemEntropy
-from peer.kernel.base.git_remote.access import describe_unattended_problem
-from peer.kernel.base.keys import read_protection
-from peer.kernel.storage.paths import is_git_url
-from peer.service.environment import build_rehearsal_environment
+from peer.membership.join import JoinResult, create_network_with_mailbox
+from peer.membership.stewards.create_network import CreatedNetwork, check_not_a_network
 from peer.trust.governance.pinning import format_root_fingerprint
-from peer.trust.membership.join import JoinResult, create_network_with_mailbox
-from peer.trust.stewards.create_network import CreatedNetwork, check_not_a_network
 
 NO_ENCRYPTION_OPTION = click.option(
     "--no-encryption", is_flag=True, help="Leave the shared folder permanently unencrypted"

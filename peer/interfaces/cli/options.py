@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from peer.home.extension_points import list_commands_with, list_hooks
 from peer.interfaces.formatting.hints import GIVEN_OPTIONS_KEY, complete_hints, matches_command
 from peer.interfaces.formatting.output import format_examples, print_note
-from peer.kernel.extension_points import list_commands_with, list_hooks
 from soma_protocol.errors import HomeError, HumanNeededError, SomaError
 
 if TYPE_CHECKING:
@@ -63,7 +63,7 @@ def make_version_option() -> click.Option:
     """Create the `--version` option of the root group."""
 
     def get_version(ctx: click.Context) -> str:
-        from peer.kernel.base.version import NAME
+        from peer.home.version import NAME
 
         return NAME
 
@@ -207,11 +207,11 @@ def _store_option(ctx: click.Context, option: click.Parameter, value: object) ->
 
 def _detect_agent_shell() -> None:
     """Set PEER_AGENT in the shell of a program that cannot be configured to set it."""
-    from peer.kernel.base.agent_programs import find_marked_program
+    from peer.home.agent_programs import find_marked_program
 
     program = find_marked_program(os.environ)
     if program and not {"PEER_AGENT", "PEER_TASK"} & os.environ.keys():
-        from peer.kernel.mail.hooks import MailHooks
+        from peer.bus.mail.hooks import MailHooks
 
         for hooks in list_hooks(MailHooks):
             hooks.adopt_identity(program)
@@ -219,7 +219,7 @@ def _detect_agent_shell() -> None:
 
 def _select_named_agent() -> None:
     """Let `--as PROGRAM` select the machine's peer as that agent, unless a peer has that name."""
-    from peer.kernel.base.agent_programs import PROGRAM_NAMES
+    from peer.home.agent_programs import PROGRAM_NAMES
 
     context = click.get_current_context()
     given = context.meta.get(GIVEN_OPTIONS_KEY, {})
@@ -230,7 +230,7 @@ def _select_named_agent() -> None:
         command_path, _NAMING_COMMANDS + list_commands_with("naming")
     ):
         return
-    from peer.kernel.storage.paths import list_identities
+    from peer.home.storage.paths import list_identities
 
     invocation = _build_invocation()
     is_other_agent = connected and os.environ.get("PEER_PROGRAM", program) != program

@@ -7,7 +7,7 @@ import sys
 
 import click
 
-from peer.kernel.platform.terminal import get_columns, is_terminal
+from peer.platform.terminal import get_columns, is_terminal
 
 MAX_COLUMNS = 79
 

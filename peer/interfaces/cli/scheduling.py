@@ -6,12 +6,12 @@ from contextlib import closing
 
 import click
 
+from peer.home.environment import record_user_environment
+from peer.home.local_peer import open_peer
+from peer.home.schedule import NEVER, parse_optional_schedule
+from peer.home.storage.paths import Identity
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.base.schedule import NEVER, parse_optional_schedule
-from peer.kernel.storage.paths import Identity
-from peer.service.environment import record_user_environment
 from peer.service.scheduling.demand import enable_squad_service, update_service_demand
 from peer.service.scheduling.install import (
     DEFAULT_INTERVAL,

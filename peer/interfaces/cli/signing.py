@@ -15,26 +15,26 @@ from typing import Any
 
 import click
 
+from peer.home import keychain, keys, lock
+from peer.home.clock import SystemClock, SystemEntropy
+from peer.home.local_peer import open_peer
+from peer.home.shared_folder import open_share, start_watchdog
+from peer.home.storage.paths import expand_user_path
+from peer.home.validation import parse_scope
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import context_option
 from peer.interfaces.cli.visitors import open_as_visitor
 from peer.interfaces.formatting import output
-from peer.kernel.base import keychain, keys, lock
-from peer.kernel.base.clock import SystemClock, SystemEntropy
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.base.shared_folder import open_share, start_watchdog
-from peer.kernel.base.validation import parse_scope
-from peer.kernel.platform.encoding import decode_text
-from peer.kernel.platform.terminal import is_terminal
-from peer.kernel.storage.paths import expand_user_path
+from peer.membership.stewards.charters import list_charters
+from peer.membership.stewards.describe import WarningLine
+from peer.membership.stewards.halts import resolve_scope
+from peer.membership.stewards.move_network import have_all_followed
+from peer.membership.stewards.signing import SigningSession
+from peer.membership.stewards.steward_keys import StewardKeys, adopt_next_key, discard_unused_entry
+from peer.membership.stewards.store import FolderArchive
+from peer.platform.encoding import decode_text
+from peer.platform.terminal import is_terminal
 from peer.trust.governance.goals import load_effective_charters
-from peer.trust.stewards.charters import list_charters
-from peer.trust.stewards.describe import WarningLine
-from peer.trust.stewards.halts import resolve_scope
-from peer.trust.stewards.move_network import have_all_followed
-from peer.trust.stewards.signing import SigningSession
-from peer.trust.stewards.steward_keys import StewardKeys, adopt_next_key, discard_unused_entry
-from peer.trust.stewards.store import FolderArchive
 from soma_protocol.errors import HomeError, HumanNeededError, UsageError
 from soma_protocol.governance.documents import Charter
 

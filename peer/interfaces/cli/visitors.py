@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from peer.home.clock import SystemClock
+from peer.home.shared_folder import open_share
+from peer.home.storage.paths import Identity
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
-from peer.kernel.base.clock import SystemClock
-from peer.kernel.base.shared_folder import open_share
-from peer.kernel.storage.paths import Identity
+from peer.membership.stewards.catalog import DocumentCatalog, build_catalog
+from peer.membership.stewards.roster_keys import is_encrypted
 from peer.trust.governance.pinning import format_root_fingerprint
 from peer.trust.governance.verify_documents import verify_network_marker
-from peer.trust.stewards.catalog import DocumentCatalog, build_catalog
-from peer.trust.stewards.roster_keys import is_encrypted
 from soma_protocol.governance.documents import ROSTER, Roster
 from soma_registry import steward_documents
 from soma_registry.interface import Share

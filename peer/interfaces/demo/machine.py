@@ -9,11 +9,11 @@ import subprocess
 from pathlib import Path
 from typing import Any
 
-from peer.kernel.base.agent_programs import PROGRAM_NAMES
-from peer.kernel.base.child_process import kill_leftover_processes
-from peer.kernel.base.version import PEER_COMMAND
-from peer.kernel.platform.programs import require_program
-from peer.kernel.platform.shell import join_command
+from peer.home.agent_programs import PROGRAM_NAMES
+from peer.home.child_process import kill_leftover_processes
+from peer.home.version import PEER_COMMAND
+from peer.platform.programs import require_program
+from peer.platform.shell import join_command
 from soma_protocol.errors import SomaError
 
 TIMEOUT_S = 300  # Catches hangs only.

@@ -14,13 +14,13 @@ import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
+from peer.home.extension_points import list_hooks
 from peer.interfaces.demo.hooks import DemoHooks
 from peer.interfaces.demo.narrator import OUTPUT_WIDTH, Narrator, PrintLine
 from peer.interfaces.demo.scenes import Demo
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.platform.programs import find_program
-from peer.kernel.platform.shell import join_command, quote_argument
-from peer.kernel.platform.system import list_stop_signals
+from peer.platform.programs import find_program
+from peer.platform.shell import join_command, quote_argument
+from peer.platform.system import list_stop_signals
 from soma_protocol.errors import UsageError
 
 _SETTINGS = {"COLUMNS": str(OUTPUT_WIDTH), "PEER_MEMORY_INJECT": "words"}

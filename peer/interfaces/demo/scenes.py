@@ -6,10 +6,10 @@ import shutil
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
+from peer.home.clock import SystemClock, sleep_ms
 from peer.interfaces.demo.machine import TIMEOUT_S, Machine, finish
 from peer.interfaces.demo.narrator import Narrator
-from peer.kernel.base.clock import SystemClock, sleep_ms
-from peer.kernel.platform.shell import join_command
+from peer.platform.shell import join_command
 from soma_protocol.errors import SomaError
 
 AGENTS_FOLDER = Path(__file__).with_name("agents")

@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING
 
 import click
 
-from peer.kernel.extension_points import list_commands_with
+from peer.home.extension_points import list_commands_with
 
 if TYPE_CHECKING:
-    from peer.kernel.storage.paths import IdentityRole
+    from peer.home.storage.paths import IdentityRole
 
 GIVEN_OPTIONS_KEY = "peer.cli.given"  # Where the click context stores the common options.
 
@@ -88,7 +88,7 @@ def _add_options(command: str, given: dict[str, str | None], current_command: st
     `--as` is not passed between steward and peer commands. A command that is meant for another
     machine is left unchanged.
     """
-    from peer.kernel.platform.shell import quote_argument
+    from peer.platform.shell import quote_argument
 
     argv = command.split()
     command_path = command.removeprefix("peer ")
@@ -119,7 +119,7 @@ def _add_options(command: str, given: dict[str, str | None], current_command: st
 
 def _find_other_cluster_folder(home: str | None, address: str) -> str | None:
     """Return the folder of the peer NAME@CLUSTER, if a local steward defaults to another one."""
-    from peer.kernel.storage import paths  # Deferred: `peer --help` loads this module.
+    from peer.home.storage import paths  # Deferred: `peer --help` loads this module.
     from soma_protocol.errors import HomeError
 
     home = home or os.environ.get("PEER_HOME") or paths.get_default_home()
@@ -139,7 +139,7 @@ def _find_other_cluster_folder(home: str | None, address: str) -> str | None:
 
 def _has_identity(home: str | None, role: IdentityRole, name: str = "") -> bool:
     """Return whether the home has a peer or steward with this name, or any if `name` is empty."""
-    from peer.kernel.storage import paths  # Deferred: `peer --help` loads this module.
+    from peer.home.storage import paths  # Deferred: `peer --help` loads this module.
 
     folder = os.path.join(home or os.environ.get("PEER_HOME") or paths.get_default_home(), role)
     try:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from peer.home.text import Row, format_minute
 from peer.interfaces.formatting import output
-from peer.kernel.base.text import Row, format_minute
 from peer.knowledge.gossip.status import LinkStatus
 
 

@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
+from peer.home.caller import UNNAMED_AGENT
+from peer.home.text import format_minute
 from peer.interfaces.formatting.output import (
     ID_CHARS,
     MARGIN,
@@ -21,12 +23,10 @@ from peer.interfaces.formatting.output import (
     sanitize_text,
 )
 from peer.interfaces.formatting.terminal import wrap_line
-from peer.kernel.base.caller import UNNAMED_AGENT
-from peer.kernel.base.text import format_minute
 from peer.knowledge.globs import prefix_scope
 
 if TYPE_CHECKING:
-    from peer.kernel.mail.message import Message
+    from peer.bus.mail.message import Message
     from peer.knowledge.insights.curation.caveats import Caveat
     from peer.knowledge.insights.provenance import InsightExplanation
     from peer.knowledge.insights.recall import RecallHit

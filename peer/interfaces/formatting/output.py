@@ -21,14 +21,14 @@ from typing import TYPE_CHECKING, Any, Protocol, TextIO
 
 import click
 
+from peer.home.text import format_duration
 from peer.interfaces.formatting.hints import complete_hints
-from peer.kernel.base.text import format_duration
-from peer.kernel.platform.terminal import get_columns, is_terminal
+from peer.platform.terminal import get_columns, is_terminal
 
 if TYPE_CHECKING:
     from _typeshed import ReadableBuffer
 
-    from peer.kernel.base.text import JsonModel
+    from peer.home.text import JsonModel
 
 ID_CHARS = 8
 MARGIN = "  | "

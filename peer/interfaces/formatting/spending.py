@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from peer.home.text import Row, format_count, format_duration, format_usd, one_line
 from peer.interfaces.formatting.output import format_age, format_table
-from peer.kernel.base.text import Row, format_count, format_duration, format_usd, one_line
 
 _MAX_NAME_CHARS = 32
 _MAX_LISTED_MEMBERS = 5

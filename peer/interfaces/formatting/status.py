@@ -6,6 +6,13 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from peer.home.extension_points import list_hooks
+from peer.home.text import (
+    format_count,
+    format_duration,
+    format_minute,
+    format_usd,
+)
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.hints import complete_hints
 from peer.interfaces.formatting.terminal import truncate_line, wrap_advice
@@ -13,13 +20,6 @@ from peer.interfaces.views.hooks import (
     StatusPlace,
     ViewHooks,
 )
-from peer.kernel.base.text import (
-    format_count,
-    format_duration,
-    format_minute,
-    format_usd,
-)
-from peer.kernel.extension_points import list_hooks
 from soma_protocol.governance.documents import describe_halt
 
 if TYPE_CHECKING:

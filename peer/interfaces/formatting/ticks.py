@@ -10,8 +10,8 @@ from peer.interfaces.formatting import output
 from soma_protocol.names import get_worker_pool
 
 if TYPE_CHECKING:
-    from peer.kernel.base.tick_report import TickReport
-    from peer.kernel.storage.paths import Identity
+    from peer.home.storage.paths import Identity
+    from peer.home.tick_report import TickReport
 
 
 MAX_PROBLEMS = 10

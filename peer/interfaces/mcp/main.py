@@ -14,6 +14,12 @@ import threading
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from peer.home.caller import (
+    TASK_VARIABLE,
+    TURN_VARIABLE,
+    UNREGISTERED,
+)
+from peer.home.extension_points import ExtensionPoint, list_hooks
 from peer.interfaces.api.hooks import CommandHooks
 from peer.interfaces.formatting import output
 from peer.interfaces.locator import Locator
@@ -22,13 +28,7 @@ from peer.interfaces.mcp.operation_tools import list_operation_handlers
 from peer.interfaces.mcp.runner import ToolRunner
 from peer.interfaces.mcp.toolbox import Toolbox
 from peer.interfaces.operation import ServerKind
-from peer.kernel.base.caller import (
-    TASK_VARIABLE,
-    TURN_VARIABLE,
-    UNREGISTERED,
-)
-from peer.kernel.extension_points import ExtensionPoint, list_hooks
-from peer.kernel.platform.terminal import is_terminal
+from peer.platform.terminal import is_terminal
 from soma_protocol.errors import UsageError
 
 if TYPE_CHECKING:

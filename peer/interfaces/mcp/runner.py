@@ -15,14 +15,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from peer.home.caller import UNREGISTERED, Caller, CallingTask
+from peer.home.local_peer import stat_identity_files
+from peer.home.untrusted import escape_framing_tags
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.hints import complete_hints
 from peer.interfaces.formatting.output import format_os_error
 from peer.interfaces.locator import Locator
-from peer.kernel.base.caller import UNREGISTERED, Caller, CallingTask
-from peer.kernel.base.local_peer import stat_identity_files
-from peer.kernel.base.untrusted import escape_framing_tags
 from peer.service.daemon.upgrade import is_installation_replaced
 from peer.trust.governance.secret_screening import refuse_secrets
 from soma_protocol.errors import SomaError, UsageError

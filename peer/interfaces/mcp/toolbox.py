@@ -10,9 +10,9 @@ from collections.abc import Callable
 from inspect import iscoroutinefunction
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from peer.home.version import VERSION
 from peer.interfaces.locator import Locator
 from peer.interfaces.mcp.runner import ToolRunner, make_strict_tool
-from peer.kernel.base.version import VERSION
 
 if TYPE_CHECKING:
     from mcp.server import MCPServer

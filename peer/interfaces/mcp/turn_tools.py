@@ -12,14 +12,14 @@ from datetime import timedelta
 from typing import Literal
 
 from peer.agents.turns.briefing import decode_briefing
+from peer.bus.mail.send import Sent
+from peer.home.caller import TURN_VARIABLE
+from peer.home.text import one_line
+from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.home.validation import parse_duration_ms
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.api.turn import Turn
 from peer.interfaces.formatting.output import ID_CHARS
-from peer.kernel.base.caller import TURN_VARIABLE
-from peer.kernel.base.text import one_line
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
-from peer.kernel.base.validation import parse_duration_ms
-from peer.kernel.mail.send import Sent
 
 _MAX_HIT_CHARS = 2_000
 

@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Annotated
 
+from peer.home.text import Row
+from peer.home.validation import validate_goal_id
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Line, Param, parse_path
-from peer.kernel.base.text import Row
-from peer.kernel.base.validation import validate_goal_id
-from peer.kernel.platform.encoding import decode_text
-from peer.trust.stewards import charters
-from peer.trust.stewards.charter_toml import CharterDraft, parse_draft
-from peer.trust.stewards.halts import resolve_scope
-from peer.trust.stewards.signing import SigningSession, load_admitted_roster
+from peer.membership.stewards import charters
+from peer.membership.stewards.charter_toml import CharterDraft, parse_draft
+from peer.membership.stewards.halts import resolve_scope
+from peer.membership.stewards.signing import SigningSession, load_admitted_roster
+from peer.platform.encoding import decode_text
 from soma_protocol import limits
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Charter

@@ -9,19 +9,19 @@ import os
 from collections.abc import Iterator
 from typing import Annotated, Any, Literal
 
+from peer.home import marks
+from peer.home.agent_config import find_host_folder
+from peer.home.config import settings, settings_editor
+from peer.home.config.settings import ResolvedSetting
+from peer.home.environment import record_user_environment
+from peer.home.extension_points import list_hooks
+from peer.home.schedule import NEVER, describe_schedule, parse_optional_schedule
+from peer.home.storage.paths import get_home_root
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.terminal import wrap_line
 from peer.interfaces.handle import PeerHandle
 from peer.interfaces.operation import Note, Result, operation
 from peer.interfaces.parameters import Param
-from peer.kernel.base.agent_config import find_host_folder
-from peer.kernel.base.config import settings, settings_editor
-from peer.kernel.base.config.settings import ResolvedSetting
-from peer.kernel.base.schedule import NEVER, describe_schedule, parse_optional_schedule
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage.paths import get_home_root
-from peer.service import marks
-from peer.service.environment import record_user_environment
 from peer.service.hooks import ServiceHooks
 from peer.service.scheduling import install, service
 from peer.service.scheduling.demand import update_service_demand

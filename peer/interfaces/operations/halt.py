@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Annotated
 
+from peer.home.extension_points import list_hooks
+from peer.home.text import Row
+from peer.home.validation import parse_duration_ms
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Line, Param
 from peer.interfaces.views.hooks import ViewHooks
-from peer.kernel.base.text import Row
-from peer.kernel.base.validation import parse_duration_ms
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.platform.shell import quote_argument
-from peer.trust.stewards.halts import covers_linked_clusters, resolve_scope, sign_halt
-from peer.trust.stewards.signing import SigningSession
+from peer.membership.stewards.halts import covers_linked_clusters, resolve_scope, sign_halt
+from peer.membership.stewards.signing import SigningSession
+from peer.platform.shell import quote_argument
 from soma_protocol.names import describe_scope
 
 

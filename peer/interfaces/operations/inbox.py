@@ -6,13 +6,13 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Annotated
 
+from peer.bus.mail.message import Message
+from peer.home.text import format_count
 from peer.interfaces import reading
 from peer.interfaces.formatting import output
 from peer.interfaces.handle import PeerHandle
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param
-from peer.kernel.base.text import format_count
-from peer.kernel.mail.message import Message
 
 
 @operation(

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from peer.home.text import Row, format_count
 from peer.interfaces.operation import Result, operation
-from peer.kernel.base.text import Row, format_count
-from peer.trust.stewards.halts import covers_linked_clusters, resolve_scope, sign_resume
-from peer.trust.stewards.signing import SigningSession
+from peer.membership.stewards.halts import covers_linked_clusters, resolve_scope, sign_resume
+from peer.membership.stewards.signing import SigningSession
 
 
 @operation("resume", callers=("form",), signs=True, examples=["peer resume", "peer resume core"])

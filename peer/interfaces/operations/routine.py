@@ -12,12 +12,12 @@ from peer.agents.turns.routines.status import (
     format_routine,
     list_routines,
 )
+from peer.home.agent_config import is_agent_home
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row
+from peer.home.untrusted import quote_untrusted
 from peer.interfaces.operation import Note, Result, Tool, operation
 from peer.interfaces.parameters import Param, Text
-from peer.kernel.base.agent_config import is_agent_home
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row
-from peer.kernel.base.untrusted import quote_untrusted
 from soma_protocol.errors import UsageError
 
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Annotated
 
+from peer.bus.mail.send import Kind, Sent, build_message_body, send_items, validate_body
+from peer.bus.mail.wake_report import explain_sent
+from peer.home.caller import require_user
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Id, Param, Topics, parse_path
 from peer.interfaces.sending import report_sent
-from peer.kernel.base.caller import require_user
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.send import Kind, Sent, build_message_body, send_items, validate_body
-from peer.kernel.mail.wake_report import explain_sent
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Body
 
@@ -87,7 +87,7 @@ def send(
     ]
     files = []
     if attach:
-        from peer.kernel.mail.attachments import make_file_source
+        from peer.bus.mail.attachments import make_file_source
 
         files = [make_file_source(path) for path in attach]
     parent = peer.home.messages.get(reply_to) if reply_to else None

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.home.text import Row
 from peer.interfaces.operation import Result, operation
-from peer.kernel.base.text import Row
-from peer.trust.stewards.signing import SigningSession
-from peer.trust.stewards.squads import (
+from peer.membership.stewards.signing import SigningSession
+from peer.membership.stewards.squads import (
     describe_squads,
     include_invited,
     load_draft_roster,

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Annotated
 
+from peer.home.text import Row
+from peer.home.validation import parse_duration_ms, parse_scope
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param, parse_name
-from peer.kernel.base.text import Row
-from peer.kernel.base.validation import parse_duration_ms, parse_scope
-from peer.trust.stewards.delegation import delegate_roles
-from peer.trust.stewards.signing import SigningSession
+from peer.membership.stewards.delegation import delegate_roles
+from peer.membership.stewards.signing import SigningSession
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.signing import is_valid_public_key

@@ -14,6 +14,17 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
+from peer.bus.delivery import key_state
+from peer.bus.mail.mailbox import POLL_TIMEOUT_S
+from peer.home import marks
+from peer.home.extension_points import list_hooks
+from peer.home.item_kinds import load_stored_item
+from peer.home.local_peer import LocalPeer
+from peer.home.shared_folder import call_with_timeout
+from peer.home.storage import state_keys
+from peer.home.storage.paths import diagnose_unwritable_disk
+from peer.home.storage.problems import OUTAGE_REMEDY, Problem
+from peer.home.text import format_count, format_timestamp, one_line
 from peer.interfaces.views.approvals import list_approval_items
 from peer.interfaces.views.cluster_key import list_key_items
 from peer.interfaces.views.hooks import (
@@ -21,28 +32,17 @@ from peer.interfaces.views.hooks import (
 )
 from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.interfaces.views.questions import list_agent_messages, list_direct_questions
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.shared_folder import call_with_timeout
-from peer.kernel.base.text import format_count, format_timestamp, one_line
-from peer.kernel.delivery import key_state
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.item_kinds import load_stored_item
-from peer.kernel.mail.mailbox import POLL_TIMEOUT_S
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.paths import diagnose_unwritable_disk
-from peer.kernel.storage.problems import OUTAGE_REMEDY, Problem
-from peer.service import marks
+from peer.membership.stewards.verify import list_signed_halts
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import has_agents
 from peer.trust.governance.refresh import read_local_documents, verify_marker
 from peer.trust.policy import WITHHELD_TEXT, is_hidden_from_caller, show
-from peer.trust.stewards.verify import list_signed_halts
 from soma_protocol.errors import ShareError
 from soma_protocol.messages import Escalation
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.trust.stewards.applicants import Applicant
+    from peer.membership.stewards.applicants import Applicant
 
 
 def list_action_items(
@@ -228,7 +228,7 @@ def _list_admissions(peer: LocalPeer) -> list[ActionItem]:
         return [make_action_item(peer, "admission", peer.name, text, remedy)]
     if not auth.is_mailbox or auth.roster is None:
         return []
-    from peer.trust.stewards.applicants import list_applicants
+    from peer.membership.stewards.applicants import list_applicants
 
     scan = partial(list_applicants, peer.share, peer.identity, auth.roster)
     try:

@@ -10,12 +10,12 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
+from peer.bus.mail.mailbox import Mailbox
+from peer.bus.mail.message import Message
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.problems import Problem
+from peer.home.text import format_timestamp, one_line
 from peer.interfaces.views.models import ActivityEntry, RankedEntry
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_timestamp, one_line
-from peer.kernel.mail.mailbox import Mailbox
-from peer.kernel.mail.message import Message
-from peer.kernel.storage.problems import Problem
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import is_hidden_from_caller, show
 

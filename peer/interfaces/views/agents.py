@@ -16,14 +16,14 @@ from peer.agents.turns.actions import describe_actions
 from peer.agents.turns.causes import describe_cause
 from peer.agents.turns.limits import PAUSED_BY_USER
 from peer.agents.turns.states import MAX_CHAIN_TURNS, UNFINISHED_REQUEST_STATES
+from peer.bus.delivery.spending import list_remote_usage
+from peer.home.agent_config import find_host_folder, is_agent_home, list_agent_folders
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage.paths import read_identity
+from peer.home.storage.turns import TurnRecord
+from peer.home.storage.usage import UsageStore
+from peer.home.text import JsonModel, Row, format_count, format_timestamp
 from peer.interfaces.views.models import ActionItem, AgentSummary, make_action_item
-from peer.kernel.base.agent_config import find_host_folder, is_agent_home, list_agent_folders
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.base.text import JsonModel, Row, format_count, format_timestamp
-from peer.kernel.delivery.spending import list_remote_usage
-from peer.kernel.storage.paths import read_identity
-from peer.kernel.storage.turns import TurnRecord
-from peer.kernel.storage.usage import UsageStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import open_home_peer
 from peer.trust.policy import Action, find_allowed_ids, show
@@ -235,7 +235,7 @@ def list_agent_turns(agent: LocalPeer, limit: int) -> list[TurnSummary]:
 def list_waiting_work(agent: LocalPeer) -> list[Row]:
     """Return a local agent's unfinished requests, with `kind`, `id`, `text`, `state` and `since`.
 
-    The state is `running`, or that of `peer.kernel.storage.turns.CauseState`.
+    The state is `running`, or that of `peer.home.storage.turns.CauseState`.
     """
     running = agent.home.turns.get_running_turn()
     return [

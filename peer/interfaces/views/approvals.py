@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
 from peer.interfaces.views.models import ActionItem
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
+from peer.membership.stewards.verify import describe_decision_signers
 from peer.trust.approvals.decisions import list_approvals, list_pending
 from peer.trust.approvals.store import Approval
-from peer.trust.stewards.verify import describe_decision_signers
 from soma_protocol.records import replace
 
 _MAX_QUOTE_CHARS = 200

@@ -11,25 +11,25 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
+from peer.bus.mail.access import filter_markable, may_read
+from peer.bus.mail.hooks import MailHooks
+from peer.bus.mail.mailbox import Mailbox
+from peer.bus.mail.message import Message
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.sections import Entry, Section
+from peer.home.storage import state_keys
+from peer.home.storage.knowledge.graph import KnowledgeNode
+from peer.home.text import one_line
+from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.hooks import ViewHooks
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.sections import Entry, Section
-from peer.kernel.base.text import one_line
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.mail.access import filter_markable, may_read
-from peer.kernel.mail.hooks import MailHooks
-from peer.kernel.mail.mailbox import Mailbox
-from peer.kernel.mail.message import Message
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.insights.models import MAX_SUMMARY_CHARS, label_author
 from peer.knowledge.insights.visibility import build_owner_beliefs
 from peer.knowledge.questions.history import MAX_QUESTIONS, find_closed_ids
+from peer.membership.stewards.verify import list_signed_goals, list_signed_halts
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import Action, allows, list_askers, list_own_machines
-from peer.trust.stewards.verify import list_signed_goals, list_signed_halts
 from soma_protocol.errors import NotFoundError
 from soma_protocol.messages import Insight, Question
 

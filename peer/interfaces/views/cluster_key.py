@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.interfaces.views.models import ActionItem, make_action_item
-from peer.kernel.base.encryption.keyring import (
+from peer.home.encryption.keyring import (
     HoldReason,
     get_hold_reason,
     get_revived_keys,
     list_own_keys,
 )
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
+from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.names import get_worker_pool
 

@@ -8,15 +8,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
-from peer.kernel.extension_points import list_hooks
+from peer.home.extension_points import list_hooks
 
 if TYPE_CHECKING:
+    from peer.home.local_peer import LocalPeer
+    from peer.home.sections import Section
+    from peer.home.storage.paths import Identity
+    from peer.home.storage.usage import Usage
+    from peer.home.text import Row
     from peer.interfaces.views.models import ActionItem, Status
-    from peer.kernel.base.local_peer import LocalPeer
-    from peer.kernel.base.sections import Section
-    from peer.kernel.base.text import Row
-    from peer.kernel.storage.paths import Identity
-    from peer.kernel.storage.usage import Usage
 
 # The first four are among the labelled lines of the status screen. `tables` follows the members.
 StatusPlace = Literal["work", "charter", "requests", "members", "tables"]

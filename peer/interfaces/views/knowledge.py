@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from contextlib import closing, suppress
 from functools import partial
 
-from peer.kernel.base.agent_config import list_agent_folders
-from peer.kernel.base.caller import get_agent_name
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage import open_home_in
-from peer.kernel.storage.paths import read_identity
+from peer.home.agent_config import list_agent_folders
+from peer.home.caller import get_agent_name
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import open_home_in
+from peer.home.storage.paths import read_identity
 from peer.knowledge.hooks import KnowledgeHooks, PathHistory, PrivateRecord
 from peer.knowledge.insights.curation.caveats import list_caveats
 from peer.knowledge.insights.private_search import convert_turn

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Literal
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.sections import Entry
-from peer.kernel.base.text import JsonModel, Row, format_timestamp
-from peer.kernel.extension_points import list_manifests
+from peer.home.extension_points import list_manifests
+from peer.home.local_peer import LocalPeer
+from peer.home.sections import Entry
+from peer.home.text import JsonModel, Row, format_timestamp
 from soma_protocol.messages import Severity
 from soma_protocol.records import record
 

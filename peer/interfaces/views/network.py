@@ -6,31 +6,31 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 
-from peer.interfaces.views.hooks import MemberListing, ViewHooks
-from peer.interfaces.views.status import list_neighbours
-from peer.kernel.base.effective_documents import (
+from peer.home.effective_documents import (
     apply_revocations,
     parse_readable_body,
     parse_stored_body,
 )
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.shared_folder import call_with_timeout
-from peer.kernel.base.text import Row, format_timestamp
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage.paths import Identity
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.shared_folder import call_with_timeout
+from peer.home.storage.paths import Identity
+from peer.home.text import Row, format_timestamp
+from peer.interfaces.views.hooks import MemberListing, ViewHooks
+from peer.interfaces.views.status import list_neighbours
+from peer.membership.stewards.applicants import list_applicants
+from peer.membership.stewards.catalog import DocumentCatalog
+from peer.membership.stewards.charters import list_charters
+from peer.membership.stewards.confirmations import collect_confirmations
+from peer.membership.stewards.describe import format_key_fingerprint
+from peer.membership.stewards.move_network import list_unmoved_members
+from peer.membership.stewards.roster_keys import is_encrypted
+from peer.membership.stewards.signing import SigningSession, require_roster
+from peer.membership.stewards.squads import describe_squads
+from peer.membership.stewards.verify import format_halt_row
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.goals import list_goals, load_effective_charters
 from peer.trust.governance.pinning import format_root_fingerprint
-from peer.trust.stewards.applicants import list_applicants
-from peer.trust.stewards.catalog import DocumentCatalog
-from peer.trust.stewards.charters import list_charters
-from peer.trust.stewards.confirmations import collect_confirmations
-from peer.trust.stewards.describe import format_key_fingerprint
-from peer.trust.stewards.move_network import list_unmoved_members
-from peer.trust.stewards.roster_keys import is_encrypted
-from peer.trust.stewards.signing import SigningSession, require_roster
-from peer.trust.stewards.squads import describe_squads
-from peer.trust.stewards.verify import format_halt_row
 from soma_protocol.errors import ShareError
 from soma_protocol.governance.documents import (
     REVOCATION,

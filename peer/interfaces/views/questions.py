@@ -4,16 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from peer.bus.mail.hooks import get_routing
+from peer.bus.mail.sender import load_readable_head
+from peer.home.agent_config import is_agent_home
+from peer.home.caller import TURN_PROGRAM, format_author
+from peer.home.item_kinds import load_stored_item
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import mask_secrets
+from peer.home.storage.mail.messages import StoredMessage
+from peer.home.text import format_count, format_timestamp, one_line
 from peer.interfaces.views.models import ActionItem
-from peer.kernel.base.agent_config import is_agent_home
-from peer.kernel.base.caller import TURN_PROGRAM, format_author
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import mask_secrets
-from peer.kernel.base.text import format_count, format_timestamp, one_line
-from peer.kernel.item_kinds import load_stored_item
-from peer.kernel.mail.hooks import get_routing
-from peer.kernel.mail.sender import load_readable_head
-from peer.kernel.storage.mail.messages import StoredMessage
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import Action, find_allowed_ids
 from soma_protocol import DAY_MS

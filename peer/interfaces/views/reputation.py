@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import JsonModel
-from peer.kernel.base.validation import check_utf8
+from peer.home.local_peer import LocalPeer
+from peer.home.text import JsonModel
+from peer.home.validation import check_utf8
 from peer.knowledge.reputation.evidence import Evidence
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.governance.authorization import get_authorization

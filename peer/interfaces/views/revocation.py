@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from peer.kernel.base.effective_documents import apply_revocations
-from peer.trust.stewards.catalog import DocumentCatalog
-from peer.trust.stewards.squads import describe_squads
+from peer.home.effective_documents import apply_revocations
+from peer.membership.stewards.catalog import DocumentCatalog
+from peer.membership.stewards.squads import describe_squads
 from soma_protocol.governance.documents import ROSTER, Roster
 
 

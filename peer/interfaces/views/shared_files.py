@@ -8,10 +8,10 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from peer.kernel.base.caller import require_user
-from peer.kernel.base.encryption.keyring import find_cluster_key
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.item_kinds import load_stored_item
+from peer.home.caller import require_user
+from peer.home.encryption.keyring import find_cluster_key
+from peer.home.item_kinds import load_stored_item
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.document_texts import decrypt_body
 from peer.trust.governance.refresh import refresh_documents
 from soma_protocol import canonical, limits, wire

@@ -15,14 +15,14 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 from typing import Literal, NamedTuple
 
+from peer.bus.delivery import spending
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage.paths import get_home_root, list_identities
+from peer.home.storage.usage import Usage
+from peer.home.text import Row, format_timestamp
+from peer.home.validation import format_label, select_dimension
 from peer.interfaces.views.hooks import ViewHooks
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.base.text import Row, format_timestamp
-from peer.kernel.base.validation import format_label, select_dimension
-from peer.kernel.delivery import spending
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage.paths import get_home_root, list_identities
-from peer.kernel.storage.usage import Usage
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol.errors import SomaError

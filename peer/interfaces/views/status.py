@@ -7,24 +7,24 @@ from __future__ import annotations
 
 from collections import Counter
 
+from peer.bus.health import liveness
+from peer.home import lock
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys, statistics
+from peer.home.storage.paths import diagnose_unwritable_disk
+from peer.home.text import Row, format_minute, format_timestamp
 from peer.interfaces.views.action_items import find_outage, list_action_items
 from peer.interfaces.views.hooks import (
     ViewHooks,
     refresh_views,
 )
 from peer.interfaces.views.models import ActionItem, AgentSummary, Goal, Neighbour, Status
-from peer.kernel.base import lock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row, format_minute, format_timestamp
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.health import liveness
-from peer.kernel.storage import state_keys, statistics
-from peer.kernel.storage.paths import diagnose_unwritable_disk
+from peer.membership.stewards.confirmations import collect_confirmations, describe_confirmations
+from peer.membership.stewards.verify import list_signed_goals, list_signed_halts
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import has_agents
 from peer.trust.governance.pinning import format_root_fingerprint
-from peer.trust.stewards.confirmations import collect_confirmations, describe_confirmations
-from peer.trust.stewards.verify import list_signed_goals, list_signed_halts
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError
 from soma_protocol.governance.documents import Ticket

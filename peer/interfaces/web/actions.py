@@ -6,10 +6,10 @@ every signature; see `peer.interfaces.web.stewards`.
 
 from __future__ import annotations
 
+from peer.bus.mail.send import Sent
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web import stewards
 from peer.interfaces.web.models import Form, FormHandler, FormResult, require_form_text
-from peer.kernel.mail.send import Sent
 from peer.knowledge.insights.curation import editing
 from peer.trust.approvals.decisions import decide, find_approval
 from peer.trust.approvals.kinds import ID_CHARS

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from hashlib import sha256
 
-from peer.kernel.base.clock import Clock, Entropy
-from peer.kernel.base.secret_formats import TOKEN_PREFIX
-from peer.kernel.storage import Home, state_keys
+from peer.home.clock import Clock, Entropy
+from peer.home.secrets.formats import TOKEN_PREFIX
+from peer.home.storage import Home, state_keys
 from soma_protocol import DAY_MS, canonical
 
 LOGIN_LINK_TTL_MS = 2 * 60_000

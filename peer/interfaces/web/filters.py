@@ -7,9 +7,9 @@ from datetime import datetime
 
 from markupsafe import Markup, escape
 
+from peer.home.text import format_timestamp, truncate
 from peer.interfaces.views.models import Neighbour
-from peer.kernel.base.text import format_timestamp, truncate
-from peer.kernel.platform.dates import convert_to_local_time
+from peer.platform.dates import convert_to_local_time
 
 _MAX_TITLE_CHARS = 80
 _DAY_S = 86_400

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from itertools import accumulate, pairwise
 from typing import NamedTuple
 
-from peer.kernel.base.text import one_line
+from peer.home.text import one_line
 
 MAX_NODES = 60
 MAX_EDGES = 150

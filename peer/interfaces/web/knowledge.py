@@ -6,14 +6,14 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import pairwise
 
+from peer.home.text import Row
+from peer.home.validation import validate_topics
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.messages import OPINION_LABELS
 from peer.interfaces.views.knowledge import open_provenance, search_knowledge
 from peer.interfaces.web import filters
 from peer.interfaces.web.graphs import Drawing, Edge, Node, draw_graph
 from peer.interfaces.web.models import Page, PageRequest
-from peer.kernel.base.text import Row
-from peer.kernel.base.validation import validate_topics
 from peer.knowledge.insights.beliefs import RATED_KINDS
 from peer.knowledge.insights.curation.activity import describe_activity, list_learned
 from peer.knowledge.insights.models import KnowledgeItem

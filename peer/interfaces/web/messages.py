@@ -9,14 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from peer.bus.mail.message import Message
+from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.reading import open_mailbox
 from peer.interfaces.views.agents import list_agents
 from peer.interfaces.views.status import list_neighbours
 from peer.interfaces.web import filters
 from peer.interfaces.web.models import Page, PageRequest
-from peer.kernel.base.text import Row
-from peer.kernel.mail.message import Message
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import open_home_peer
 from soma_protocol.errors import NotFoundError

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from typing import NamedTuple
 
+from peer.home.extension_points import ExtensionPoint
+from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
-from peer.kernel.base.text import Row
-from peer.kernel.extension_points import ExtensionPoint
 from soma_protocol.errors import UsageError
 
 Form = Mapping[str, str]

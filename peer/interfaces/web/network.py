@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from peer.home.storage.paths import get_home_root, list_identities
+from peer.home.text import Row, format_count
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.models import Neighbour
 from peer.interfaces.views.status import describe_invitations, list_neighbours
 from peer.interfaces.web import filters, stewards
 from peer.interfaces.web.models import Page, PageRequest
-from peer.kernel.base.text import Row, format_count
-from peer.kernel.storage.paths import get_home_root, list_identities
 from peer.knowledge.gossip.status import list_link_statuses
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.records import replace

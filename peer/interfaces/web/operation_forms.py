@@ -18,7 +18,7 @@ from peer.interfaces.formatting.output import ID_CHARS
 from peer.interfaces.operation import IdLine, Operation, list_operations
 from peer.interfaces.web import stewards
 from peer.interfaces.web.models import Form, FormResult, Page, PageRequest
-from peer.kernel.platform.shell import join_command
+from peer.platform.shell import join_command
 from soma_protocol import limits
 from soma_protocol.errors import NotFoundError
 

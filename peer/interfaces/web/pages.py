@@ -12,6 +12,9 @@ from functools import cache, partial
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
+from peer.bus.mail.mailbox import Mailbox
+from peer.home.clock import SystemEntropy
+from peer.home.text import format_count, format_usd
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.operation import find_operation
 from peer.interfaces.views.action_items import list_action_items
@@ -38,10 +41,7 @@ from peer.interfaces.web.models import (
     PageRequest,
     Pages,
 )
-from peer.kernel.base.clock import SystemEntropy
-from peer.kernel.base.text import format_count, format_usd
-from peer.kernel.mail.mailbox import Mailbox
-from peer.trust.stewards.describe import format_key_fingerprint
+from peer.membership.stewards.describe import format_key_fingerprint
 from soma_protocol import canonical
 from soma_protocol.errors import SomaError
 

@@ -37,6 +37,10 @@ from starlette.responses import (
 from starlette.routing import Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from peer.home.agent_config import list_agent_folders
+from peer.home.clock import SystemClock, SystemEntropy
+from peer.home.storage import open_home_in
+from peer.home.storage.paths import DATABASE_FILE, Identity
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web import auth, pages
 from peer.interfaces.web.models import (
@@ -48,11 +52,7 @@ from peer.interfaces.web.models import (
     Pages,
 )
 from peer.interfaces.web.sync import DashboardSync
-from peer.kernel.base.agent_config import list_agent_folders
-from peer.kernel.base.clock import SystemClock, SystemEntropy
-from peer.kernel.platform.web import allow_port_reuse
-from peer.kernel.storage import open_home_in
-from peer.kernel.storage.paths import DATABASE_FILE, Identity
+from peer.platform.web import allow_port_reuse
 from peer.service.daemon.upgrade import is_installation_replaced
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, SomaError, UsageError
 

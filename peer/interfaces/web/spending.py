@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 
+from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.spending import describe_member, format_cost
 from peer.interfaces.views import spending
 from peer.interfaces.web import charts, filters
 from peer.interfaces.web.models import Page, PageRequest
-from peer.kernel.base.text import Row
 from soma_protocol import DAY_MS
 
 USAGE_DAYS = 30

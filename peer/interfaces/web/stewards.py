@@ -11,11 +11,11 @@ import os
 import subprocess
 from collections.abc import Sequence
 
+from peer.home import keys
+from peer.home.storage.paths import get_home_root
+from peer.home.version import PEER_COMMAND
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.locator import Locator
-from peer.kernel.base import keys
-from peer.kernel.base.version import PEER_COMMAND
-from peer.kernel.storage.paths import get_home_root
 from peer.trust.governance.refresh import read_local_documents
 from soma_protocol.errors import (
     HumanNeededError,

@@ -10,13 +10,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from threading import Thread
 
+from peer.home.clock import Clock
+from peer.home.safe_call import call_safely
+from peer.home.text import one_line
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.hooks import refresh_views
 from peer.interfaces.web.models import PAGES
-from peer.kernel.base.clock import Clock
-from peer.kernel.base.safe_call import call_safely
-from peer.kernel.base.text import one_line
-from peer.service.ticks.request import request_tick
+from peer.service.tick.request import request_tick
 from soma_protocol.errors import HomeError
 
 THREAD_NAME = "dashboard-sync"

@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from peer.bus.mail.mailbox import Mailbox
+from peer.home.text import Row, format_count, format_timestamp
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.status import describe_obstacle
 from peer.interfaces.reading import open_mailbox
@@ -21,8 +23,6 @@ from peer.interfaces.views.status import build_status
 from peer.interfaces.web import filters, stewards
 from peer.interfaces.web.messages import describe_conversation
 from peer.interfaces.web.models import Page, PageRequest
-from peer.kernel.base.text import Row, format_count, format_timestamp
-from peer.kernel.mail.mailbox import Mailbox
 from peer.trust.approvals.decisions import list_pending
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.goals import list_values

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.knowledge import IncomingEdge

@@ -12,15 +12,15 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.kernel.base import lock
-from peer.kernel.base.clock import sleep_ms
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.tick_report import TickReport
-from peer.kernel.delivery import key_state
-from peer.kernel.delivery.pending import deliver_pending
-from peer.kernel.delivery.write_heartbeat import build_sections, publish_current_heartbeat
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage.mail.sent import UnsentMonitor
+from peer.bus.delivery import key_state
+from peer.bus.delivery.pending import deliver_pending
+from peer.bus.delivery.write_heartbeat import build_sections, publish_current_heartbeat
+from peer.home import lock
+from peer.home.clock import sleep_ms
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.mail.sent import UnsentMonitor
+from peer.home.tick_report import TickReport
 from peer.knowledge.gossip.forward import forward_knowledge
 from peer.knowledge.gossip.hooks import GossipHooks
 from peer.knowledge.gossip.link import open_linked_identity, refresh_linked_documents

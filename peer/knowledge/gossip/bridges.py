@@ -11,18 +11,18 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager, closing, suppress
 from itertools import count
 
-from peer.kernel.base.agent_config import find_host_folder
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.base.shared_folder import fetch_marker
-from peer.kernel.storage.paths import Identity, get_home_root, get_identity_dir
+from peer.home.agent_config import find_host_folder
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.shared_folder import fetch_marker
+from peer.home.storage.paths import Identity, get_home_root, get_identity_dir
 from peer.knowledge.gossip.status import list_source_clusters, open_link_peers
+from peer.membership.join import join_by_code, join_network
+from peer.membership.stewards.admission import link_cluster, make_link_role
+from peer.membership.stewards.signing import SigningSession, load_admitted_roster
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import refresh_documents
 from peer.trust.governance.ticket_codes import parse_code
 from peer.trust.governance.verify_documents import verify_network_marker
-from peer.trust.membership.join import join_by_code, join_network
-from peer.trust.stewards.admission import link_cluster, make_link_role
-from peer.trust.stewards.signing import SigningSession, load_admitted_roster
 from soma_protocol.errors import HumanNeededError, ShareError, UsageError
 from soma_protocol.file_encryption import derive_decryption_key
 from soma_protocol.governance.documents import LinkedCluster, Member, MemberKey, Roster

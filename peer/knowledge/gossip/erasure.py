@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.kernel.storage import state_keys
+from peer.home.storage import state_keys
 from peer.knowledge.gossip.link import Link, has_body
 from soma_protocol import limits
 from soma_protocol.messages import Erasure

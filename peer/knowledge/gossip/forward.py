@@ -16,10 +16,10 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.tick_report import TickReport
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.storage.knowledge.graph import KnowledgeNode
+from peer.home.tick_report import TickReport
 from peer.knowledge.gossip.erasure import forward_erasures
 from peer.knowledge.gossip.link import (
     Link,

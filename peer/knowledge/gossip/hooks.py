@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 
 
 class GossipHooks:

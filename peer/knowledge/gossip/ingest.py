@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from peer.kernel.base import ingest
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home import ingest
+from peer.home.local_peer import LocalPeer
 from peer.knowledge.gossip.link import (
     deliver_answer_to_asker,
     discard_forged_withdrawals,

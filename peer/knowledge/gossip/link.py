@@ -8,12 +8,12 @@ from contextlib import contextmanager, suppress
 from functools import cached_property
 from typing import NamedTuple
 
-from peer.kernel.base import ingest
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
-from peer.kernel.storage.knowledge.relays import ItemSource
-from peer.kernel.storage.paths import get_home_root, list_identities
+from peer.home import ingest
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage import state_keys
+from peer.home.storage.knowledge.graph import KnowledgeNode
+from peer.home.storage.knowledge.relays import ItemSource
+from peer.home.storage.paths import get_home_root, list_identities
 from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import Authorization, get_authorization
 from peer.trust.governance.refresh import refresh_documents

@@ -6,7 +6,7 @@ from collections import Counter
 from functools import cached_property
 from math import ceil
 
-from peer.kernel.storage import state_keys
+from peer.home.storage import state_keys
 from peer.knowledge.gossip.link import Link
 from soma_protocol import canonical
 

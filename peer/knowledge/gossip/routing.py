@@ -14,9 +14,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from hashlib import sha256
 
-from peer.kernel.delivery import cross_cluster
-from peer.kernel.item_kinds import load_stored_item
-from peer.kernel.storage import state_keys
+from peer.bus.delivery import cross_cluster
+from peer.home.item_kinds import load_stored_item
+from peer.home.storage import state_keys
 from peer.knowledge.gossip.link import Link
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import fetch_remote_roster

@@ -22,8 +22,8 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
-from peer.kernel.storage.knowledge.relays import PendingForward
+from peer.home.storage.knowledge.graph import KnowledgeNode
+from peer.home.storage.knowledge.relays import PendingForward
 from peer.knowledge.gossip.appraisal import Appraiser, is_outdated
 from peer.knowledge.gossip.link import Link, get_target_id, has_body
 from peer.knowledge.gossip.priority import PriorityQuota, Reserve

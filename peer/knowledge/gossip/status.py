@@ -9,15 +9,15 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 
-from peer.kernel.base.agent_config import find_host_folder
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.base.text import JsonModel, Row, format_timestamp
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.paths import list_identities
+from peer.home.agent_config import find_host_folder
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage import state_keys
+from peer.home.storage.paths import list_identities
+from peer.home.text import JsonModel, Row, format_timestamp
 from peer.knowledge.gossip.link import get_forwarding_budget
+from peer.membership.pending_join import find_open_ticket
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import refresh_documents
-from peer.trust.membership.pending_join import find_open_ticket
 from soma_protocol.errors import ShareError
 from soma_protocol.records import record, replace
 from soma_protocol.relay import linked_clusters

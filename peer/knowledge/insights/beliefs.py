@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from functools import cached_property
 
-from peer.kernel.storage import Home
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.home.storage import Home
+from peer.home.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.governance.remote_members import ForwardedAuthors
 from soma_protocol.knowledge import (

@@ -14,14 +14,14 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Literal
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import mask_secrets
-from peer.kernel.base.text import one_line
-from peer.kernel.delivery import pushes
-from peer.kernel.mail.publication import queue_publication
-from peer.kernel.mail.send import Sent, report_duplicate, send_items
-from peer.kernel.mail.turn_mail import was_sent_by_earlier_turn
-from peer.kernel.storage.knowledge.graph import KnowledgeNode, OpinionRecord
+from peer.bus.delivery import pushes
+from peer.bus.mail.publication import queue_publication
+from peer.bus.mail.send import Sent, report_duplicate, send_items
+from peer.bus.mail.turn_mail import was_sent_by_earlier_turn
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import mask_secrets
+from peer.home.storage.knowledge.graph import KnowledgeNode, OpinionRecord
+from peer.home.text import one_line
 from peer.knowledge.insights.beliefs import ID_CHARS, RATED_KINDS
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import NotFoundError, SomaError, UsageError

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, Protocol, TypeVar
 
-from peer.kernel.base.text import Row, format_timestamp
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage.turns import TurnRecord
+from peer.home.extension_points import list_hooks
+from peer.home.storage.turns import TurnRecord
+from peer.home.text import Row, format_timestamp
 from peer.knowledge.hooks import KnowledgeHooks, PrivateRecord
 from soma_protocol.names import to_short_name
 from soma_protocol.records import record

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.kernel.base.text import Row, format_timestamp
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.home.storage.knowledge.graph import KnowledgeNode
+from peer.home.text import Row, format_timestamp
 from peer.knowledge.insights import models
 from peer.knowledge.insights.beliefs import RATED_KINDS, Beliefs
 from peer.knowledge.insights.curation.caveats import Caveat

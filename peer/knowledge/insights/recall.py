@@ -14,13 +14,13 @@ from copy import deepcopy
 from dataclasses import dataclass, replace
 from itertools import chain
 
-from peer.kernel.base.text import JsonModel, Row
-from peer.kernel.base.validation import check_utf8, parse_duration_ms
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage import Home
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
-from peer.kernel.storage.knowledge.index import SEARCHABLE_KINDS, NodeFilter
-from peer.kernel.storage.tokenizer import MAX_QUERY_CHARS, MAX_QUERY_WORDS
+from peer.home.extension_points import list_hooks
+from peer.home.storage import Home
+from peer.home.storage.knowledge.graph import KnowledgeNode
+from peer.home.storage.knowledge.index import SEARCHABLE_KINDS, NodeFilter
+from peer.home.storage.tokenizer import MAX_QUERY_CHARS, MAX_QUERY_WORDS
+from peer.home.text import JsonModel, Row
+from peer.home.validation import check_utf8, parse_duration_ms
 from peer.knowledge.hooks import (
     KnowledgeHooks,
     PathHistory,

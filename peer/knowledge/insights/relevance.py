@@ -18,12 +18,12 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
-from peer.kernel.base.untrusted import quote_untrusted
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
-from peer.kernel.storage.knowledge.index import NodeFilter
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.knowledge.graph import KnowledgeNode
+from peer.home.storage.knowledge.index import NodeFilter
+from peer.home.text import one_line
+from peer.home.untrusted import quote_untrusted
 from peer.knowledge.hooks import KnowledgeHooks
 from peer.knowledge.insights import gate
 from peer.knowledge.insights.beliefs import Beliefs

@@ -6,13 +6,13 @@ import os
 import re
 from collections.abc import Collection
 
-from peer.kernel.base.agent_config import is_agent_home
-from peer.kernel.base.caller import Caller
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.repository import identify_repository, normalize_url
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.mail.reachability import refresh_if_reachable
-from peer.kernel.storage import Home
+from peer.bus.mail.reachability import refresh_if_reachable
+from peer.home.agent_config import is_agent_home
+from peer.home.caller import Caller
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.repository import identify_repository, normalize_url
+from peer.home.storage import Home
 from peer.knowledge.hooks import CallerContext, KnowledgeHooks
 from peer.trust.governance.squads import list_own_squads
 from soma_protocol.errors import UsageError

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import mask_secrets
-from peer.kernel.base.text import one_line
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import mask_secrets
+from peer.home.text import one_line
 from peer.knowledge.insights.beliefs import ANNOUNCEMENT_ACTIVE_DAYS
 from peer.knowledge.insights.overlap import MAX_OVERLAPS, measure_overlap
 from peer.knowledge.insights.visibility import filter_visible

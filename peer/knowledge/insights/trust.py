@@ -30,10 +30,10 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import cached_property
 
-from peer.kernel.base.agent_config import is_agent_home, load_agent_config
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.knowledge.graph import KnowledgeNode, OpinionRecord
+from peer.home.agent_config import is_agent_home, load_agent_config
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.storage.knowledge.graph import KnowledgeNode, OpinionRecord
 from peer.knowledge.reputation.linked import LinkedAuthors
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.audiences import may_declare_rules

@@ -30,11 +30,11 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Iterable, Sequence
 
-from peer.kernel.base.agent_config import exports_insights, is_agent_home
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import Home
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
-from peer.kernel.storage.paths import Identity
+from peer.home.agent_config import exports_insights, is_agent_home
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import Home
+from peer.home.storage.knowledge.graph import KnowledgeNode
+from peer.home.storage.paths import Identity
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.trust import filter_for_agent
 from peer.trust.audiences import find_restriction, may_read_restricted

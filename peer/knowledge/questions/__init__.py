@@ -6,6 +6,6 @@
 - `routing` chooses the peer whose agent should research a question.
 - `track_record` ranks peers by their results in similar work.
 
-`peer.agents.turns` runs the agent, and `peer.kernel.tick.questions` follows up in every
+`peer.agents.turns` runs the agent, and `peer.service.tick.questions` follows up in every
 tick.
 """

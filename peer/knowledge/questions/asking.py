@@ -8,8 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.send import (
+from peer.bus.mail.send import (
     ItemOptions,
     Sent,
     add_local_topic,
@@ -17,6 +16,7 @@ from peer.kernel.mail.send import (
     compose_item,
     send_items,
 )
+from peer.home.local_peer import LocalPeer
 from peer.knowledge.handlers import quote_insight
 from peer.knowledge.insights.scope import check_own_squad
 from peer.knowledge.questions.lookup import find_answering_insight

@@ -16,10 +16,10 @@ from collections import defaultdict
 from collections.abc import Iterable
 from functools import cached_property
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.item_kinds import load_stored_item
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
-from peer.kernel.storage.mail.messages import StoredMessage
+from peer.home.item_kinds import load_stored_item
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.knowledge.graph import KnowledgeNode
+from peer.home.storage.mail.messages import StoredMessage
 from peer.knowledge.insights.visibility import filter_by_squads
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.governance.authorization import get_authorization

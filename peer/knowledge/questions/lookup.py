@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights.relevance import Scope, find_relevant_insights
 from peer.trust.governance.squads import list_own_squads, list_squads_of
 from soma_protocol.handler import FoundInsight

@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage.knowledge.index import NodeFilter
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.knowledge.index import NodeFilter
 from peer.knowledge.insights.beliefs import RATED_KINDS
 from peer.knowledge.questions.history import (
     MAX_ASSIGNMENTS,

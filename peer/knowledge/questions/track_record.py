@@ -16,7 +16,7 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Sequence
 
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.knowledge.hooks import MAX_DESCRIPTION_CHARS, WorkResult
 from peer.knowledge.reputation.evidence import Evidence, sum_evidence
 from peer.knowledge.reputation.scores import ReputationScorer

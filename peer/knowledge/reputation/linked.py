@@ -20,7 +20,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.home.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.reputation.evidence import Evidence
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.governance.remote_members import list_open_links

@@ -25,11 +25,11 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property
 
-from peer.kernel.base.effective_documents import load_effective_roster
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage import Home, state_keys, statistics
-from peer.kernel.storage.governance.misbehaviour import MisbehaviourProof
-from peer.kernel.storage.knowledge.graph import OpinionRecord
+from peer.home.effective_documents import load_effective_roster
+from peer.home.extension_points import list_hooks
+from peer.home.storage import Home, state_keys, statistics
+from peer.home.storage.governance.misbehaviour import MisbehaviourProof
+from peer.home.storage.knowledge.graph import OpinionRecord
 from peer.knowledge.hooks import KnowledgeHooks, WorkResult
 from peer.knowledge.reputation.evidence import (
     Evidence,

@@ -17,18 +17,18 @@ from dataclasses import replace
 
 import orjson
 
-from peer.kernel.base.clock import SystemClock
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.base.shared_folder import WatchdogShare
-from peer.kernel.health.self_checks import enable_builtin_checks
-from peer.kernel.storage.paths import get_home_root, read_identity
+from peer.bus.health.self_checks import enable_builtin_checks
+from peer.home.clock import SystemClock
+from peer.home.environment import apply_user_environment, load_connection
+from peer.home.local_peer import open_peer
+from peer.home.shared_folder import WatchdogShare
+from peer.home.storage.paths import get_home_root, read_identity
 from peer.service.daemon.bootstrap import run_daemon
 from peer.service.daemon.ipc import SupervisorPipe, open_pipes
 from peer.service.daemon.supervisor import EXIT_RESTART
 from peer.service.daemon.upgrade import is_installation_replaced
 from peer.service.daemon.waiter import EventWaiter
-from peer.service.environment import apply_user_environment, load_connection
-from peer.service.ticks.runner import record_failed_tick, reporting_errors
+from peer.service.tick.runner import record_failed_tick, reporting_errors
 from soma_protocol.errors import SomaError
 
 

@@ -11,12 +11,12 @@ from typing import NamedTuple
 
 from peer.agents.turns.launcher import is_tick_needed
 from peer.agents.turns.routines.checks import list_due_checks
-from peer.kernel.base.agent_config import list_agent_folders
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.agent_config import list_agent_folders
+from peer.home.local_peer import LocalPeer
 from peer.service.daemon.folder_watches import FolderWatches
 from peer.service.daemon.watcher import FolderScanner
-from peer.service.ticks.agents import is_active_agent
-from peer.service.ticks.runner import run_monitored_tick
+from peer.service.tick.agents import is_active_agent
+from peer.service.tick.runner import run_monitored_tick
 from peer.trust.governance.home_peers import open_hosted_agent
 from soma_protocol.errors import ShareError, SomaError
 

@@ -12,8 +12,8 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Protocol, runtime_checkable
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import MissingError, ShareError
 from soma_protocol.names import get_worker_pool

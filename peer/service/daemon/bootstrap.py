@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.shared_folder import WatchdogShare, watch_stream
-from peer.kernel.platform.drives import is_network_filesystem
-from peer.kernel.storage.location import get_storage_type
-from peer.kernel.storage.paths import is_git_url, is_nats_url, is_url
+from peer.home.local_peer import LocalPeer
+from peer.home.shared_folder import WatchdogShare, watch_stream
+from peer.home.storage.location import get_storage_type
+from peer.home.storage.paths import is_git_url, is_nats_url, is_url
+from peer.platform.drives import is_network_filesystem
 from peer.service.daemon.loop import FALLBACK_SCAN_INTERVAL_MS, DaemonLoop, EmitEvent
 from peer.service.daemon.waiter import Waiter
 from peer.service.daemon.watcher import (
@@ -18,7 +18,7 @@ from peer.service.daemon.watcher import (
     NullNotifier,
     describe_polling_fallback,
 )
-from peer.service.ticks.runner import record_hang
+from peer.service.tick.runner import record_hang
 
 MIN_NETWORK_POLL_S = 2  # On CIFS and NFS, an earlier read may return stale data.
 

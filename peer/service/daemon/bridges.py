@@ -8,15 +8,15 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.kernel.base import lock
-from peer.kernel.base.local_peer import LocalPeer, stat_identity_files
-from peer.kernel.base.shared_folder import DeadlineShare, get_extra_time_ms
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.join_files import is_joining
+from peer.home import lock
+from peer.home.local_peer import LocalPeer, stat_identity_files
+from peer.home.shared_folder import DeadlineShare, get_extra_time_ms
+from peer.home.storage import state_keys
+from peer.home.storage.join_files import is_joining
 from peer.service.daemon.alerts import AlertScanner
 from peer.service.daemon.watcher import FolderScanner
-from peer.service.ticks.hosted_bridges import open_bridge
-from peer.service.ticks.runner import run_monitored_tick
+from peer.service.tick.hosted_bridges import open_bridge
+from peer.service.tick.runner import run_monitored_tick
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import list_bridge_folders
 from soma_protocol.errors import SomaError

@@ -10,9 +10,9 @@ from __future__ import annotations
 import sys
 from contextlib import closing, suppress
 
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage.paths import read_identity
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import open_peer
+from peer.home.storage.paths import read_identity
 from peer.service.hooks import ServiceHooks
 from soma_protocol.errors import SomaError
 

@@ -17,9 +17,9 @@ from typing import BinaryIO
 
 import orjson
 
-from peer.kernel.base import shared_folder
-from peer.kernel.base.clock import Clock
-from peer.kernel.base.shared_folder import WatchdogShare
+from peer.home import shared_folder
+from peer.home.clock import Clock
+from peer.home.shared_folder import WatchdogShare
 from peer.service.daemon.waiter import Waiter
 
 KEEPALIVE_INTERVAL_S = 5.0

@@ -14,21 +14,21 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.kernel.base.config.settings import RunSettings
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.tick_report import TickReport
-from peer.kernel.delivery import pushes
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.mail.sent import UnsentMonitor
-from peer.kernel.storage.paths import is_git_url, is_nats_url
+from peer.bus.delivery import pushes
+from peer.home.config.settings import RunSettings
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.storage.mail.sent import UnsentMonitor
+from peer.home.storage.paths import is_git_url, is_nats_url
+from peer.home.tick_report import TickReport
 from peer.service.daemon.agents import HostedAgents
 from peer.service.daemon.alerts import FeedTracker
 from peer.service.daemon.bridges import HostedBridges
 from peer.service.daemon.waiter import Waiter
 from peer.service.daemon.watcher import ChangeNotifier, FolderScanner
 from peer.service.hooks import Pace, ServiceHooks
-from peer.service.ticks.runner import record_failed_tick, run_monitored_tick
+from peer.service.tick.runner import record_failed_tick, run_monitored_tick
 from soma_protocol.errors import ShareError
 from soma_registry.batch import SNAPSHOT_LIFETIME_MS, get_batching
 

@@ -11,10 +11,10 @@ import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 
-from peer.kernel.base import lock
-from peer.kernel.base.agent_config import find_host_folder
-from peer.kernel.base.clock import SystemClock
-from peer.kernel.storage.paths import Identity, list_identities, write_private
+from peer.home import lock
+from peer.home.agent_config import find_host_folder
+from peer.home.clock import SystemClock
+from peer.home.storage.paths import Identity, list_identities, write_private
 from peer.service.daemon.supervisor import (
     DaemonSpec,
     EventFields,

@@ -17,14 +17,14 @@ from dataclasses import dataclass, field
 from queue import Empty, SimpleQueue
 from typing import Any, NamedTuple
 
-from peer.kernel.base import lock
-from peer.kernel.base.clock import Clock, sleep_ms
-from peer.kernel.base.departure import DEPARTURE_TIMEOUT_S
-from peer.kernel.base.version import PACKAGE_ROOT, python_command
-from peer.kernel.platform.process_trees import (
+from peer.home import lock
+from peer.home.clock import Clock, sleep_ms
+from peer.home.departure import DEPARTURE_TIMEOUT_S
+from peer.home.storage.reserve import make_room
+from peer.home.version import PACKAGE_ROOT, python_command
+from peer.platform.process_trees import (
     get_process_group_options,
 )
-from peer.kernel.storage.reserve import make_room
 from peer.service.daemon.upgrade import is_installation_replaced
 from soma_protocol.errors import SomaError
 

@@ -12,9 +12,9 @@ import subprocess
 import sys
 from collections.abc import Callable
 
-from peer.kernel.base import version
-from peer.kernel.base.clock import sleep_ms
-from peer.kernel.platform.process_trees import NO_WINDOW, replace_process
+from peer.home import version
+from peer.home.clock import sleep_ms
+from peer.platform.process_trees import NO_WINDOW, replace_process
 from soma_protocol.errors import SomaError
 
 MAX_RESTART_ATTEMPTS = 60

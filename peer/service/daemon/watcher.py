@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Protocol
 
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.service.daemon.alerts import AlertScanner, FeedTracker
 from soma_protocol.errors import MissingError, WrongShareError
 from soma_registry import inbox, layout

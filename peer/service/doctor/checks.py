@@ -2,7 +2,7 @@
 
 Each check yields findings and changes nothing, apart from probe files that it removes again. A
 failed check never prevents the others from running. A finding carries an automatic fix if one is
-safe; see `peer.service.findings`.
+safe; see `peer.home.findings`.
 """
 
 from __future__ import annotations
@@ -12,34 +12,13 @@ import shutil
 from collections.abc import Iterable, Sequence
 from contextlib import closing
 
-from peer.kernel.base import keys, lock
-from peer.kernel.base.clock import Clock
-from peer.kernel.base.config import settings
-from peer.kernel.base.git_remote.access import DEPLOY_KEY_ADVICE, check_push, is_public
-from peer.kernel.base.shared_folder import open_share, start_watchdog
-from peer.kernel.delivery.key_state import CLONE_FIX
-from peer.kernel.delivery.versions import OTHER_VERSION
-from peer.kernel.platform.files import HAS_PERMISSION_BITS
-from peer.kernel.storage import Home, open_home_in, state_keys
-from peer.kernel.storage.join_files import is_joining
-from peer.kernel.storage.location import (
-    check_home_location,
-    diagnose_network_drive,
-    get_network_drive_type,
-)
-from peer.kernel.storage.paths import (
-    Identity,
-    diagnose_unwritable_disk,
-    get_home_root,
-    is_git_url,
-    is_url,
-    list_identities,
-)
-from peer.service.doctor import fixes, nats
-from peer.service.doctor.schedule import check_schedule
-from peer.service.doctor.share_permissions import check_share_permissions
-from peer.service.environment import build_rehearsal_environment
-from peer.service.findings import (
+from peer.bus.delivery.key_state import CLONE_FIX
+from peer.bus.delivery.versions import OTHER_VERSION
+from peer.home import keys, lock
+from peer.home.clock import Clock
+from peer.home.config import settings
+from peer.home.environment import build_rehearsal_environment
+from peer.home.findings import (
     Finding,
     Findings,
     finding_critical,
@@ -47,6 +26,27 @@ from peer.service.findings import (
     finding_ok,
     finding_warn,
 )
+from peer.home.git_remote.access import DEPLOY_KEY_ADVICE, check_push, is_public
+from peer.home.shared_folder import open_share, start_watchdog
+from peer.home.storage import Home, open_home_in, state_keys
+from peer.home.storage.join_files import is_joining
+from peer.home.storage.location import (
+    check_home_location,
+    diagnose_network_drive,
+    get_network_drive_type,
+)
+from peer.home.storage.paths import (
+    Identity,
+    diagnose_unwritable_disk,
+    get_home_root,
+    is_git_url,
+    is_url,
+    list_identities,
+)
+from peer.platform.files import HAS_PERMISSION_BITS
+from peer.service.doctor import fixes, nats
+from peer.service.doctor.schedule import check_schedule
+from peer.service.doctor.share_permissions import check_share_permissions
 from peer.trust.governance.home_peers import inspect_reach
 from peer.trust.governance.verify_documents import verify_network_marker
 from soma_protocol.errors import (

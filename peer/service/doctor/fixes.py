@@ -11,13 +11,13 @@ import stat
 from collections.abc import Iterator
 from functools import partial
 
-from peer.kernel.base import keys
-from peer.kernel.base.agent_access import HOME_ENTRIES
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.platform.files import HAS_PERMISSION_BITS
-from peer.kernel.platform.shell import quote_argument
-from peer.kernel.platform.system import get_user_id
-from peer.service.findings import Findings, finding_critical, finding_ok, finding_warn
+from peer.home import keys
+from peer.home.agent_access import HOME_ENTRIES
+from peer.home.extension_points import list_hooks
+from peer.home.findings import Findings, finding_critical, finding_ok, finding_warn
+from peer.platform.files import HAS_PERMISSION_BITS
+from peer.platform.shell import quote_argument
+from peer.platform.system import get_user_id
 from peer.service.hooks import ServiceHooks
 
 MAX_SCANNED_PATHS = 20_000

@@ -6,9 +6,9 @@ import json
 from contextlib import closing
 from http.client import HTTPConnection, HTTPException
 
-from peer.kernel.base.shared_folder import get_stream_info
-from peer.kernel.storage.paths import Identity
-from peer.service.findings import Findings, finding_critical, finding_ok, finding_warn
+from peer.home.findings import Findings, finding_critical, finding_ok, finding_warn
+from peer.home.shared_folder import get_stream_info
+from peer.home.storage.paths import Identity
 
 MONITOR_PORT_OFFSET = 4_000  # By convention, a server on port 4222 is monitored on port 8222.
 

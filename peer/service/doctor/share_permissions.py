@@ -12,13 +12,13 @@ from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice
 
-from peer.kernel.base.text import format_count
-from peer.kernel.platform.files import (
+from peer.home.findings import Findings, finding_warn
+from peer.home.storage.paths import Identity
+from peer.home.text import format_count
+from peer.platform.files import (
     HAS_PERMISSION_BITS,
 )
-from peer.kernel.platform.shell import quote_argument
-from peer.kernel.storage.paths import Identity
-from peer.service.findings import Findings, finding_warn
+from peer.platform.shell import quote_argument
 from soma_registry import layout
 from soma_registry.interface import is_listed
 

@@ -17,13 +17,12 @@ import sqlite3
 from contextlib import ExitStack, closing
 from pathlib import Path
 
-from peer.kernel.base import lock
-from peer.kernel.base.clock import SystemClock
-from peer.kernel.base.config.settings import SETTINGS_FILE
-from peer.kernel.storage import open_home_in, paths
-from peer.kernel.storage.database import BUSY_TIMEOUT_S, SCHEMA_VERSION, classify_error
-from peer.service import marks
-from peer.service.environment import RECORD_FILE
+from peer.home import lock, marks
+from peer.home.clock import SystemClock
+from peer.home.config.settings import SETTINGS_FILE
+from peer.home.environment import RECORD_FILE
+from peer.home.storage import open_home_in, paths
+from peer.home.storage.database import BUSY_TIMEOUT_S, SCHEMA_VERSION, classify_error
 from peer.service.migration.obstacles import list_obstacles
 from peer.service.migration.settings import convert_settings
 from peer.service.migration.tables import convert_tables, list_changes

@@ -12,9 +12,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from peer.kernel.base.clock import SystemClock
-from peer.kernel.platform.shell import quote_argument
-from peer.kernel.storage.paths import find_local_steward_documents, read_identity
+from peer.home.clock import SystemClock
+from peer.home.storage.paths import find_local_steward_documents, read_identity
+from peer.platform.shell import quote_argument
 from peer.service.migration.settings import convert_settings
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import CHARTER, DELEGATION, ROOT, ROSTER

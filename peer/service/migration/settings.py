@@ -7,9 +7,9 @@ import re
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from peer.kernel.base.config.settings import SETTINGS_FILE, find_definition, validate_setting
-from peer.kernel.base.config.settings_file import read_settings_text
-from peer.kernel.base.config.toml_editor import TomlError, parse_toml, update_toml
+from peer.home.config.settings import SETTINGS_FILE, find_definition, validate_setting
+from peer.home.config.settings_file import read_settings_text
+from peer.home.config.toml_editor import TomlError, parse_toml, update_toml
 from soma_protocol.errors import UsageError
 
 _WAKES_PER_DAY = 300  # The default of both versions.

@@ -10,8 +10,8 @@ from __future__ import annotations
 import os
 import sqlite3
 
-from peer.kernel.item_kinds import list_item_kinds
-from peer.kernel.storage.database import create_schema, make_placeholders, run_script
+from peer.home.item_kinds import list_item_kinds
+from peer.home.storage.database import create_schema, make_placeholders, run_script
 
 _SCRIPT_PATH = os.path.join(os.path.dirname(__file__), "from_0_4.sql")
 # The user is told each sentence if the old database has such rows.

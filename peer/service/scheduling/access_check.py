@@ -13,10 +13,10 @@ import os
 import sys
 import tempfile
 
-from peer.kernel.base.shared_folder import open_share
-from peer.kernel.base.version import python_command
-from peer.kernel.storage.paths import get_home_root, read_identity, write_private
-from peer.service.environment import apply_user_environment
+from peer.home.environment import apply_user_environment
+from peer.home.shared_folder import open_share
+from peer.home.storage.paths import get_home_root, read_identity, write_private
+from peer.home.version import python_command
 from peer.service.scheduling.host import Host, SchedulerError
 from peer.service.scheduling.job import Job
 from peer.service.scheduling.launchd import Launchd

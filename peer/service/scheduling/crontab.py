@@ -9,8 +9,8 @@ from __future__ import annotations
 import os
 import re
 
-from peer.kernel.platform.processes import is_process_running
-from peer.kernel.platform.shell import join_posix, quote_posix, split_posix
+from peer.platform.processes import is_process_running
+from peer.platform.shell import join_posix, quote_posix, split_posix
 from peer.service.scheduling.host import SchedulerError
 from peer.service.scheduling.job import INTERVAL_MINUTES, LABEL_PREFIX, Job, Scheduler
 from soma_protocol.errors import UsageError

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from peer.kernel.base.agent_config import list_agent_folders
-from peer.kernel.base.caller import is_called_by_agent
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.paths import get_home_root
-from peer.service import marks
+from peer.home import marks
+from peer.home.agent_config import list_agent_folders
+from peer.home.caller import is_called_by_agent
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.storage.paths import get_home_root
 from peer.service.hooks import ServiceHooks
 from peer.service.scheduling import service
 from peer.trust.governance.admissions import expects_joiners

@@ -12,11 +12,11 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from peer.kernel.platform.files import replace_file
-from peer.kernel.platform.process_trees import NO_WINDOW
-from peer.kernel.platform.programs import find_program, resolve_command, restrict_search_path
-from peer.kernel.platform.system import get_user_id
-from peer.kernel.storage.paths import expand_user_path
+from peer.home.storage.paths import expand_user_path
+from peer.platform.files import replace_file
+from peer.platform.process_trees import NO_WINDOW
+from peer.platform.programs import find_program, resolve_command, restrict_search_path
+from peer.platform.system import get_user_id
 from soma_protocol.errors import SomaError
 
 TOOL_TIMEOUT_S = 10

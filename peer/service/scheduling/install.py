@@ -12,16 +12,16 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import NamedTuple
 
-from peer.kernel.base.agent_config import find_host_folder
-from peer.kernel.base.config import settings, settings_editor
-from peer.kernel.base.lock import wait_for_lock
-from peer.kernel.storage.paths import (
+from peer.home import marks
+from peer.home.agent_config import find_host_folder
+from peer.home.config import settings, settings_editor
+from peer.home.lock import wait_for_lock
+from peer.home.storage.paths import (
     get_home_root,
     is_same_path,
     list_identities,
     make_private_file,
 )
-from peer.service import marks
 from peer.service.scheduling import service
 from peer.service.scheduling.crontab import Crontab
 from peer.service.scheduling.host import Host, SchedulerError

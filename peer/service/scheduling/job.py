@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from hashlib import sha256
 from typing import NamedTuple
 
-from peer.kernel.base.version import PEER_COMMAND
-from peer.service.marks import JOB_INTERVAL_MS
+from peer.home.marks import JOB_INTERVAL_MS
+from peer.home.version import PEER_COMMAND
 from peer.service.scheduling.host import Host
 from peer.service.scheduling.service import LOG_FILE
 from soma_protocol.errors import UsageError

@@ -10,7 +10,7 @@ from contextlib import contextmanager
 from typing import Any
 from xml.parsers.expat import ExpatError
 
-from peer.kernel.platform.system import LAUNCHD_JOB_VARIABLE, get_account_name
+from peer.platform.system import LAUNCHD_JOB_VARIABLE, get_account_name
 from peer.service.scheduling.job import INTERVAL_MINUTES, LABEL_PREFIX, Job, Scheduler
 
 _REPETITION = {

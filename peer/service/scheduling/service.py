@@ -1,6 +1,6 @@
 """Start, watch and stop a home's service, which is `peer run --service` in the background.
 
-The service exits when no peer wants it (`peer.service.marks`). It holds a lock in the home, and
+The service exits when no peer wants it (`peer.home.marks`). It holds a lock in the home, and
 touches its status file. The job restarts a service that does not, and ticks the peers for which it
 reports no success.
 
@@ -15,13 +15,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Literal, NamedTuple
 
-from peer.kernel.base import lock
-from peer.kernel.base.clock import SystemClock, sleep_ms
-from peer.kernel.base.version import PEER_COMMAND
-from peer.kernel.platform.processes import INTERRUPT, KILL, read_command_line, signal_process
-from peer.kernel.storage.paths import get_home_root
-from peer.service.environment import start_user_process
-from peer.service.marks import ENABLED, NEEDED, REQUESTED, SCHEDULED, has_mark, is_served, set_mark
+from peer.home import lock
+from peer.home.clock import SystemClock, sleep_ms
+from peer.home.environment import start_user_process
+from peer.home.marks import ENABLED, NEEDED, REQUESTED, SCHEDULED, has_mark, is_served, set_mark
+from peer.home.storage.paths import get_home_root
+from peer.home.version import PEER_COMMAND
+from peer.platform.processes import INTERRUPT, KILL, read_command_line, signal_process
 from soma_protocol.errors import SomaError
 
 STATUS_FILE = "service.status"  # In the home.

@@ -6,8 +6,8 @@ import glob
 import os
 import re
 
-from peer.kernel.platform.shell import split_posix
-from peer.kernel.storage.paths import make_private_file
+from peer.home.storage.paths import make_private_file
+from peer.platform.shell import split_posix
 from peer.service.scheduling.host import Host
 from peer.service.scheduling.job import DESCRIPTION, INTERVAL_MINUTES, LABEL_PREFIX, Job, Scheduler
 

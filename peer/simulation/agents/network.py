@@ -6,27 +6,27 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from peer.home.agent_config import AgentConfig, save_agent_config
+from peer.home.config.settings import build_settings
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import Home, state_keys
+from peer.home.storage.paths import Identity
 from peer.interfaces.api.turn import TurnFunction
-from peer.kernel.base.agent_config import AgentConfig, save_agent_config
-from peer.kernel.base.config.settings import build_settings
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import Home, state_keys
-from peer.kernel.storage.paths import Identity
+from peer.membership.join import register_peer
+from peer.membership.stewards.admission import (
+    apply_card,
+    fetch_applicant_card,
+    sign_next_roster,
+)
+from peer.membership.stewards.charter_toml import CharterDraft
+from peer.membership.stewards.charters import sign_draft
+from peer.membership.stewards.signing import get_roster_and_draft
 from peer.simulation.agents.scenario import START_MS, Cluster
 from peer.simulation.drive import Drive
 from peer.simulation.ledger import Ledger
 from peer.simulation.machine import ObservedDatabase, VirtualClock, restore_home
 from peer.simulation.rng import SeededRng
 from peer.simulation.steward import SimulatedSteward
-from peer.trust.membership.join import register_peer
-from peer.trust.stewards.admission import (
-    apply_card,
-    fetch_applicant_card,
-    sign_next_roster,
-)
-from peer.trust.stewards.charter_toml import CharterDraft
-from peer.trust.stewards.charters import sign_draft
-from peer.trust.stewards.signing import get_roster_and_draft
 from soma_protocol.governance.documents import Goal
 from soma_protocol.records import replace
 from soma_protocol.signing import Signer, normalize_fingerprint, root_fingerprint

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.simulation.agents.results import (
     SimulatedInsight,

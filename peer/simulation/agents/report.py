@@ -15,7 +15,7 @@ from math import ceil
 from pathlib import Path
 from typing import NamedTuple
 
-from peer.kernel.base.text import format_count
+from peer.home.text import format_count
 from peer.simulation.agents.results import SimulatedTurn, SimulationResult
 from soma_protocol.errors import UsageError
 

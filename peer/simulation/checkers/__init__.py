@@ -13,7 +13,7 @@ from functools import cache
 from importlib import import_module
 from typing import NoReturn
 
-from peer.kernel.extension_points import list_hooks
+from peer.home.extension_points import list_hooks
 from peer.simulation.hooks import SimulationHooks
 from peer.simulation.ledger import Message
 from peer.simulation.observer import Observer

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.kernel.mail.send import Sent
+from peer.bus.mail.send import Sent
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.parsing import PAGE, RECEIPT, list_page_item_ids, parse_document

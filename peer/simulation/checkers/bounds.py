@@ -6,7 +6,7 @@ import re
 
 import orjson
 
-from peer.kernel.storage import state_keys
+from peer.home.storage import state_keys
 from peer.simulation.checkers import Checker
 from peer.simulation.drive import count_files
 from peer.simulation.instance import Instance

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.kernel.storage import Home
+from peer.home.storage import Home
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import Message

@@ -6,8 +6,8 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import Any
 
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage import Home
+from peer.home.extension_points import list_hooks
+from peer.home.storage import Home
 from peer.simulation.checkers import Checker
 from peer.simulation.hooks import SimulationHooks
 from peer.simulation.instance import Instance

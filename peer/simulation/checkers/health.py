@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass
 
-from peer.kernel.base.agent_config import is_agent_home
-from peer.kernel.storage import Home
+from peer.home.agent_config import is_agent_home
+from peer.home.storage import Home
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.parsing import HeartbeatRecord

@@ -8,7 +8,7 @@ from typing import Any
 
 import orjson
 
-from peer.kernel.storage import Home
+from peer.home.storage import Home
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import ALL, Message

@@ -11,8 +11,8 @@ import orjson
 from cryptography.exceptions import InvalidSignature
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 
-from peer.kernel.storage import Home
-from peer.kernel.storage.state_keys import HEARTBEAT_SEQ
+from peer.home.storage import Home
+from peer.home.storage.state_keys import HEARTBEAT_SEQ
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import ALL

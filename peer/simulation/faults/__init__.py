@@ -23,7 +23,7 @@ from collections.abc import Callable
 from functools import cache
 from importlib import import_module
 
-from peer.kernel.extension_points import list_hooks
+from peer.home.extension_points import list_hooks
 from peer.simulation.hooks import SimulationHooks
 from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng

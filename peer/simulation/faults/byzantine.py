@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 
-from peer.kernel.base.encryption.keyring import get_writing_key
-from peer.kernel.delivery.write_heartbeat import build_heartbeat
-from peer.kernel.delivery.write_receipts import build_receipt
-from peer.kernel.item_kinds import load_stored_item
-from peer.kernel.storage import state_keys
+from peer.bus.delivery.write_heartbeat import build_heartbeat
+from peer.bus.delivery.write_receipts import build_receipt
+from peer.home.encryption.keyring import get_writing_key
+from peer.home.item_kinds import load_stored_item
+from peer.home.storage import state_keys
 from peer.simulation.faults import MIN_HONEST_PEERS, register_fault
 from peer.simulation.faults.files import get_visible_store, write_as_insider
 from peer.simulation.faults.forgeries import forge_item, forge_page

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.kernel.base.shared_folder import MAX_STALL_MS
+from peer.home.shared_folder import MAX_STALL_MS
 from peer.simulation.drive import CALL_MS, Killed, Lag, peek_node
 from peer.simulation.faults import register_fault
 from peer.simulation.faults.files import (

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from peer.membership.tickets import build_request
 from peer.simulation import joiners
 from peer.simulation.drive import DRIVE_LAGS
 from peer.simulation.faults import register_fault
@@ -20,7 +21,6 @@ from peer.simulation.faults.stewards import run_with_crash
 from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
-from peer.trust.membership.tickets import build_request
 
 PRIVATE_KINDS = ("message", "feed", "mail", "receipt")
 INVITED_NAMES = ("invited-1", "invited-2")

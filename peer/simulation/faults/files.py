@@ -5,6 +5,7 @@ While the drive is partitioned, a fault acts on the side that its machine sees.
 
 from __future__ import annotations
 
+from peer.membership.stewards import create_network
 from peer.simulation.drive import peek_node, walk_files
 from peer.simulation.faults import register_fault
 from peer.simulation.faults.forgeries import get_document_path
@@ -12,7 +13,6 @@ from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
 from peer.simulation.steward import STEWARD_NAME
 from peer.simulation.world import World
-from peer.trust.stewards import create_network
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError
 from soma_protocol.governance import verify

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from peer.kernel.storage import Home, state_keys
+from peer.home.storage import Home, state_keys
 from peer.simulation.drive import DRIVE_LAGS, DriveView, Killed, peek_node
 from peer.simulation.faults import MIN_HONEST_PEERS, register_fault
 from peer.simulation.faults.files import draw_duration_ms, get_visible_store

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from peer.kernel.storage import state_keys
+from peer.home.storage import state_keys
+from peer.membership import join
 from peer.simulation.drive import DRIVE_LAGS
 from peer.simulation.faults import MIN_HONEST_PEERS, NEWCOMERS, register_fault
 from peer.simulation.faults.files import draw_duration_ms
@@ -13,7 +14,6 @@ from peer.simulation.faults.machines import make_kill_action, make_power_cut_act
 from peer.simulation.instance import Instance, StepAction
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
-from peer.trust.membership import join
 from soma_protocol import canonical, wire
 from soma_protocol.effect import Effect, Publish, Send
 from soma_protocol.governance.documents import ORDER, Order, find_active_halts, scope_contains

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.kernel.base.caller import get_agent_name, require_user
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
+from peer.home.caller import get_agent_name, require_user
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
 from peer.trust.approvals.kinds import APPROVAL_KINDS, list_kind_names, load_kind
 from peer.trust.approvals.mailbox import list_signed_requests
 from peer.trust.approvals.store import Approval, ApprovalStore

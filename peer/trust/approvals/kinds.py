@@ -14,16 +14,16 @@ import json
 from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
-from peer.kernel.base.caller import get_agent_name, require_user
-from peer.kernel.base.text import Row, format_timestamp
-from peer.kernel.extension_points import ExtensionPoint
-from peer.kernel.manifest import import_member
+from peer.home.caller import get_agent_name, require_user
+from peer.home.extension_points import ExtensionPoint
+from peer.home.manifest import import_member
+from peer.home.text import Row, format_timestamp
 from peer.trust.approvals.store import Approval, ApprovalStore
 from soma_protocol import canonical
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.kernel.base.local_peer import LocalPeer
+    from peer.home.local_peer import LocalPeer
 
 ID_CHARS = 16  # A requester could find other content for a shorter ID.
 

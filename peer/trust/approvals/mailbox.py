@@ -6,9 +6,9 @@ own claims about it (ASK-8).
 
 from __future__ import annotations
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_minute, format_timestamp
-from peer.kernel.item_kinds import find_body_type, load_stored_item
+from peer.home.item_kinds import find_body_type, load_stored_item
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_minute, format_timestamp
 from peer.trust.approvals.signed import is_former_member
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.governance.authorization import get_authorization

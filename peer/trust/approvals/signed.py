@@ -20,10 +20,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_count, format_timestamp
-from peer.kernel.item_kinds import load_stored_item
-from peer.kernel.storage import state_keys
+from peer.home.item_kinds import load_stored_item
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.text import format_count, format_timestamp
 from peer.trust.approvals.kinds import load_kind
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.governance.authorization import get_authorization
@@ -43,7 +43,7 @@ from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.kernel.storage.governance.outgoing import UnpagedItem
+    from peer.home.storage.governance.outgoing import UnpagedItem
 
 REQUEST_TTL_DAYS = 7
 MAX_OPEN_REQUESTS = 100
@@ -293,7 +293,7 @@ def is_former_member(peer: LocalPeer, address: str) -> bool:
 
 def _release_item(peer: LocalPeer, request: Approval, state: str, reason: str) -> None:
     """Queue a held item, and add it to the knowledge graph so that it can answer questions."""
-    from peer.kernel.base import ingest  # Deferred: an idle tick does not need it.
+    from peer.home import ingest  # Deferred: an idle tick does not need it.
 
     peer.home[ApprovalStore].close(request.id, state, reason)
     if peer.home.outgoing.release_item(request.id):

@@ -6,8 +6,8 @@ import json
 from dataclasses import field
 from typing import Literal
 
-from peer.kernel.base.text import JsonModel, Row
-from peer.kernel.storage.database import Store
+from peer.home.storage.database import Store
+from peer.home.text import JsonModel, Row
 from soma_protocol.records import record
 
 _COLUMNS = "id, kind, subject, digest, summary, text, decider, state, reason, at, details"

@@ -10,13 +10,13 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from typing import TypeVar
 
-from peer.kernel.base.effective_documents import (
+from peer.home.effective_documents import (
     load_admissions,
     load_lease_list,
     load_signed_roster,
 )
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical, limits
 from soma_protocol.errors import MissingError, RuleError, ShareDeniedError, SpecialFileError

@@ -14,8 +14,8 @@ from __future__ import annotations
 from itertools import chain
 from typing import TYPE_CHECKING, Any
 
-from peer.kernel.base.effective_documents import apply_revocations as apply_revocations  # noqa: PLC0414
-from peer.kernel.base.effective_documents import (
+from peer.home.effective_documents import apply_revocations as apply_revocations  # noqa: PLC0414
+from peer.home.effective_documents import (
     is_outdated,
     load_effective_documents,
     load_roster_and_expiry,
@@ -25,8 +25,8 @@ from peer.kernel.base.effective_documents import (
     summarize_document,
     summarize_documents,
 )
-from peer.kernel.storage import Home, state_keys
-from peer.kernel.storage.governance.documents import StoredDocument
+from peer.home.storage import Home, state_keys
+from peer.home.storage.governance.documents import StoredDocument
 from soma_protocol import canonical, limits
 from soma_protocol.cache import intern_bytes
 from soma_protocol.governance.documents import (
@@ -62,8 +62,8 @@ from soma_protocol.records import record, replace
 from soma_registry import layout
 
 if TYPE_CHECKING:
-    from peer.kernel.base.local_peer import LocalPeer
-    from peer.kernel.storage.neighbours import Neighbour
+    from peer.home.local_peer import LocalPeer
+    from peer.home.storage.neighbours import Neighbour
 
 _MAX_SKIPPED_PATHS = 20_000
 

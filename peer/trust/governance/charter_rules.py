@@ -8,8 +8,8 @@ judged by the items in them. Votes never wait for approval, because that would l
 the voting. Items that a steward writes in person are exempt, but not those of the steward's agents,
 which use the same peer.
 
-The verdicts are acted on in `peer.trust.approvals.signed`, `peer.kernel.tick.effects` and
-`peer.kernel.mail.send`.
+The verdicts are acted on in `peer.trust.approvals.signed`, `peer.service.tick.effects` and
+`peer.bus.mail.send`.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ import hashlib
 from collections.abc import Collection
 from typing import Final
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.extension_points import list_kinds_with
-from peer.kernel.storage import state_keys
+from peer.home.extension_points import list_kinds_with
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
 from peer.trust.governance.authorization import Authorization, get_authorization
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HumanNeededError

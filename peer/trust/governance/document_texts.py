@@ -11,11 +11,11 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
 
-from peer.kernel.base.effective_documents import parse_stored_body
-from peer.kernel.base.encryption.keyring import find_cluster_key, get_writing_key
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.storage.governance.documents import StoredDocument
-from peer.kernel.storage.paths import find_sibling_identities, read_identity
+from peer.home.effective_documents import parse_stored_body
+from peer.home.encryption.keyring import find_cluster_key, get_writing_key
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage.governance.documents import StoredDocument
+from peer.home.storage.paths import find_sibling_identities, read_identity
 from peer.trust.governance.authorization import list_effective_documents
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError, SomaError

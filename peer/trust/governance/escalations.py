@@ -14,10 +14,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
-from peer.kernel.base.agent_config import is_agent_home
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage.governance.escalations import SentEscalation
-from peer.kernel.storage.problems import Problem
+from peer.home.agent_config import is_agent_home
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.governance.escalations import SentEscalation
+from peer.home.storage.problems import Problem
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import is_within_auto_send_limit
 from peer.trust.governance.secret_screening import screen_body

@@ -6,11 +6,11 @@ import re
 from collections.abc import Iterable
 from typing import Any
 
-from peer.kernel.base.effective_documents import (
+from peer.home.effective_documents import (
     load_effective_documents,
     parse_readable_body,
 )
-from peer.kernel.storage import Home
+from peer.home.storage import Home
 from soma_protocol.governance.documents import CHARTER, Charter, scope_contains
 from soma_protocol.governance.effective import EffectiveDocuments, Policy, build_policy
 

@@ -10,11 +10,11 @@ import os
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 
-from peer.kernel.base.agent_config import find_host_folder, list_agent_folders
-from peer.kernel.base.effective_documents import load_effective_documents, load_effective_roster
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.storage import Home, open_home_in
-from peer.kernel.storage.paths import (
+from peer.home.agent_config import find_host_folder, list_agent_folders
+from peer.home.effective_documents import load_effective_documents, load_effective_roster
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage import Home, open_home_in
+from peer.home.storage.paths import (
     Identity,
     get_home_root,
     get_identity_dir,

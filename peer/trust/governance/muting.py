@@ -12,11 +12,11 @@ from collections.abc import Collection, Sequence
 from contextlib import closing
 from typing import TYPE_CHECKING
 
-from peer.kernel.base.agent_config import list_agent_folders
-from peer.kernel.storage import Home, open_home_in, state_keys
+from peer.home.agent_config import list_agent_folders
+from peer.home.storage import Home, open_home_in, state_keys
 
 if TYPE_CHECKING:
-    from peer.kernel.storage.knowledge.graph import KnowledgeNode
+    from peer.home.storage.knowledge.graph import KnowledgeNode
 
 
 def list_muted(home: Home) -> list[str]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.kernel.storage.paths import is_same_path, list_identities
+from peer.home.storage.paths import is_same_path, list_identities
 from soma_protocol.errors import WrongShareError
 from soma_protocol.signing import format_fingerprint, root_fingerprint
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from peer.kernel.extension_points import ExtensionPoint
+from peer.home.extension_points import ExtensionPoint
 from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.messages import Body, Item
 from soma_protocol.names import get_worker_pool

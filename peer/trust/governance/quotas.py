@@ -11,8 +11,8 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Any, Final
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.extension_points import ExtensionPoint
+from peer.home.extension_points import ExtensionPoint
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import RuleError
 from soma_protocol.governance.documents import (

@@ -20,12 +20,12 @@ from functools import partial
 from os.path import join
 from typing import TYPE_CHECKING
 
-from peer.kernel.base.effective_documents import get_effective_document, load_effective_documents
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import open_home, state_keys
-from peer.kernel.storage.governance.documents import StoredDocument
-from peer.kernel.storage.mail.quarantine import TRUST_DEPENDENT_RULES, to_rule_violation
-from peer.kernel.storage.paths import (
+from peer.home.effective_documents import get_effective_document, load_effective_documents
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import open_home, state_keys
+from peer.home.storage.governance.documents import StoredDocument
+from peer.home.storage.mail.quarantine import TRUST_DEPENDENT_RULES, to_rule_violation
+from peer.home.storage.paths import (
     DATABASE_FILE,
     find_local_steward_documents,
     find_sibling_identities,

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from peer.kernel.base.clock import Entropy
-from peer.kernel.base.git_remote.access import check_move_destination
-from peer.kernel.base.shared_folder import fetch_marker, open_share
-from peer.kernel.storage.paths import Identity, is_url, list_identities, save_identity
+from peer.home.clock import Entropy
+from peer.home.git_remote.access import check_move_destination
+from peer.home.shared_folder import fetch_marker, open_share
+from peer.home.storage.paths import Identity, is_url, list_identities, save_identity
 from peer.trust.governance.verify_documents import verify_network_marker
 from soma_protocol.errors import ShareError, ShareUnavailableError, UsageError
 from soma_protocol.governance.documents import Roster

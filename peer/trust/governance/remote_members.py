@@ -13,12 +13,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from peer.kernel.base.effective_documents import (
+from peer.home.effective_documents import (
     apply_revocations,
     load_effective_documents,
     load_signed_roster,
 )
-from peer.kernel.storage import state_keys
+from peer.home.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical, limits
 from soma_protocol.errors import RuleError, ShareError
@@ -35,8 +35,8 @@ from soma_registry.batch import get_batching
 from soma_registry.interface import content_digest
 
 if TYPE_CHECKING:
-    from peer.kernel.base.local_peer import LocalPeer
-    from peer.kernel.storage import Home
+    from peer.home.local_peer import LocalPeer
+    from peer.home.storage import Home
     from soma_protocol.governance.documents import Member, Roster
 
 # Remote stewards can invent any number of clusters. Those that the local roster links are exempt.
@@ -71,7 +71,7 @@ def find_encryption_key(peer: LocalPeer, address: str) -> str | None:
     Only signed rosters count, because a bridge could substitute any other key.
     """
     # Deferred: the prompt hook imports this module, and must not load `cryptography`.
-    from peer.kernel.base.encryption.keyring import find_member_key
+    from peer.home.encryption.keyring import find_member_key
     from soma_protocol.file_encryption import can_encrypt
 
     name = peer.short_name(address)

@@ -14,8 +14,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
 from soma_registry import layout, steward_documents
 from soma_registry.interface import Rank
 

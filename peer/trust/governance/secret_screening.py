@@ -16,11 +16,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from peer.kernel.base.agent_access import is_closed_in_any_home
-from peer.kernel.base.caller import Caller, get_agent_name
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import SecretDetector
-from peer.kernel.extension_points import list_kinds_with
+from peer.home.agent_access import is_closed_in_any_home
+from peer.home.caller import Caller, get_agent_name
+from peer.home.extension_points import list_kinds_with
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import SecretDetector
 from soma_protocol.errors import HumanNeededError, SecretError
 from soma_protocol.messages import Body, Insight
 from soma_protocol.records import replace

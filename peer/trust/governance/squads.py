@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from peer.kernel.base.effective_documents import load_effective_roster
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import Home
-from peer.kernel.storage.paths import Identity
+from peer.home.effective_documents import load_effective_roster
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import Home
+from peer.home.storage.paths import Identity
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.governance.pools import derive_worker_prefix
 from soma_protocol.names import get_worker_pool

@@ -9,9 +9,9 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Any
 
-from peer.kernel.base.effective_documents import parse_stored_body
-from peer.kernel.storage.governance.documents import StoredDocument
-from peer.kernel.storage.paths import START_AGAIN_REMEDY
+from peer.home.effective_documents import parse_stored_body
+from peer.home.storage.governance.documents import StoredDocument
+from peer.home.storage.paths import START_AGAIN_REMEDY
 from peer.trust.governance.quotas import UNVERSIONED_TYPES
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError, WrongShareError

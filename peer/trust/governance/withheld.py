@@ -17,9 +17,9 @@ from contextlib import suppress
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from peer.kernel.base.effective_documents import get_effective_document
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage.governance.documents import StoredDocument
+from peer.home.effective_documents import get_effective_document
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.governance.documents import StoredDocument
 from peer.trust.governance.authorization import (
     get_authorization,
     get_head_signers,

@@ -6,6 +6,6 @@
     sync      fetching snapshots and pushing batches of edits
     share     `GitShare`: the file operations
 
-This package starts no programs. `peer.kernel.base.git_remote` implements `Remote` with the user's
+This package starts no programs. `peer.home.git_remote` implements `Remote` with the user's
 own git.
 """

@@ -21,12 +21,12 @@ from peer.extensions.tasks.operations.task import list_tasks
 from peer.extensions.tasks.policy import confinement, permissions
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
+from peer.home import lock
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import find_secret
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.locator import Locator
 from peer.interfaces.web import pages
-from peer.kernel.base import lock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import find_secret
 from soma_protocol.errors import HomeError
 from tests.support.a2a_gateway import cli, form_squad, reply_as_core, run_agent
 from tests.support.homes import tasks as homes

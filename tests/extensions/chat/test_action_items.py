@@ -14,11 +14,11 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.view_hooks import TaskViewHooks
 from peer.extensions.tasks.views.report import build_report
 from peer.extensions.tasks.worker.loop import run_slot
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.action_items import summarize_action_items
 from peer.interfaces.views.briefing import build_briefing
 from peer.interfaces.views.models import ActionItem, make_action_item
-from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.messages import Severity
 from tests.support import homes
 from tests.support.network import make_network

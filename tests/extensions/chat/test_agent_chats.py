@@ -14,7 +14,7 @@ from peer.extensions.chat.scan import is_scan_due
 from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.chat.sync import sync_notifications
 from peer.extensions.chat.task_events import list_notifications
-from peer.kernel.base.config.settings import build_settings
+from peer.home.config.settings import build_settings
 from tests.agents.conftest import make_team
 from tests.support.servers.json_server import serve_json
 from tests.support.turns import OWNER, Team

@@ -20,9 +20,9 @@ from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_slot
-from peer.kernel.base.config import settings
-from peer.kernel.base.local_peer import LocalPeer
-from peer.service.ticks.runner import run_monitored_tick
+from peer.home.config import settings
+from peer.home.local_peer import LocalPeer
+from peer.service.tick.runner import run_monitored_tick
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Escalation, Question
 from tests.support.homes import tasks as homes

@@ -13,8 +13,8 @@ from peer.extensions.tasks.policy import notifiers as policy
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.transfer import submissions
+from peer.home.config import settings
 from peer.interfaces.views.action_items import list_action_items
-from peer.kernel.base.config import settings
 from tests.support.agents.sessions import SessionOpener, open_session
 from tests.support.homes import sessions as homes
 from tests.support.tasks.network import (

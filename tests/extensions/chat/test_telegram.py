@@ -13,10 +13,10 @@ from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_worker
 from peer.extensions.tasks.worker.methods import make_task_runner
+from peer.home.config import settings
+from peer.home.local_peer import LocalPeer
 from peer.interfaces import operation as operations
 from peer.interfaces.operation import Result, list_operations, operation
-from peer.kernel.base.config import settings
-from peer.kernel.base.local_peer import LocalPeer
 from tests.support.homes import tasks as homes
 from tests.support.servers.json_server import serve_json
 from tests.support.tasks.network import make_governed_network, make_run_rule, start_task

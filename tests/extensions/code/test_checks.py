@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.bus.mail.attachments import MAX_FILE_BYTES
 from peer.extensions.code.queue.merge_queue import run_merge_queues
 from peer.extensions.code.workspace.check_slots import clean_up_checks
 from peer.extensions.tasks.archives import pack_archive
@@ -25,9 +26,8 @@ from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner, reload_settings
 from peer.extensions.tasks.workspace import runner
 from peer.extensions.tasks.workspace.runner import CheckBlockedError, CheckStoppedError
-from peer.kernel.base.config.settings_editor import update_settings
-from peer.kernel.mail.attachments import MAX_FILE_BYTES
-from peer.kernel.platform.processes import is_process_running
+from peer.home.config.settings_editor import update_settings
+from peer.platform.processes import is_process_running
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 from tests.support.homes import tasks as homes
@@ -39,8 +39,8 @@ pytestmark = pytest.mark.integration
 
 RUN_BASELINE = """
 import sys
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.storage.paths import select_identity
+from peer.home.local_peer import open_peer
+from peer.home.storage.paths import select_identity
 from peer.extensions.code.workspace.checks import run_checks
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 peer = open_peer(*select_identity(sys.argv[1], "peers", "core", None))

@@ -11,9 +11,9 @@ from peer.extensions.code.workspace.cleanup import release_workspaces
 from peer.extensions.tasks.dispatch import launcher
 from peer.extensions.tasks.storage.worker_files import ATTEMPT_LOCK
 from peer.extensions.tasks.task_paths import get_task_dir
-from peer.kernel.base import lock
-from peer.service import environment as user_environment
-from peer.service.ticks.runner import run_monitored_tick
+from peer.home import environment as user_environment
+from peer.home import lock
+from peer.service.tick.runner import run_monitored_tick
 from tests.support.repositories import FINISH
 from tests.support.tasks.git_repositories import RepositoryPeer, run_script, shop
 from tests.support.tasks.transfers import RemoteSquad, squad

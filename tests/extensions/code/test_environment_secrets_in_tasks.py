@@ -8,7 +8,7 @@ import pytest
 
 from peer.extensions.tasks.git.saved_work import clean_message
 from peer.extensions.tasks.transfer.attempt_logs import mask_logs
-from peer.kernel.tick.phases import run_tick
+from peer.service.tick.phases import run_tick
 from soma_protocol.errors import SecretError
 from tests.support.peer_cli import make_network
 from tests.support.repositories import repo

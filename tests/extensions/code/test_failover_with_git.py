@@ -12,8 +12,8 @@ from peer.extensions.tasks.lifecycle import leases
 from peer.extensions.tasks.lifecycle.incidents import list_incidents
 from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import checkpoints, commit_verification
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.tick.phases import run_tick
+from peer.home.local_peer import LocalPeer
+from peer.service.tick.phases import run_tick
 from tests.support.homes import tasks as homes
 from tests.support.repositories import global_config, run_git
 from tests.support.tasks.git_repositories import accept_done_tasks, shop

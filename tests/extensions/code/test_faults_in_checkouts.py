@@ -16,7 +16,7 @@ from peer.extensions.tasks.lifecycle import faults
 from peer.extensions.tasks.progress.assess import assess_progress
 from peer.extensions.tasks.transfer import artifacts
 from peer.extensions.tasks.worker import fault_handling
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import HomeError
 from tests.support.homes import tasks as homes
 from tests.support.tasks.faults import assert_unharmed, fake_disks

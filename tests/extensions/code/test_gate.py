@@ -23,8 +23,8 @@ from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.tasks.views.results import needs_acceptance
 from peer.extensions.tasks.views.task_items import summarize_last_day
 from peer.extensions.tasks.wire.task_messages import CheckSummary
+from peer.home.storage.paths import select_identity
 from peer.interfaces.api.peer import Peer
-from peer.kernel.storage.paths import select_identity
 from soma_protocol.errors import HumanNeededError, UsageError
 from tests.support.homes import tasks as homes
 from tests.support.repositories import run_git

@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 
 from peer.extensions.tasks.lifecycle import leases
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.storage.paths import select_identity
-from peer.kernel.tick.phases import run_tick
+from peer.home.local_peer import open_peer
+from peer.home.storage.paths import select_identity
+from peer.service.tick.phases import run_tick
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.repositories import repo, run_git
 

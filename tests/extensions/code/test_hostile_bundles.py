@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from peer.extensions.code.queue.merge_queue import run_merge_queues
-from peer.extensions.engines.base.transcript import read_transcript
 from peer.extensions.engines.git.command import Git
+from peer.extensions.engines.interface.transcript import read_transcript
 from peer.extensions.tasks import archives
 from peer.extensions.tasks.git import bundles
 from peer.extensions.tasks.git.read_only import ChangeRefusedError
@@ -22,7 +22,7 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.transfer.artifacts import pack_artifacts, unpack_received
 from peer.extensions.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.extensions.tasks.transfer.result_files import locate_working_directory
-from peer.kernel.platform import disks
+from peer.platform import disks
 from soma_protocol.errors import SomaError
 from tests.support.homes import tasks as homes
 from tests.support.repositories import read_objects, run_git

@@ -31,7 +31,7 @@ from peer.extensions.tasks.wire.task_messages import (
 )
 from peer.extensions.tasks.wire.task_records import MergeQueueState, TaskCode
 from peer.extensions.tasks.worker.methods import make_task_runner
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.trust.approvals.mailbox import list_signed_requests
 from soma_protocol import limits
 from soma_protocol.messages import Body

@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from peer.extensions.code.merging import gate
-from peer.extensions.engines.base.transcript import TranscriptEntry, append_transcript
+from peer.extensions.engines.interface.transcript import TranscriptEntry, append_transcript
 from peer.extensions.tasks.lifecycle import reviews
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.submission import submit
@@ -18,9 +18,9 @@ from peer.extensions.tasks.tools import task_tools
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.prompt import build_opening_prompt
+from peer.home.caller import Caller
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.api.peer import Peer
-from peer.kernel.base.caller import Caller
-from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.records import replace
 from tests.support.homes import tasks as homes

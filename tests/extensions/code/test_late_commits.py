@@ -17,8 +17,8 @@ from peer.extensions.tasks.replication import takeover
 from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import artifacts
 from peer.extensions.tasks.worker.loop import recover_task
-from peer.kernel.tick.phases import run_tick
-from peer.service.ticks.runner import run_monitored_tick
+from peer.service.tick.phases import run_tick
+from peer.service.tick.runner import run_monitored_tick
 from tests.support.homes import tasks as homes
 from tests.support.repositories import global_config
 from tests.support.tasks.git_repositories import shop

@@ -11,7 +11,7 @@ import pytest
 from peer.extensions.tasks.lifecycle import faults
 from peer.extensions.tasks.lifecycle.incidents import list_incidents
 from peer.extensions.tasks.workspace import resources
-from peer.kernel.platform import disks
+from peer.platform import disks
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 

@@ -24,8 +24,8 @@ from peer.extensions.tasks.policy.user_review import load_reviewed_commits
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.task_paths import LOG, get_task_dir
 from peer.extensions.tasks.tools.task_views import LOG_PAGE_BYTES, format_page
+from peer.home import lock
 from peer.interfaces.views.briefing import MAX_ENTRIES, build_briefing
-from peer.kernel.base import lock
 from tests.support.agents.mcp_client import connect_session, run_async
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network

@@ -16,7 +16,7 @@ from peer.extensions.tasks.lifecycle import merge_state, updates
 from peer.extensions.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence, list_changed_tests
 from peer.extensions.tasks.storage.rows import Task
-from peer.kernel.tick.phases import run_tick
+from peer.service.tick.phases import run_tick
 from tests.support.homes import tasks as homes
 from tests.support.tasks.batches import CountingProject, change_module
 from tests.support.tasks.git_repositories import RepositoryPeer, shop

@@ -19,7 +19,7 @@ from peer.extensions.tasks.operations.task import get_task
 from peer.extensions.tasks.storage.rows import NO_METADATA, Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.task_paths import get_task_dir
-from peer.kernel.tick.phases import run_tick
+from peer.service.tick.phases import run_tick
 from tests.support.homes import tasks as homes
 from tests.support.repositories import FINISH, run_git
 from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks, shop

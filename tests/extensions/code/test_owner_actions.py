@@ -14,11 +14,11 @@ from peer.extensions.sessions.hooks.hooks import describe_halt
 from peer.extensions.tasks.operations.task import accept_results, move_tasks, reject_task
 from peer.extensions.tasks.policy.blockers import find_work_blocker
 from peer.extensions.tasks.submission.commands import submit_command
-from peer.kernel.base.caller import UNREGISTERED, Caller
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.caller import UNREGISTERED, Caller
+from peer.home.local_peer import LocalPeer
+from peer.membership.stewards.confirmations import collect_confirmations
+from peer.membership.stewards.halts import sign_halt
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.stewards.confirmations import collect_confirmations
-from peer.trust.stewards.halts import sign_halt
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.messages import Endorsement
 from soma_protocol.records import replace

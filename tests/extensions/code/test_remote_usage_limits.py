@@ -7,7 +7,7 @@ import pytest
 from peer.extensions.engines.selection.rate_limits import MAX_UNTRUSTED_COOLDOWN_MS
 from peer.extensions.engines.selection.status import get_cooldown
 from peer.extensions.tasks.lifecycle import transitions
-from peer.kernel.base.config.settings_editor import update_settings
+from peer.home.config.settings_editor import update_settings
 from tests.support.homes import tasks as homes
 from tests.support.tasks.faults import retry_engines
 from tests.support.tasks.git_repositories import shop

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from peer.extensions.tasks.submission import submit
-from peer.kernel.tick.phases import run_tick
+from peer.service.tick.phases import run_tick
 from tests.support.homes import tasks as homes
 from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.repositories import run_git

@@ -21,9 +21,9 @@ from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.views.report import build_report
 from peer.extensions.tasks.views.results import needs_acceptance
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.action_items import list_action_items
-from peer.kernel.base.local_peer import LocalPeer
 from tests.support.homes import tasks as homes
 from tests.support.repositories import run_git
 from tests.support.tasks.git_repositories import RepositoryPeer, shop

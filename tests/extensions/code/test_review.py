@@ -12,7 +12,7 @@ from peer.extensions.code.merging.gate import list_findings
 from peer.extensions.code.web import changes, merging
 from peer.extensions.tasks.dispatch import launcher
 from peer.extensions.tasks.operations.task import list_tasks
-from peer.kernel.base.config.settings_editor import update_settings
+from peer.home.config.settings_editor import update_settings
 from tests.support.homes import tasks as homes
 from tests.support.polling import wait_until
 from tests.support.repositories import run_git

@@ -22,9 +22,9 @@ from peer.extensions.tasks.views.task_items import list_task_items
 from peer.extensions.tasks.wire.task_messages import TaskState, TaskSubmission
 from peer.extensions.tasks.wire.tasks import MAX_REVIEW_ROUNDS, SETTLED_STATES, parse_verdict
 from peer.extensions.tasks.worker.loop import run_slot
-from peer.kernel.base.config.settings import build_settings
-from peer.kernel.base.config.settings_editor import update_settings
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.config.settings import build_settings
+from peer.home.config.settings_editor import update_settings
+from peer.home.local_peer import LocalPeer
 from soma_protocol import wire
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import replace

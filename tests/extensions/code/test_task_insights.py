@@ -7,12 +7,12 @@ from unittest.mock import Mock
 
 import pytest
 
+from peer.bus.mail.replies import retract_item
+from peer.bus.mail.send import build_insight, send_items
 from peer.extensions.tasks.worker.tool_insights import TaskInsights
-from peer.kernel.base.config.settings_editor import update_settings
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.replies import retract_item
-from peer.kernel.mail.send import build_insight, send_items
-from peer.kernel.tick.phases import run_tick
+from peer.home.config.settings_editor import update_settings
+from peer.home.local_peer import LocalPeer
+from peer.service.tick.phases import run_tick
 from tests.support.repositories import FINISH, run_git
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.transfers import RemoteSquad, squad

@@ -10,7 +10,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from peer.kernel.platform.processes import is_process_running
+from peer.platform.processes import is_process_running
 from peer.service.scheduling import service
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.tasks.storage.rows import Task
-from peer.kernel.base.config.settings_editor import update_settings
+from peer.home.config.settings_editor import update_settings
 from tests.support.browser import NEEDS_BROWSER, Browser, open_dashboard
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network

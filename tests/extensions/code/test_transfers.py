@@ -24,11 +24,11 @@ from peer.extensions.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.extensions.tasks.waiting import wait_for_start
 from peer.extensions.tasks.worker.methods import reload_settings
 from peer.extensions.tasks.workspace.runner import CheckBlockedError
+from peer.home.config.settings_editor import update_settings
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.views.action_items import list_action_items
-from peer.kernel.base.config.settings_editor import update_settings
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.tick.phases import run_tick
-from peer.service.ticks.runner import run_monitored_tick
+from peer.service.tick.phases import run_tick
+from peer.service.tick.runner import run_monitored_tick
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Attachment
 from tests.support.homes import tasks as homes

@@ -14,10 +14,10 @@ from peer.extensions.code.attempts.unfinished import (
     find_shortfall,
 )
 from peer.extensions.code.workspace.worktree import WorkspaceState, load_state
-from peer.extensions.engines.base.command import CommandEngine
-from peer.extensions.engines.base.engine import EngineEvent
-from peer.extensions.engines.base.transcript import TranscriptEntry
-from peer.extensions.engines.base.turn_progress import TurnProgress
+from peer.extensions.engines.interface.command import CommandEngine
+from peer.extensions.engines.interface.engine import EngineEvent
+from peer.extensions.engines.interface.transcript import TranscriptEntry
+from peer.extensions.engines.interface.turn_progress import TurnProgress
 from peer.extensions.engines.programs.claude.engine import ClaudeEngine
 from peer.extensions.engines.wire import MAX_QUESTION_CHARS
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence
@@ -29,7 +29,7 @@ from peer.extensions.tasks.views.questions import list_task_questions
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.loop import recover_orphaned_tasks
 from peer.extensions.tasks.worker.methods import make_task_runner
-from peer.kernel.base.clock import SystemClock
+from peer.home.clock import SystemClock
 from soma_protocol.errors import UsageError
 from tests.support.agents.stub_engines import open_stub_worker, print_events
 from tests.support.polling import wait_until

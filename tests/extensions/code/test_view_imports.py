@@ -15,14 +15,14 @@ NEVER_FOR_VIEWS = {
     "peer.extensions.engines.selection.ranking",
     "tomlkit",
     "peer.extensions.forge.clients.connection",
-    "peer.kernel.mail.send",
+    "peer.bus.mail.send",
     "peer.extensions.engines.sandbox.launch",
-    "peer.trust.stewards.signing",
+    "peer.membership.stewards.signing",
     "peer.extensions.tasks.lifecycle.transitions",
     "peer.extensions.tasks.lifecycle.updates",
     "peer.extensions.code.merging.refresh",
     "peer.extensions.tasks.repository.repo_config",
-    "peer.kernel.tick.phases",
+    "peer.service.tick.phases",
 }
 
 
@@ -39,6 +39,6 @@ def test_status_and_task_list_do_not_import_the_code_that_runs_tasks(tmp_path: P
     loaded = list_imports(shop.cli, "task", "list", "--as", "core")
     assert not loaded & {
         *NEVER_FOR_VIEWS,
-        "peer.kernel.delivery.receive",
-        "peer.kernel.delivery.spending",
+        "peer.bus.delivery.receive",
+        "peer.bus.delivery.spending",
     }

@@ -11,9 +11,9 @@ from peer.agents.turns.limits import pause_agent
 from peer.agents.turns.prompt import MAX_BRIEFING_BYTES
 from peer.extensions.collective.operations import charter as votes
 from peer.extensions.collective.voting.proposals import list_agreed_values
+from peer.membership.stewards.charters import add_goal
+from peer.membership.stewards.decisions import sign_decision
 from peer.trust.approvals.decisions import find_approval
-from peer.trust.stewards.charters import add_goal
-from peer.trust.stewards.decisions import sign_decision
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from tests.agents.conftest import make_team

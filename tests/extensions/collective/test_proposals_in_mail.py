@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from peer.bus.mail.mailbox import Mailbox
+from peer.bus.mail.send import send_items
 from peer.extensions.collective.wire.voting import Proposal
-from peer.kernel.mail.mailbox import Mailbox
-from peer.kernel.mail.send import send_items
 from soma_protocol import canonical
 from soma_protocol.errors import SecretError
 from soma_protocol.messages import item_id

@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from peer.bus.delivery.write_heartbeat import publish_heartbeat
 from peer.extensions.collective.regions.report import ClusterStatus, build_cluster_report
 from peer.extensions.collective.summaries import (
     fetch_summaries,
@@ -31,9 +32,8 @@ from peer.extensions.collective.wire.summary import (
     Totals,
     encode_bundle,
 )
-from peer.kernel.delivery.write_heartbeat import publish_heartbeat
-from peer.kernel.storage import state_keys
-from peer.trust.stewards.halts import sign_halt
+from peer.home.storage import state_keys
+from peer.membership.stewards.halts import sign_halt
 from soma_protocol import DAY_MS, canonical, limits, wire
 from soma_protocol.cache import enable_cache
 from soma_protocol.governance.documents import Rule

@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
+from peer.bus.mail.erase import erase_item
 from peer.extensions.collective.voting import proposals
 from peer.extensions.collective.wire.voting import Proposal
-from peer.kernel.mail.erase import erase_item
-from peer.kernel.tick import routing
+from peer.service.tick import routing
 from soma_protocol import DAY_MS, canonical
 from soma_protocol.effect import Publish
 from soma_protocol.errors import NotFoundError, SomaError, UsageError

@@ -10,7 +10,7 @@ import pytest
 
 from peer.extensions.engines.sandbox.probe import SandboxProblem
 from peer.extensions.engines.turns import definition
-from peer.kernel.storage import state_keys
+from peer.home.storage import state_keys
 from tests.support import homes
 from tests.support.agent_machines import ADD, Machine, create_laptop
 

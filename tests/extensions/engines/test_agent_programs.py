@@ -12,7 +12,7 @@ import pytest
 
 from peer.extensions.engines import catalog
 from peer.extensions.engines.catalog.descriptor import AgentProgram
-from peer.kernel.base.agent_programs import PROGRAM_MARKERS, PROGRAM_NAMES
+from peer.home.agent_programs import PROGRAM_MARKERS, PROGRAM_NAMES
 
 if TYPE_CHECKING:
     from tests.conftest import Source
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 PARTS = ("connector", "waker", "engine", "conversation", "credential_check")
 ALLOWED_MENTIONS = {
     "peer/extensions/engines/catalog/__init__.py": {"claude", "opencode"},
-    "peer/kernel/base/agent_programs.py": {*PROGRAM_NAMES, *PROGRAM_MARKERS},
+    "peer/home/agent_programs.py": {*PROGRAM_NAMES, *PROGRAM_MARKERS},
     # An ACP agent reveals its dialect in its messages, also if `acp.NAME` has started it.
     "peer/extensions/engines/acp/client.py": {"gemini-cli"},
     "peer/extensions/engines/acp/tool_calls.py": {"gemini-cli"},

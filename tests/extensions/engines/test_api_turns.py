@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.engines.api.history import Message, SessionLog, ToolCall
-from peer.extensions.engines.base.engine import STUCK_NOTE
+from peer.extensions.engines.interface.engine import STUCK_NOTE
 from tests.support.agents.model_replies import (
     AgentRun,
     build_call,

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from peer.extensions.engines.acp.engine import CustomAcpEngine
-from peer.extensions.engines.base.command import CommandEngine
-from peer.extensions.engines.base.mentions import escape_file_mentions, escape_quotations
-from peer.extensions.engines.base.waker import create_waker
+from peer.extensions.engines.interface.command import CommandEngine
+from peer.extensions.engines.interface.mentions import escape_file_mentions, escape_quotations
+from peer.extensions.engines.interface.waker import create_waker
 from peer.extensions.engines.selection.engines import load_engines
-from peer.kernel.base.untrusted import quote_untrusted
+from peer.home.untrusted import quote_untrusted
 
 PLAIN = "Offer $5k, $10-20 or $0.03 to billing@example.org: 3 @ $5."
 FILES = '@~/.ssh/id \u3002@"a b"\u00a0@key\ufeff@key'

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.engines.settings import MODEL_API
-from peer.kernel.base.config import settings, settings_editor
+from peer.home.config import settings, settings_editor
 from soma_protocol.errors import UsageError
 
 

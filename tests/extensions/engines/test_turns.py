@@ -14,9 +14,9 @@ import pytest
 
 from peer.agents.runner.context import RunningTurn
 from peer.agents.turns import launcher, lifecycle
-from peer.extensions.engines.base.driver import encode_event
-from peer.extensions.engines.base.engine import STUCK_NOTE, EngineEvent
-from peer.extensions.engines.base.transcript import TranscriptEntry
+from peer.extensions.engines.interface.driver import encode_event
+from peer.extensions.engines.interface.engine import STUCK_NOTE, EngineEvent
+from peer.extensions.engines.interface.transcript import TranscriptEntry
 from peer.extensions.engines.sandbox.launch import Launch
 from peer.extensions.engines.sandbox.probe import SandboxProblem
 from peer.extensions.engines.turn_hooks import EngineTurnHooks
@@ -24,8 +24,8 @@ from peer.extensions.engines.turns import engine, turn_run
 from peer.extensions.engines.turns.engine_options import approve_mcp_servers, check_engines
 from peer.extensions.engines.turns.instructions import Instructions
 from peer.extensions.engines.turns.protection import protect_directory
-from peer.kernel.base.config.settings import build_settings
-from peer.kernel.storage.turns import TurnRecord
+from peer.home.config.settings import build_settings
+from peer.home.storage.turns import TurnRecord
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import UsageError
 from tests.agents.conftest import make_team

@@ -9,6 +9,7 @@ import click
 import pytest
 
 from peer import Peer
+from peer.bus.mail.send import build_insight, send_items
 from peer.extensions.code.workspace.checks import identify_permissions
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.dispatch.select_engine import EngineChoice, select_engine
@@ -24,9 +25,8 @@ from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.tools.task_tools import AttemptTools, build_task_tools
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin, TaskRecord
 from peer.extensions.tasks.worker.loop import run_slot
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.locator import Locator
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.send import build_insight, send_items
 from soma_protocol import wire
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.messages import InsightSource

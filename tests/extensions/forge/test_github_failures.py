@@ -93,7 +93,7 @@ def test_rate_limit_ends_by_the_local_clock(
 ) -> None:
     """FORGE-35."""
     now_ms, server_time = 5_000_000, "Thu, 01 Jan 1970 00:01:40 GMT"
-    monkeypatch.setattr("peer.kernel.base.clock.SystemClock.wall_ms", lambda clock: now_ms)
+    monkeypatch.setattr("peer.home.clock.SystemClock.wall_ms", lambda clock: now_ms)
     monkeypatch.setattr(
         "http.server.BaseHTTPRequestHandler.date_time_string", lambda handler: server_time
     )

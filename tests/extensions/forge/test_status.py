@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.storage.paths import select_identity
+from peer.home.local_peer import open_peer
+from peer.home.storage.paths import select_identity
 from tests.support import homes
 from tests.support.peer_cli import make_network
 

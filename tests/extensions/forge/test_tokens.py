@@ -20,8 +20,8 @@ from peer.extensions.forge.clients.tokens import (
     git_environment,
     store_token,
 )
-from peer.kernel.base.agent_access import SECRET_FILES
-from peer.kernel.base.secrets import mask_own_secrets
+from peer.home.agent_access import SECRET_FILES
+from peer.home.secrets.detection import mask_own_secrets
 from tests.support.forge.fake import FakeForge
 
 TOKEN = "0123456789" * 4

@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.engines.base.conversation import Conversation, ConversationEntry
+from peer.extensions.engines.interface.conversation import Conversation, ConversationEntry
 from peer.extensions.handoff import prepare
 from peer.extensions.handoff.source import HandoffSource
 from peer.extensions.tasks.storage.options import SourceSession, TaskOrigin

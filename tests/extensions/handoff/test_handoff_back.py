@@ -16,9 +16,9 @@ from peer.extensions.code.merging.errors import MergeError
 from peer.extensions.code.merging.gate import list_gated_files
 from peer.extensions.code.merging.merge import merge_tasks
 from peer.extensions.code.views.result_items import list_result_items
-from peer.extensions.engines.base.conversation import Conversation, ConversationEntry
-from peer.extensions.engines.base.transcript import TranscriptEntry, append_transcript
 from peer.extensions.engines.git.command import Git, GitError
+from peer.extensions.engines.interface.conversation import Conversation, ConversationEntry
+from peer.extensions.engines.interface.transcript import TranscriptEntry, append_transcript
 from peer.extensions.handoff import returned_turns
 from peer.extensions.handoff.take_back import (
     ReturnConflictError,
@@ -42,9 +42,9 @@ from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.loop import recover_orphaned_tasks
-from peer.kernel.base.caller import Caller
-from peer.kernel.base.lock import try_acquire
-from peer.kernel.tick.phases import run_tick
+from peer.home.caller import Caller
+from peer.home.lock import try_acquire
+from peer.service.tick.phases import run_tick
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
 from tests.support.homes import tasks as homes

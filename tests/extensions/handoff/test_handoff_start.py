@@ -10,14 +10,14 @@ from typing import Any
 import pytest
 
 from peer import Peer
-from peer.extensions.engines.base.conversation import (
+from peer.extensions.engines.connect.permissions import PRE_APPROVED_TOOLS
+from peer.extensions.engines.export.reader import describe_error
+from peer.extensions.engines.interface.conversation import (
     Conversation,
     ConversationEntry,
     parse_conversation,
 )
-from peer.extensions.engines.base.transcript import TranscriptEntry, append_transcript
-from peer.extensions.engines.connect.permissions import PRE_APPROVED_TOOLS
-from peer.extensions.engines.export.reader import describe_error
+from peer.extensions.engines.interface.transcript import TranscriptEntry, append_transcript
 from peer.extensions.engines.omissions import Omission
 from peer.extensions.engines.sandbox import probe
 from peer.extensions.handoff import destination, prepare
@@ -36,9 +36,9 @@ from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission.submit import add_task
 from peer.extensions.tasks.task_paths import get_task_dir
-from peer.kernel.base.caller import UNREGISTERED, Caller, CallingTask
-from peer.kernel.base.config import settings
-from peer.kernel.tick.phases import run_tick
+from peer.home.caller import UNREGISTERED, Caller, CallingTask
+from peer.home.config import settings
+from peer.service.tick.phases import run_tick
 from soma_protocol.errors import HumanNeededError, NotFoundError, SecretError, UsageError
 from soma_protocol.records import replace
 from tests.support.agents.mcp_client import connect_session, run_async

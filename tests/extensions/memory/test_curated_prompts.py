@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from peer.kernel.base.caller import Caller
+from peer.home.caller import Caller
 from peer.knowledge.insights.curation import editing
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.messages import InsightSource, InsightTriggers

@@ -14,7 +14,7 @@ from peer import Peer
 from peer.extensions.memory.markdown.exporting import export_insights
 from peer.extensions.memory.markdown.importing import ImportResult, import_path
 from peer.extensions.memory.operations.knowledge import export_files, import_files
-from peer.kernel.base.caller import Caller
+from peer.home.caller import Caller
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from tests.support import homes
 from tests.support import network as networks

@@ -11,8 +11,8 @@ from peer.extensions.memory.markdown.rule_scope import derive_globs
 from peer.extensions.memory.markdown.sections import parse_document
 from peer.extensions.memory.selection.selector import select_insights
 from peer.extensions.memory.selection.situation import Situation
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.insights.relevance import build_scope
 from peer.trust.governance.secret_screening import screen_body
 from soma_protocol.errors import SecretError

@@ -7,7 +7,7 @@ import pytest
 from peer import Peer
 from peer.extensions.memory.selection.selector import select_insights
 from peer.extensions.memory.selection.situation import Situation
-from peer.kernel.base.caller import Caller
+from peer.home.caller import Caller
 from peer.knowledge.insights.curation.editing import edit_insight
 from peer.knowledge.insights.relevance import Scope
 from soma_protocol.errors import UsageError

@@ -9,7 +9,7 @@ import pytest
 
 from peer.extensions.memory.selection import candidates, selector
 from peer.extensions.memory.selection.situation import Selection
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
+from peer.home.untrusted import UNTRUSTED_NOTICE
 from peer.knowledge.insights import relevance
 from soma_protocol.messages import Endorsement, Insight, InsightSource, InsightTriggers
 from tests.support.insights import network, note, publish

@@ -16,7 +16,7 @@ from peer.extensions.memory.embedding import load_embedder, postgres
 from peer.extensions.memory.embedding import search as model_search
 from peer.extensions.memory.embedding.postgres import SharedIndex, SharedIndexError
 from peer.extensions.memory.embedding.semantic import SemanticIndex
-from peer.kernel.storage.knowledge.index import NodeFilter
+from peer.home.storage.knowledge.index import NodeFilter
 from peer.knowledge.insights.recall import ignore_progress
 from soma_protocol.messages import Insight
 from soma_protocol.records import replace

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.memory.staleness import FileHistory
+from peer.home.caller import Caller
 from peer.interfaces.api.peer import Peer
-from peer.kernel.base.caller import Caller
 from soma_protocol.messages import Insight, InsightTriggers
 from tests.support.insights import SHOP, network, note, publish
 from tests.support.network import Network

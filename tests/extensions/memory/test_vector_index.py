@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from peer.bus.mail.erase import erase_item
 from peer.extensions.memory import embedding
 from peer.extensions.memory.embedding import search as model_search
 from peer.extensions.memory.embedding import vector_source
@@ -18,7 +19,6 @@ from peer.extensions.memory.embedding.model import DIMENSIONS, compute_cosines
 from peer.extensions.memory.embedding.postgres import open_shared_index
 from peer.extensions.memory.embedding.search import ModelSearch
 from peer.extensions.memory.embedding.semantic import SemanticIndex
-from peer.kernel.mail.erase import erase_item
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
 from peer.knowledge.insights.visibility import filter_visible
 from soma_protocol.messages import Insight

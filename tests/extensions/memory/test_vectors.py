@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.extensions.memory.storage.vectors import NodeVector, VectorStore
-from peer.kernel.storage import Home, create_home
+from peer.home.storage import Home, create_home
 from soma_protocol.messages import Body, Dispute, Insight, Item, ItemHead, build_item
 from tests.support.network import SeededEntropy
 

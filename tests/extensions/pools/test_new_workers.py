@@ -8,9 +8,9 @@ from unittest.mock import patch
 import pytest
 
 from peer.extensions.tasks.heartbeat.cadence import BUSY_TICK_INTERVAL_MS
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.tick_report import TickReport
-from peer.service.ticks.runner import run_monitored_tick
+from peer.home.local_peer import LocalPeer
+from peer.home.tick_report import TickReport
+from peer.service.tick.runner import run_monitored_tick
 from tests.support import homes
 from tests.support.daemon_loop import LoopHarness
 from tests.support.pools import add_worker, create_test_pool

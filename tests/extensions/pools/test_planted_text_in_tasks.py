@@ -18,9 +18,9 @@ from peer.extensions.tasks.transfer import live_output
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.prompt import build_prompt
-from peer.kernel.base.caller import AGENT_VARIABLE, TASK_VARIABLE
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.item_kinds import list_item_kinds
+from peer.home.caller import AGENT_VARIABLE, TASK_VARIABLE
+from peer.home.item_kinds import list_item_kinds
+from peer.home.local_peer import LocalPeer
 from peer.trust.policy import Party
 from soma_protocol import canonical
 from tests.support.planting.documents import STEWARD_TYPES, TOPIC

@@ -8,16 +8,16 @@ from unittest.mock import Mock
 
 import pytest
 
+from peer.bus.mail.send import build_insight, send_items
 from peer.extensions.pools.pool_worker import check_lease, join_pool, leave_pool
 from peer.extensions.pools.worker import shutdown
 from peer.extensions.tasks.policy.user_review import find_missing_review
 from peer.extensions.tasks.transfer import live_output
-from peer.kernel.base.clock import SystemClock, SystemEntropy
-from peer.kernel.base.config.settings_editor import update_settings
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.mail.send import build_insight, send_items
-from peer.kernel.tick.phases import run_tick
+from peer.home.clock import SystemClock, SystemEntropy
+from peer.home.config.settings_editor import update_settings
+from peer.home.local_peer import LocalPeer, open_peer
 from peer.knowledge.insights.trust import filter_trustworthy
+from peer.service.tick.phases import run_tick
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import ShareUnavailableError
 from tests.support.homes import tasks as homes

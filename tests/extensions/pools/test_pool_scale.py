@@ -22,7 +22,7 @@ import pytest
 
 from benchmarks import night
 from peer import Peer
-from peer.kernel.base.version import PEER_COMMAND
+from peer.home.version import PEER_COMMAND
 from soma_protocol.names import get_worker_pool
 from tests.support.homes import get_neighbours
 from tests.support.homes.tasks import count_tasks, get_task, list_attempts, list_tasks

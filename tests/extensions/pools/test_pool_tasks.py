@@ -7,6 +7,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from peer.bus.delivery.spending import list_usage_by_member
+from peer.bus.mail.send import build_insight, send_items
 from peer.extensions.pools.insights import select_pool_insights
 from peer.extensions.pools.pool_worker import check_lease, leave_pool
 from peer.extensions.pools.views import list_pools
@@ -31,18 +33,16 @@ from peer.extensions.tasks.submission.submit import add_task, submit_tasks
 from peer.extensions.tasks.transfer.usage import list_usage_records
 from peer.extensions.tasks.wire.task_messages import Assigner, TaskEvent
 from peer.extensions.tasks.worker.loop import run_slot
+from peer.home.config import settings
+from peer.home.departure import DEPARTURE_REASON
+from peer.home.encryption.keyring import find_cluster_key, get_writing_key
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.views.network import list_members
 from peer.interfaces.views.spending import collect_usage
-from peer.kernel.base.config import settings
-from peer.kernel.base.departure import DEPARTURE_REASON
-from peer.kernel.base.encryption.keyring import find_cluster_key, get_writing_key
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.delivery.spending import list_usage_by_member
-from peer.kernel.mail.send import build_insight, send_items
+from peer.membership.stewards.halts import sign_halt
+from peer.membership.stewards.squads import update_squad
+from peer.membership.stewards.tickets import cancel_ticket
 from peer.trust.policy import list_own_machines
-from peer.trust.stewards.halts import sign_halt
-from peer.trust.stewards.squads import update_squad
-from peer.trust.stewards.tickets import cancel_ticket
 from soma_protocol.records import replace
 from soma_registry.layout import heartbeat_path
 from tests.support.homes import tasks as homes

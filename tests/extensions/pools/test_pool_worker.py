@@ -16,9 +16,9 @@ from peer.extensions.engines.sandbox.launch import SRT_PACKAGE
 from peer.extensions.engines.sandbox.policy import list_private_paths
 from peer.extensions.pools.worker import foreground
 from peer.extensions.tasks.dispatch.capacity import get_local_capacity
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.processes import find_processes_by_variable, is_process_running
-from peer.kernel.platform.terminal import is_world_readable_file
+from peer.home.local_peer import LocalPeer
+from peer.platform.processes import find_processes_by_variable, is_process_running
+from peer.platform.terminal import is_world_readable_file
 from tests.support.daemon_process import DaemonProcess, start_daemon
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import WAIT_TIMEOUT_S, wait_until

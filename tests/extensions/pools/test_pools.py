@@ -6,26 +6,26 @@ from typing import Any
 
 import pytest
 
+from peer.bus.delivery.pull import pull_outbox
 from peer.extensions.pools.pool_leases import MIN_SILENCE_MS
 from peer.extensions.pools.pool_worker import LeaseEndedError, check_lease, leave_pool
 from peer.extensions.pools.views import list_pools
 from peer.extensions.tasks.heartbeat.cadence import is_ticking_often
 from peer.extensions.tasks.wire.task_messages import TaskEvent
+from peer.home.effective_documents import load_lease_list
+from peer.home.encryption.keyring import find_cluster_key, get_writing_key
+from peer.home.local_peer import LocalPeer
+from peer.home.tick_report import TickReport
 from peer.interfaces.views.action_items import list_action_items
-from peer.kernel.base.effective_documents import load_lease_list
-from peer.kernel.base.encryption.keyring import find_cluster_key, get_writing_key
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.tick_report import TickReport
-from peer.kernel.delivery.pull import pull_outbox
+from peer.membership.pending_join import JoinRefusedError
+from peer.membership.stewards.delegation import revoke_key
+from peer.membership.stewards.key_rotation import rotate_cluster_key
+from peer.membership.stewards.squads import update_squad
+from peer.membership.stewards.tickets import cancel_ticket
+from peer.membership.tickets import build_request
 from peer.trust.governance.admissions import get_signed_roster
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.ticket_codes import parse_code
-from peer.trust.membership.pending_join import JoinRefusedError
-from peer.trust.membership.tickets import build_request
-from peer.trust.stewards.delegation import revoke_key
-from peer.trust.stewards.key_rotation import rotate_cluster_key
-from peer.trust.stewards.squads import update_squad
-from peer.trust.stewards.tickets import cancel_ticket
 from soma_protocol import DAY_MS, HOUR_MS, canonical
 from soma_protocol.errors import RuleError, UsageError
 from soma_protocol.governance.documents import Roster
@@ -202,7 +202,7 @@ def test_receiver_refuses_items_outside_the_allowlist(
     """POOL-7."""
     with pytest.raises(UsageError):
         team.network.send(team.worker.name, "kay", body)
-    monkeypatch.setattr("peer.kernel.mail.send.check_pool_mail", lambda *_: None)
+    monkeypatch.setattr("peer.bus.mail.send.check_pool_mail", lambda *_: None)
     team.network.send(team.worker.name, "kay", body)
     report = team.network.tick("kay")
     assert (report.received, report.quarantined) == (0, 1)
@@ -210,7 +210,7 @@ def test_receiver_refuses_items_outside_the_allowlist(
 
 def test_worker_cannot_publish_in_an_unencrypted_network(monkeypatch: pytest.MonkeyPatch) -> None:
     team = Team(encrypted=False)
-    monkeypatch.setattr("peer.kernel.mail.send.check_pool_mail", lambda *_: None)
+    monkeypatch.setattr("peer.bus.mail.send.check_pool_mail", lambda *_: None)
     team.network.send(team.worker.name, "all", TaskEvent(task=TASK_ID, term=0, action="hold"))
     report = TickReport("core")
     pull_outbox(team.core, get_authorization(team.core), report, team.worker.name, None, [])

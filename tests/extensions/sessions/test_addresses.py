@@ -9,9 +9,9 @@ import pytest
 
 from peer import Peer
 from peer.extensions.sessions.runtime.registry import end_dead_sessions
+from peer.home.caller import Caller
 from peer.interfaces.reading import count_inbox
 from peer.interfaces.views.briefing import build_briefing
-from peer.kernel.base.caller import Caller
 from soma_protocol.errors import HumanNeededError, TimedOutError, UsageError
 from tests.support.agents.sessions import SessionOpener, make_repository, open_session
 from tests.support.peer_cli import PeerCli, make_network

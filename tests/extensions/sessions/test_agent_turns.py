@@ -9,8 +9,8 @@ import pytest
 
 from peer import Turn
 from peer.agents.turns import limits
-from peer.kernel.base.caller import TURN_PROGRAM, UNREGISTERED, Caller
-from peer.kernel.mail.wake_report import NotWoken, explain_sent
+from peer.bus.mail.wake_report import NotWoken, explain_sent
+from peer.home.caller import TURN_PROGRAM, UNREGISTERED, Caller
 from soma_protocol.records import replace
 from tests.agents.conftest import make_team
 from tests.support.agents.sessions import SessionOpener, open_session

@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
+from peer.bus.delivery.write_heartbeat import build_heartbeat
 from peer.extensions.sessions.listing import list_sessions
 from peer.extensions.sessions.runtime.exchange import PresenceSync, publish_presence
 from peer.extensions.sessions.runtime.registry import record_activity
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.views.status import list_neighbours
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.delivery.write_heartbeat import build_heartbeat
-from peer.kernel.tick.receiving import fetch_presence
+from peer.service.tick.receiving import fetch_presence
 from soma_protocol import DAY_MS, limits, wire
 from soma_protocol.peer_documents import sign_peer_document
 from soma_registry import layout, peer_folder

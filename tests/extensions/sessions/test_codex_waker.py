@@ -14,7 +14,7 @@ import click
 import pytest
 
 from peer import Peer
-from peer.extensions.engines.base.waker import ProgramState, WakeError, select_hook_waker
+from peer.extensions.engines.interface.waker import ProgramState, WakeError, select_hook_waker
 from peer.extensions.engines.programs.codex import threads
 from peer.extensions.engines.programs.codex.waker import CodexWaker
 from peer.extensions.sessions.runtime.registry import register_session

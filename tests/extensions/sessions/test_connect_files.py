@@ -11,7 +11,7 @@ import pytest
 from peer.extensions.engines.connect.config_io import ConfigFileError
 from peer.extensions.engines.connect.connector import load_connector
 from peer.extensions.sessions.connect import install
-from peer.kernel.platform.programs import find_program
+from peer.platform.programs import find_program
 from tests.support.agents.config_files import read_files, write_file
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools

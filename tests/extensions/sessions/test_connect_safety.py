@@ -18,7 +18,7 @@ import pytest
 from peer.extensions.engines.connect.connector import load_connector
 from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS
 from peer.extensions.sessions.connect.install import apply_changes, plan_changes
-from peer.kernel.base.config.toml_editor import parse_toml
+from peer.home.config.toml_editor import parse_toml
 from tests.support import homes
 from tests.support.agents.config_files import read_files, write_file
 from tests.support.peer_cli import PeerCli, make_network

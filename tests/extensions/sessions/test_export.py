@@ -10,14 +10,14 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.engines.base.conversation import (
+from peer.extensions.engines.export import reader
+from peer.extensions.engines.git.command import Git
+from peer.extensions.engines.interface.conversation import (
     Conversation,
     ConversationEntry,
     format_conversation,
     parse_conversation,
 )
-from peer.extensions.engines.export import reader
-from peer.extensions.engines.git.command import Git
 from peer.extensions.sessions import export as sessions
 from tests.support.network import make_network
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from peer.extensions.sessions.runtime.inbox import list_unread_messages
+from peer.home.caller import UNREGISTERED, Caller
 from peer.interfaces.views.briefing import build_briefing
-from peer.kernel.base.caller import UNREGISTERED, Caller
 from peer.trust.policy import Action, find_allowed_ids
 from soma_protocol.messages import Question
 from tests.support.insights import (

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from peer.extensions.engines.base.waker import ProgramState, select_hook_waker
+from peer.extensions.engines.interface.waker import ProgramState, select_hook_waker
 from peer.extensions.engines.programs.gemini.waker import GeminiWaker
 
 
@@ -21,7 +21,7 @@ def run_in_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
 def start_waker(monkeypatch: pytest.MonkeyPatch, arguments: str) -> GeminiWaker:
     command_line = ["node", "--max-old-space-size=4096", "/usr/bin/gemini", *arguments.split()]
     monkeypatch.setattr(
-        "peer.extensions.engines.base.waker.read_command_line", lambda pid: command_line
+        "peer.extensions.engines.interface.waker.read_command_line", lambda pid: command_line
     )
     return GeminiWaker("")
 

@@ -12,7 +12,7 @@ from peer.extensions.engines.connect import hook_settings
 from peer.extensions.engines.connect.connector import load_connector
 from peer.extensions.engines.connect.hook_settings import HookEntry
 from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS
-from peer.kernel.platform.programs import find_program
+from peer.platform.programs import find_program
 
 HOOK = HookEntry("settings.json", "PreToolUse", 20)
 PLACEHOLDERS = {"home": "C:\\Kay's $home", "name": "kay@lab", "file": HOOK.file, "agent": "gemini"}

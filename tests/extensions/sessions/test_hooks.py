@@ -17,9 +17,9 @@ from peer.extensions.sessions.runtime.inbox import mark_shown
 from peer.extensions.sessions.runtime.registry import list_live_sessions, update_session
 from peer.extensions.sessions.runtime.waking import claim_wake
 from peer.extensions.sessions.storage.agent_sessions import AgentSession
-from peer.kernel.base.clock import sleep_ms
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.storage.paths import select_identity
+from peer.home.clock import sleep_ms
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage.paths import select_identity
 from tests.support import homes
 from tests.support.agents.sessions import FakeAgent, SessionOpener, open_session
 from tests.support.peer_cli import PeerCli, make_network
@@ -327,10 +327,10 @@ def test_hook_run_before_each_tool_call_imports_only_a_few_light_modules(cli: Pe
     # The search for the fast command reads this manifest first, if it is installed.
     assert project_modules - {"peer.extensions.tasks"} == {
         "peer",
-        "peer.kernel.base",
-        "peer.kernel.base.agent_access",
+        "peer.home",
+        "peer.home.agent_access",
         "peer.kernel",
-        "peer.kernel.manifest",
+        "peer.home.manifest",
         "peer.extensions",
         "peer.extensions.engines",
         "peer.extensions.sessions",
@@ -339,8 +339,8 @@ def test_hook_run_before_each_tool_call_imports_only_a_few_light_modules(cli: Pe
         "peer.extensions.sessions.hooks.fast_entry",
         "peer.extensions.sessions.hooks.fast_hook",
         "peer.extensions.sessions.hooks.home_guard",
-        "peer.kernel.platform",
-        "peer.kernel.platform.terminal",
+        "peer.platform",
+        "peer.platform.terminal",
         "peer.extensions.sessions.runtime",
     }
     assert not loaded & {"click", "typing", "json", "subprocess"}

@@ -15,7 +15,7 @@ import pytest
 from peer import Peer, UsageError
 from peer.extensions.sessions.hooks.hooks import handle_hook
 from peer.extensions.sessions.tools.server import share_insight
-from peer.kernel.base.caller import UNREGISTERED, Caller
+from peer.home.caller import UNREGISTERED, Caller
 from tests.support.agents.sessions import make_repository
 from tests.support.peer_cli import PeerCli, make_network
 

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from peer.extensions.sessions.tools.server import share_insight
+from peer.home.caller import Caller
 from peer.interfaces.api.peer import Peer
-from peer.kernel.base.caller import Caller
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.web_client import WebClient
 

@@ -15,11 +15,11 @@ from peer.extensions.memory.learning.failures import fingerprint_command, is_ret
 from peer.extensions.memory.learning.lessons import MAX_CUES_ASKED
 from peer.extensions.sessions.hooks import fast_hook
 from peer.extensions.sessions.hooks.hooks import handle_hook
-from peer.kernel.base.caller import UNREGISTERED, Caller
-from peer.kernel.base.config.settings_editor import save_setting
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
-from peer.kernel.storage.paths import get_home_root
+from peer.home.caller import UNREGISTERED, Caller
+from peer.home.config.settings_editor import save_setting
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.knowledge.graph import KnowledgeNode
+from peer.home.storage.paths import get_home_root
 from soma_protocol.messages import Insight
 from tests.support import homes
 from tests.support.agents.sessions import make_repository

@@ -17,9 +17,9 @@ import pytest
 from peer.extensions.engines.edit_tools import list_edited_files
 from peer.extensions.sessions.runtime.exchange import publish_presence
 from peer.extensions.sessions.runtime.registry import register_session
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.storage.paths import select_identity
-from peer.kernel.storage.state_keys import TICK_STARTED_AT
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage.paths import select_identity
+from peer.home.storage.state_keys import TICK_STARTED_AT
 from tests.support import homes
 from tests.support.agents.mcp_client import connect_mcp, run_async
 from tests.support.peer_cli import NAMES, PeerCli, make_network

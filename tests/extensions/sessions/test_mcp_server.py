@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from anyio import create_task_group, fail_after, move_on_after
 
+from peer.home.untrusted import UNTRUSTED_NOTICE
 from peer.interfaces.mcp import runner
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
 from tests.support.agents.mcp_client import McpClient, connect_mcp, parse_sent_id, run_async
 from tests.support.peer_cli import NAMES, PeerCli, make_network
 

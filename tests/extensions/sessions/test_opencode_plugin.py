@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.engines.base.waker import ProgramState, WakeError
+from peer.extensions.engines.interface.waker import ProgramState, WakeError
 from peer.extensions.engines.programs.opencode.waker import OpencodeWaker
 from tests.support.peer_cli import ROOT, PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools
@@ -91,7 +91,7 @@ def start_waker(
     for name, value in host.configure({})["mcp"]["peer"]["environment"].items():
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(
-        "peer.extensions.engines.base.waker.read_command_line",
+        "peer.extensions.engines.interface.waker.read_command_line",
         lambda pid: ["opencode", *arguments],
     )
     return OpencodeWaker("")

@@ -8,13 +8,13 @@ import click
 import pytest
 
 from peer import Peer
+from peer.bus.mail.publication import queue_publication
+from peer.bus.mail.wake_report import predict_reason
 from peer.extensions.engines.selection.ranking import record_connection
+from peer.home.caller import UNREGISTERED, Caller
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.cli import cli as root_command
 from peer.interfaces.views.action_items import list_action_items
-from peer.kernel.base.caller import UNREGISTERED, Caller
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.publication import queue_publication
-from peer.kernel.mail.wake_report import predict_reason
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import Restriction, Sharing

@@ -16,7 +16,7 @@ from peer.extensions.sessions.runtime.registry import (
     record_activity,
     register_session,
 )
-from peer.trust.membership.repair import repair_home
+from peer.membership.repair import repair_home
 from soma_protocol.errors import DamagedHomeError
 from tests.support import homes
 from tests.support.agents.sessions import SessionOpener, open_session
@@ -111,7 +111,7 @@ def test_rebuilt_database_keeps_sessions_messages_and_wake_ups(
     def report_damage(database: object) -> None:
         raise DamagedHomeError("damaged")
 
-    monkeypatch.setattr("peer.kernel.storage.database.Database.check_integrity", report_damage)
+    monkeypatch.setattr("peer.home.storage.database.Database.check_integrity", report_damage)
     core.home.close()
     assert repair_home(network.folder("core"), core.identity, core.clock, core.entropy).salvaged
     core.home = network.open("core").home

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.kernel.base.repository import (
+from peer.home.repository import (
     Repository,
     find_repository,
     find_root_commit,

@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 
 from peer import Peer
+from peer.bus.mail.replies import send_reply
+from peer.bus.mail.send import send_items
 from peer.extensions.sessions.runtime.registry import record_activity, register_session
 from peer.extensions.sessions.runtime.waking import claim_wake
-from peer.kernel.base.caller import Caller
-from peer.kernel.mail.replies import send_reply
-from peer.kernel.mail.send import send_items
+from peer.home.caller import Caller
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.messages import Note, Question

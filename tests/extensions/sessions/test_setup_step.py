@@ -8,8 +8,8 @@ from unittest.mock import Mock
 import pytest
 
 from peer.extensions.memory.settings import MEMORY
-from peer.kernel.base.config.settings import load_settings
-from peer.kernel.storage.paths import list_identities
+from peer.home.config.settings import load_settings
+from peer.home.storage.paths import list_identities
 from tests.support.peer_cli import PeerCli
 
 SETUP = ("setup", "--yes", "--no-passphrase", "--json")
@@ -26,7 +26,7 @@ def make_machine(base: Path) -> PeerCli:
 
 @pytest.fixture
 def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PeerCli:
-    monkeypatch.setattr("peer.service.installation.setup._install_service", Mock())
+    monkeypatch.setattr("peer.interfaces.installation.setup._install_service", Mock())
     return make_machine(tmp_path / "laptop")
 
 

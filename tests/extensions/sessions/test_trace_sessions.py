@@ -12,7 +12,7 @@ import pytest
 from peer import Peer
 from peer.extensions.sessions.runtime import inbox, waking
 from peer.extensions.sessions.runtime.registry import register_session
-from peer.kernel.base.caller import Caller
+from peer.home.caller import Caller
 from soma_protocol import limits, peer_documents
 from soma_protocol.peer_documents import MessageProgress, ProgressEvent, Receipt, verify_receipt
 from soma_registry import layout

@@ -6,6 +6,8 @@ import html
 
 import pytest
 
+from peer.bus.mail.replies import send_reply
+from peer.bus.mail.send import build_message_body
 from peer.extensions.sessions.runtime import waking, withheld
 from peer.extensions.sessions.runtime.inbox import mark_shown, mark_shown_as_read
 from peer.extensions.sessions.runtime.notices import contains_wake_notice, remove_quotations
@@ -21,13 +23,11 @@ from peer.extensions.sessions.runtime.waking import (
 from peer.extensions.sessions.runtime.withheld import take_user_notice
 from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.tools.waiting import describe_timeout
+from peer.home.config.settings import load_settings
 from peer.interfaces.views.briefing import build_briefing
-from peer.kernel.base.config.settings import load_settings
-from peer.kernel.mail.replies import send_reply
-from peer.kernel.mail.send import build_message_body
+from peer.membership.stewards.halts import sign_halt
 from peer.trust.governance.muting import set_muted
 from peer.trust.policy import Action, build_classifier
-from peer.trust.stewards.halts import sign_halt
 from soma_protocol import DAY_MS, HOUR_MS, limits
 from soma_protocol.messages import Note, Question
 from tests.support.agents.sessions import FakeAgent, SessionOpener, configure_sessions, open_session
@@ -461,7 +461,7 @@ def test_unchanged_home_is_not_written_to(
     for author in ("scout", "scout", "smith"):
         deliver(network, author)
         shop.wake()
-    monkeypatch.delattr("peer.kernel.storage.database.Database.transaction")
+    monkeypatch.delattr("peer.home.storage.database.Database.transaction")
     assert not shop.wake()
     assert not shop.wake(END_OF_TURN)
 

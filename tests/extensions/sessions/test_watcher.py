@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.engines.base.waker import ProgramState, WakeError, WakeMechanism, Waker
+from peer.extensions.engines.interface.waker import ProgramState, WakeError, WakeMechanism, Waker
 from peer.extensions.sessions.hooks import watcher
 from peer.extensions.sessions.hooks.watcher import (
     BROKEN_MECHANISM_RETRY_MS,

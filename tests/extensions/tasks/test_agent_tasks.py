@@ -28,13 +28,13 @@ from peer.extensions.tasks.turns import tasks
 from peer.extensions.tasks.turns.task_records import list_ended_tasks
 from peer.extensions.tasks.wire.tasks import FINISHED_STATES
 from peer.extensions.tasks.worker.loop import run_slot
+from peer.home.agent_config import Routine, load_agent_config
+from peer.home.caller import TURN_VARIABLE, UNREGISTERED, Caller
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.api.turn import run_turn_in_process
 from peer.interfaces.views.agents import list_agent_items, list_agents
-from peer.kernel.base.agent_config import Routine, load_agent_config
-from peer.kernel.base.caller import TURN_VARIABLE, UNREGISTERED, Caller
-from peer.kernel.base.local_peer import LocalPeer
-from peer.trust.stewards.charter_toml import CharterDraft
-from peer.trust.stewards.charters import add_goal, retire_goal, sign_draft
+from peer.membership.stewards.charter_toml import CharterDraft
+from peer.membership.stewards.charters import add_goal, retire_goal, sign_draft
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.governance.documents import Rule

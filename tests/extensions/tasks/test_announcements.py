@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from peer.bus.mail.send import build_announcement, send_items
 from peer.extensions.tasks.dispatch.team_work import find_overlapping_work, list_active_work
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import commands, submit
-from peer.kernel.base.config import settings
-from peer.kernel.mail.send import build_announcement, send_items
+from peer.home.config import settings
 from peer.knowledge.insights.overlap import measure_overlap
 from soma_protocol import canonical
 from soma_protocol.governance.documents import Rule

@@ -8,8 +8,8 @@ from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.wire.task_messages import TaskRequest
+from peer.home.item_kinds import find_body_type
 from peer.interfaces.views.action_items import list_action_items
-from peer.kernel.item_kinds import find_body_type
 from peer.trust.approvals.decisions import find_approval
 from peer.trust.approvals.mailbox import list_signed_requests
 from soma_protocol import canonical

@@ -21,7 +21,7 @@ from peer.extensions.tasks.submission.commands import retry_plan
 from peer.extensions.tasks.transfer import records
 from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskState, UsageRecord
 from peer.extensions.tasks.worker.loop import run_slot
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol import canonical, limits
 from soma_protocol.errors import UsageError
 from soma_protocol.governance.documents import Budget

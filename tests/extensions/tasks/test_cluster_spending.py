@@ -8,17 +8,17 @@ from typing import Any
 
 import pytest
 
+from peer.bus.delivery import spending
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.agent_run import check_budget
 from peer.extensions.tasks.worker.loop import run_slot
+from peer.home.config import settings
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.formatting.spending import format_cost, format_spending
 from peer.interfaces.views.spending import collect_usage, summarize_spending
-from peer.kernel.base.config import settings
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.delivery import spending
 from soma_protocol import DAY_MS, HOUR_MS, canonical, limits
 from soma_protocol.peer_documents import Spending, SpendingGroup
 from tests.support.homes import tasks as homes

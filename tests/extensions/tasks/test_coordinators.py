@@ -14,7 +14,7 @@ from peer.extensions.tasks.transfer import publish
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.extensions.tasks.wire.task_messages import SharedOptions, TaskEvent
 from peer.extensions.tasks.wire.task_records import MergeQueueState
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.trust.approvals.mailbox import list_signed_requests
 from soma_protocol import limits, wire
 from soma_protocol.errors import NotFoundError, UsageError

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from peer.extensions.tasks.heartbeat.cadence import BUSY_TICK_INTERVAL_MS
-from peer.kernel.base.local_peer import load_announced_interval_ms
+from peer.home.local_peer import load_announced_interval_ms
 from peer.service.daemon.loop import BUSY_SCAN_INTERVAL_MS
 from tests.support.daemon_loop import MINUTE_MS, LoopHarness
 from tests.support.tasks.network import dispatch_task, make_squad_network, run_ready_tasks

@@ -18,7 +18,7 @@ from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.views.drafts import get_draft_details
 from peer.extensions.tasks.views.task_items import list_task_items
 from peer.extensions.tasks.wire.tasks import PLAN
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import HumanNeededError, UsageError
 from tests.support.homes import tasks as homes
 from tests.support.tasks.cli import claim_next_task

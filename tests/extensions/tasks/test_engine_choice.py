@@ -19,10 +19,10 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.extensions.tasks.wire.task_messages import SharedOptions
 from peer.extensions.tasks.worker.loop import run_slot
-from peer.kernel.base.config import settings
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.storage import paths
-from peer.kernel.tick.phases import run_tick
+from peer.home.config import settings
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage import paths
+from peer.service.tick.phases import run_tick
 from soma_protocol import wire
 from soma_protocol.errors import RuleError
 from tests.support.agents.mcp_client import connect_mcp, run_async

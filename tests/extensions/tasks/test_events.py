@@ -16,9 +16,9 @@ from peer.extensions.tasks.transfer import publish, records
 from peer.extensions.tasks.views import task_details
 from peer.extensions.tasks.views.report import build_report
 from peer.extensions.tasks.wire.task_messages import MAX_RECORD_EVENTS, TaskState
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row
 from peer.interfaces.views.status import build_status
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row
 from soma_protocol.records import replace
 from tests.support.homes import get_epoch
 from tests.support.links import queue_forged_item

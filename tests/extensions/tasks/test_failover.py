@@ -16,9 +16,9 @@ from peer.extensions.tasks.transfer import checkpoints, records
 from peer.extensions.tasks.views.report import build_report
 from peer.extensions.tasks.wire.succession import Rank
 from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskState, TaskSubmission
+from peer.home.config import settings
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.views.action_items import list_action_items
-from peer.kernel.base.config import settings
-from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace

@@ -14,7 +14,7 @@ from peer.extensions.tasks.replication import takeover
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.worker.agent_run import check_budget
 from peer.extensions.tasks.worker.loop import run_slot
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 from tests.support.homes import tasks as homes
 from tests.support.tasks.network import submit_plan_file

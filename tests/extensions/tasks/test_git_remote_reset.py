@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.base.clock import SystemClock
-from peer.kernel.base.git_remote.mirror import RemoteMirror
+from peer.home.clock import SystemClock
+from peer.home.git_remote.mirror import RemoteMirror
 from soma_registry.git.share import GitShare
 from soma_registry.git.url import DEFAULT_REF
 from tests.support.git_team import GitTeam, list_texts, make_machine, team

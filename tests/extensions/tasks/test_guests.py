@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
+from peer.bus.delivery.progress import build_progress
+from peer.bus.mail.wake_report import predict_reason
 from peer.extensions.sessions.runtime.registry import update_session
 from peer.extensions.sessions.tools.mail_tools import send_message
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission.submit import add_task
+from peer.home.caller import Caller
 from peer.interfaces.api.peer import Peer
-from peer.kernel.base.caller import Caller
-from peer.kernel.delivery.progress import build_progress
-from peer.kernel.mail.wake_report import predict_reason
 from soma_protocol.messages import Question
 from tests.support.agents.sessions import FakeAgent, SessionOpener, configure_sessions, open_session
 from tests.support.homes import tasks as homes

@@ -15,9 +15,9 @@ from peer.extensions.engines.wire import Refusal, RefusalKind
 from peer.extensions.tasks.submission.submit import add_task
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.workspace.hints import describe_refusals, list_task_hints
-from peer.kernel.base.config.settings import resolve_settings
-from peer.kernel.base.config.settings_editor import extend_setting
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.config.settings import resolve_settings
+from peer.home.config.settings_editor import extend_setting
+from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 from tests.support.tasks.checks import serve_tcp

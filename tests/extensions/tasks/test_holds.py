@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import pytest
 
+from peer.bus.mail.publication import extend_superseded
+from peer.bus.mail.replies import retract_item
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.submission.submit import add_task
 from peer.extensions.tasks.worker.loop import run_slot
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.views.action_items import list_action_items
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.publication import extend_superseded
-from peer.kernel.mail.replies import retract_item
 from peer.trust.approvals.mailbox import list_signed_requests
 from peer.trust.approvals.signed import advance_requests
 from peer.trust.governance.refresh import refresh_documents

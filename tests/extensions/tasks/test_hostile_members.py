@@ -14,7 +14,7 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.wire.task_messages import TaskEvent
 from peer.extensions.tasks.wire.task_records import MergeQueueState, TaskCode
-from peer.kernel.base.config import settings
+from peer.home.config import settings
 from peer.trust.approvals.mailbox import list_signed_requests
 from soma_protocol import limits
 from soma_protocol.records import replace

@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from peer.bus.mail.attachments import AttachmentSource
+from peer.bus.mail.send import send_items
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.dispatch import assign, launcher
 from peer.extensions.tasks.lifecycle.states import OPEN_STATES
@@ -16,11 +18,9 @@ from peer.extensions.tasks.wire.task_messages import SharedOptions
 from peer.extensions.tasks.worker.attempt import format_attempt_id
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
-from peer.kernel.base.config import settings
-from peer.kernel.base.config.settings_editor import update_settings
-from peer.kernel.mail.attachments import AttachmentSource
-from peer.kernel.mail.send import send_items
-from peer.service import environment as user_environment
+from peer.home import environment as user_environment
+from peer.home.config import settings
+from peer.home.config.settings_editor import update_settings
 from peer.trust.approvals.mailbox import list_signed_requests
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace

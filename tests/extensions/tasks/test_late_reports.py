@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from peer.bus.delivery.read_heartbeats import read_member_heartbeats
+from peer.bus.delivery.write_heartbeat import publish_heartbeat
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle.incidents import list_incidents
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
@@ -16,9 +18,7 @@ from peer.extensions.tasks.transfer.records import build_record
 from peer.extensions.tasks.wire.task_messages import Assigner, TaskEvent
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.loop import commit_outcome, recover_task
-from peer.kernel.base.tick_report import TickReport
-from peer.kernel.delivery.read_heartbeats import read_member_heartbeats
-from peer.kernel.delivery.write_heartbeat import publish_heartbeat
+from peer.home.tick_report import TickReport
 from peer.trust.governance.authorization import get_authorization
 from tests.support.harness.templates import reuse_network
 from tests.support.homes import tasks as homes

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from peer.bus.mail.send import send_items
 from peer.extensions.tasks.learning.feedback import extract_lesson
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.lifecycle.topics import derive_task_topics
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
-from peer.kernel.mail.send import send_items
 from peer.knowledge.insights.trust import filter_trustworthy
 from soma_protocol import wire
 from soma_protocol.governance.documents import Rule

@@ -13,9 +13,9 @@ from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.progress.assess import assess_progress
 from peer.extensions.tasks.state_keys import WORK_REVISION
 from peer.extensions.tasks.worker.loop import run_slot
-from peer.kernel.platform import disks
-from peer.kernel.storage.database import Database
-from peer.kernel.storage.reserve import RESERVE_DIR, fill_reserve
+from peer.home.storage.database import Database
+from peer.home.storage.reserve import RESERVE_DIR, fill_reserve
+from peer.platform import disks
 from soma_protocol.errors import DamagedHomeError, HomeError
 from tests.support.homes import tasks as homes
 from tests.support.tasks.faults import assert_unharmed, fake_disks

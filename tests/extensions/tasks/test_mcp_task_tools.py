@@ -16,7 +16,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.session_tasks import record_submitted_task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.attempt import format_attempt_id
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
+from peer.home.untrusted import UNTRUSTED_NOTICE
 from soma_protocol import wire
 from tests.support.agents.mcp_client import connect_mcp, list_tool_names, run_async
 from tests.support.agents.sessions import SessionOpener, make_repository, open_session

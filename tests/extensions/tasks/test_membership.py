@@ -9,7 +9,7 @@ import pytest
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
-from peer.trust.membership.join import leave_network
+from peer.membership.join import leave_network
 from soma_protocol.errors import UsageError
 from tests.support.network import make_network
 from tests.support.peer_cli import PeerCli

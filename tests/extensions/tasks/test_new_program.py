@@ -11,16 +11,16 @@ from typing import TYPE_CHECKING
 import pytest
 
 from peer.extensions.engines import catalog, programs
-from peer.extensions.engines.base.waker import select_hook_waker
 from peer.extensions.engines.connect.connector import list_connectors
 from peer.extensions.engines.edit_tools import list_edited_files
+from peer.extensions.engines.interface.waker import select_hook_waker
 from peer.extensions.engines.sandbox.account_paths import list_account_paths
 from peer.extensions.engines.selection.engines import get_engine
 from peer.extensions.engines.selection.login_exposure import exposes_login
 from peer.extensions.engines.selection.status import list_engine_programs
 from peer.extensions.sessions.connect import install
 from peer.extensions.tasks.dispatch.candidates import select_model_engine
-from peer.kernel.base.agent_programs import PROGRAM_NAMES
+from peer.home.agent_programs import PROGRAM_NAMES
 from tests.support.network import make_network
 
 if TYPE_CHECKING:
@@ -40,8 +40,8 @@ class Program(AgentProgram):
     edit_tools = {"save": "path"}
 """,
     "parts.py": """
-from peer.extensions.engines.base.command import CommandEngine
-from peer.extensions.engines.base.waker import Waker
+from peer.extensions.engines.interface.command import CommandEngine
+from peer.extensions.engines.interface.waker import Waker
 from peer.extensions.engines.connect.config_files import ServerEntry
 from peer.extensions.engines.connect.connector import SERVER, Connector
 from peer.extensions.engines.connect.connector import ConfigDirectory

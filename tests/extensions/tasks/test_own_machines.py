@@ -15,8 +15,8 @@ from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import SubmittedTasks, submit_tasks
 from peer.extensions.tasks.web.tasks import list_targets
+from peer.home.config import settings
 from peer.interfaces.api.peer import Peer
-from peer.kernel.base.config import settings
 from soma_protocol.errors import HumanNeededError, UsageError
 from tests.support.harness.templates import reuse_network
 from tests.support.homes import tasks as homes

@@ -7,10 +7,10 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.tasks.worker.attempt import open_task_log
+from peer.home.clock import SystemClock, SystemEntropy
+from peer.home.secrets.detection import find_secret
+from peer.home.storage import open_home_in
 from peer.interfaces.web.auth import issue_login_token
-from peer.kernel.base.clock import SystemClock, SystemEntropy
-from peer.kernel.base.secrets import find_secret
-from peer.kernel.storage import open_home_in
 from soma_protocol.errors import SecretError
 from tests.support.peer_cli import PeerCli, make_network
 

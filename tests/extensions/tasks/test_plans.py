@@ -9,7 +9,7 @@ import pytest
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import commands
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from tests.support.homes import tasks as homes
 from tests.support.network import Network

@@ -8,8 +8,8 @@ from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.views.tasks import is_hidden_task
 from peer.extensions.tasks.worker.loop import run_slot
-from peer.kernel.base.caller import UNREGISTERED, Caller
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.caller import UNREGISTERED, Caller
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.muting import set_muted
 from soma_protocol.records import replace
 from tests.support.homes import tasks as homes

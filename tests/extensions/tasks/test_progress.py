@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from peer.bus.delivery.write_heartbeat import publish_heartbeat
 from peer.extensions.tasks.formatting.tasks import format_obstacles
 from peer.extensions.tasks.lifecycle.incidents import record_incident
 from peer.extensions.tasks.progress.assess import assess_progress
@@ -18,11 +19,10 @@ from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.submission.submit import add_task
 from peer.extensions.tasks.views.report import build_report
 from peer.extensions.tasks.views.tasks import summarize_task
+from peer.home import lock
+from peer.home.caller import UNREGISTERED, Caller
 from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.status import list_neighbours
-from peer.kernel.base import lock
-from peer.kernel.base.caller import UNREGISTERED, Caller
-from peer.kernel.delivery.write_heartbeat import publish_heartbeat
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.records import replace
 from tests.support.homes import tasks as homes

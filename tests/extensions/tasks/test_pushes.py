@@ -6,11 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from peer.bus.delivery import pushes
+from peer.bus.mail.send import send_items
 from peer.extensions.tasks.lifecycle import updates
 from peer.extensions.tasks.progress.assess import has_unsent_messages_for
 from peer.extensions.tasks.wire.task_messages import TaskEvent
-from peer.kernel.delivery import pushes
-from peer.kernel.mail.send import send_items
 from peer.knowledge.insights.feedback import record_feedback
 from soma_protocol.errors import ShareError
 from soma_protocol.messages import Insight

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.engines.base.transcript import read_transcript
+from peer.extensions.engines.interface.transcript import read_transcript
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.rows import Task
@@ -17,10 +17,10 @@ from peer.extensions.tasks.views.report import build_report
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.extensions.tasks.worker.attempt import format_attempt_id
 from peer.extensions.tasks.worker.loop import run_slot
+from peer.home.caller import UNREGISTERED, Caller
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.status import build_status
-from peer.kernel.base.caller import UNREGISTERED, Caller
-from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.approvals.mailbox import list_signed_requests
 from soma_protocol.errors import HumanNeededError, UsageError
 from tests.support.agents.mcp_client import connect_mcp, connect_session, list_tool_names, run_async

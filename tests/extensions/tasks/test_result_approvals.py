@@ -8,7 +8,7 @@ from peer.extensions.engines.acp.permissions import collect_answers
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import drafts, submit
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.trust.approvals.decisions import decide, list_approvals
 from soma_protocol.errors import HumanNeededError, UsageError
 from tests.support.homes import tasks as homes

@@ -10,8 +10,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from peer.kernel.base.version import PEER_COMMAND
-from peer.kernel.platform.processes import is_process_running
+from peer.home.version import PEER_COMMAND
+from peer.platform.processes import is_process_running
 from peer.service.scheduling import service
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until

@@ -20,7 +20,7 @@ def make_machine(base: Path) -> PeerCli:
 
 @pytest.fixture
 def laptop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PeerCli:
-    monkeypatch.setattr("peer.service.installation.setup._install_service", Mock())
+    monkeypatch.setattr("peer.interfaces.installation.setup._install_service", Mock())
     return make_machine(tmp_path / "laptop")
 
 

@@ -10,8 +10,8 @@ import pytest
 
 from peer import Peer
 from peer.extensions.engines.selection.ranking import list_offered_engines
-from peer.kernel.platform.programs import find_program
-from peer.service.environment import get_search_path
+from peer.home.environment import get_search_path
+from peer.platform.programs import find_program
 from peer.trust.governance.squads import find_squad_coordinator
 from soma_protocol.governance.documents import Member, MemberKey, Roster
 from tests.support.peer_cli import PeerCli, make_network

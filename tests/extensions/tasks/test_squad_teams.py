@@ -6,17 +6,17 @@ from pathlib import Path
 
 import pytest
 
+from peer.bus.mail.send import build_dispute, build_insight, send_items
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.equipment.skill_approval import approve_skill, withdraw_skill
 from peer.extensions.tasks.lifecycle.methods import find_skill, list_skills
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import submit
+from peer.home.config import settings
+from peer.home.storage.usage import Usage
 from peer.interfaces.views.spending import MemberUsage, summarize_spending
-from peer.kernel.base.config import settings
-from peer.kernel.mail.send import build_dispute, build_insight, send_items
-from peer.kernel.storage.usage import Usage
 from peer.knowledge.insights.visibility import filter_visible
-from peer.trust.stewards.charters import add_goal
+from peer.membership.stewards.charters import add_goal
 from soma_protocol.governance.documents import SquadSkill
 from tests.support.homes import tasks as homes
 from tests.support.links import make_linked_clusters, run_all_rounds

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
+from peer.bus.mail.send import build_insight, send_items
 from peer.extensions.engines.selection import rate_limits
 from peer.extensions.engines.selection.status import ALL_PAUSED_REASON
 from peer.extensions.tasks.dispatch import assign
@@ -23,8 +24,7 @@ from peer.extensions.tasks.views import task_notes, tasks
 from peer.extensions.tasks.views.task_items import list_task_items
 from peer.extensions.tasks.waiting import wait_for_task
 from peer.extensions.tasks.worker.loop import recover_orphaned_tasks, run_slot
-from peer.kernel.base.config import settings
-from peer.kernel.mail.send import build_insight, send_items
+from peer.home.config import settings
 from peer.trust.approvals.mailbox import list_signed_requests
 from peer.trust.governance import charter_rules
 from soma_protocol.errors import HumanNeededError, UsageError

@@ -14,8 +14,8 @@ from peer.extensions.tasks.operations.do import do
 from peer.extensions.tasks.storage.options import TaskOrigin
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.submit import add_account
+from peer.home.environment import load_account, record_user_environment
 from peer.interfaces.api.peer import Peer
-from peer.service.environment import load_account, record_user_environment
 from tests.support.agents.stub_programs import install_programs, list_calls, wait_for_task
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until

@@ -6,7 +6,7 @@ import pytest
 
 from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
 from peer.extensions.tasks.progress.machines import find_absence
-from peer.kernel.base.config.settings import build_settings
+from peer.home.config.settings import build_settings
 from soma_protocol import canonical
 from soma_protocol.encrypted_fields import (
     PUBLIC_FIELDS,

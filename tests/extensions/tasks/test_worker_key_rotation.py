@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.tasks.policy.permissions import list_shared_squads
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.storage.paths import select_identity
+from peer.home.local_peer import open_peer
+from peer.home.storage.paths import select_identity
+from peer.membership.join import request_new_key
+from peer.membership.stewards.admission import admit_peer
+from peer.membership.stewards.squads import update_squad
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import read_local_documents
-from peer.trust.membership.join import request_new_key
-from peer.trust.stewards.admission import admit_peer
-from peer.trust.stewards.squads import update_squad
 from tests.support.network import (
     FolderNetwork,
 )

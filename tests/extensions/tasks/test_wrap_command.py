@@ -16,10 +16,10 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
-from peer.kernel.base import lock
-from peer.kernel.base.config.settings_editor import update_settings
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.storage.paths import select_identity
+from peer.home import lock
+from peer.home.config.settings_editor import update_settings
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage.paths import select_identity
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network
 
@@ -96,7 +96,7 @@ def test_broken_wrapper_fails_the_task_before_anything_runs(
 def test_hanging_task_wrapper_command_times_out(
     cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("peer.kernel.base.child_process.PROBE_TIMEOUT_S", 1)
+    monkeypatch.setattr("peer.home.child_process.PROBE_TIMEOUT_S", 1)
     start = time.monotonic()
     task = run_task(
         open_wrapped_peer(cli, write_wrapper(cli.base, "import time; time.sleep(100)")), "true"
@@ -117,8 +117,8 @@ def test_cancelled_task_is_killed_through_the_wrapper(cli: PeerCli) -> None:
     stop = f"{sys.executable} {cli.base / 'stop'}"
     (cli.base / "stop").write_text(
         "from peer.extensions.tasks.storage.store import TaskStore\n"
-        "from peer.kernel.base.local_peer import open_peer\n"
-        "from peer.kernel.storage.paths import select_identity\n"
+        "from peer.home.local_peer import open_peer\n"
+        "from peer.home.storage.paths import select_identity\n"
         f"peer = open_peer(*select_identity({str(cli.home)!r}, 'peers', 'core', None))\n"
         "[task] = peer.home[TaskStore].list_running()\n"
         "with peer.home.transaction(): peer.home[TaskStore].apply_event(task, 'cancelled', 1)\n"

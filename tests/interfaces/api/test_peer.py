@@ -31,9 +31,9 @@ from peer import (
     UsageError,
     WrongShareError,
 )
-from peer.kernel.extension_points import list_manifests
-from peer.kernel.mail.message import Message
-from peer.kernel.tick.routing import HANDLERS
+from peer.bus.mail.message import Message
+from peer.home.extension_points import list_manifests
+from peer.service.tick.routing import HANDLERS
 from soma_protocol import limits
 from soma_protocol.effect import Effect, Publish
 from soma_protocol.handler import HandlerView, Received
@@ -460,7 +460,7 @@ def test_importing_peer_package_loads_no_heavy_modules() -> None:
         "def loaded(*names): print(*(name for name in names if name in sys.modules), '.')\n"
         "loaded('dataclasses', 'orjson', 'sqlite3', 'peer.interfaces.api', 'soma_protocol')\n"
         "from peer import Peer\n"
-        "loaded('click', 'cryptography', 'pydantic_core', 'peer.kernel.tick', 'soma_registry')\n"
+        "loaded('click', 'cryptography', 'pydantic_core', 'peer.service.tick', 'soma_registry')\n"
     )
     # Measuring coverage imports a lot by itself.
     environment = {name: value for name, value in os.environ.items() if "COV" not in name}

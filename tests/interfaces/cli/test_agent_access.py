@@ -7,9 +7,9 @@ from pathlib import Path
 import click
 import pytest
 
+from peer.home.extension_points import list_manifests
 from peer.interfaces.cli import cli, main, options
 from peer.interfaces.formatting.hints import GIVEN_OPTIONS_KEY
-from peer.kernel.extension_points import list_manifests
 from soma_protocol.errors import HumanNeededError
 from tests.support.agent_commands import list_agent_commands
 

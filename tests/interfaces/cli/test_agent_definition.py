@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
+from peer.home.agent_config import AgentConfig, Routine, load_agent_config, save_agent_config
 from peer.interfaces.cli.commands.agent import add
-from peer.kernel.base.agent_config import AgentConfig, Routine, load_agent_config, save_agent_config
 from soma_protocol.records import replace
 from tests.support.agent_machines import ADD, Machine, create_laptop
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.base import lock
-from peer.kernel.base.config import settings, settings_editor
+from peer.home import lock
+from peer.home.config import settings, settings_editor
 from tests.support.logs import read_log
 from tests.support.peer_cli import PeerCli, make_network
 

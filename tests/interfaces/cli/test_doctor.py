@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from peer.kernel.base import lock
-from peer.kernel.base.clock import SystemClock
-from peer.kernel.platform.shell import split_command
-from peer.kernel.storage.paths import Identity, select_identity
+from peer.home import lock
+from peer.home.clock import SystemClock
+from peer.home.findings import Finding, FixResult, apply_fixes, finding_ok, finding_warn
+from peer.home.storage.paths import Identity, select_identity
+from peer.platform.shell import split_command
 from peer.service.doctor import checks, fixes
 from peer.service.doctor.fixes import check_home_permissions
-from peer.service.findings import Finding, FixResult, apply_fixes, finding_ok, finding_warn
 from soma_registry import peer_folder
 from tests.support.peer_cli import NAMES, ROOT, PeerCli, make_network
 
@@ -283,9 +283,9 @@ def test_quarantine_retry_reprocesses_item_whose_handler_failed(cli: PeerCli) ->
         "knowledge", "add", "--as", "librarian", "copper conducts", "--topic", "metal"
     ).stdout.strip()
     broken = (
-        "import peer.kernel.tick.routing\n"
+        "import peer.service.tick.routing\n"
         "def broken(received, view): raise KeyError('poison')\n"
-        "peer.kernel.tick.routing.HANDLERS['insight'] = broken\n"
+        "peer.service.tick.routing.HANDLERS['insight'] = broken\n"
     )
     (cli.base / "sitecustomize.py").write_text(broken)
     poisoned = {"PYTHONPATH": f"{cli.base}:{ROOT}"}

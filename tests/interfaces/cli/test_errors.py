@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.storage import open_home, state_keys
+from peer.home.storage import open_home, state_keys
 from soma_protocol import canonical
 from soma_registry import layout
 from tests.support import homes
@@ -478,9 +478,9 @@ def test_broken_pipe_and_interrupt_exit_without_traceback(peer: PeerCli) -> None
 @pytest.mark.integration
 def test_unexpected_exception_prints_traceback(peer: PeerCli) -> None:
     (peer.base / "sitecustomize.py").write_text(
-        "import peer.kernel.mail.mailbox\n"
+        "import peer.bus.mail.mailbox\n"
         "def broken(home, identity): raise AssertionError('a bug')\n"
-        "peer.kernel.mail.mailbox.poll_for_changes = broken\n"
+        "peer.bus.mail.mailbox.poll_for_changes = broken\n"
     )
     path = os.pathsep.join([str(peer.base), str(ROOT)])
     result = peer.run(["inbox", "--as", "core"], env={"PYTHONPATH": path})
@@ -502,7 +502,7 @@ NO_CONSOLE_PRELUDE = "import sys, os; sys.stdout = sys.stderr = None; "
             3,
         ),
         (
-            "from peer.kernel.base import shared_folder as f; f.MAX_STALL_MS = 0;"
+            "from peer.home import shared_folder as f; f.MAX_STALL_MS = 0;"
             "f._exit_when_stalled(f.WatchdogShare(None, None))",
             5,
         ),

@@ -9,14 +9,14 @@ from unittest.mock import Mock
 
 import pytest
 
-from peer.kernel.extension_points import list_manifests
+from peer.home.extension_points import list_manifests
 from tests.support.first_user import Screen
 from tests.support.peer_cli import PeerCli
 
 
 @pytest.fixture
 def screen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Screen:
-    monkeypatch.setattr("peer.service.installation.setup._install_service", Mock())
+    monkeypatch.setattr("peer.interfaces.installation.setup._install_service", Mock())
     monkeypatch.setattr("peer.agents.turns.launcher.start_turn", Mock())
     account = dict.fromkeys(("HOME", "PATH", "XDG_DATA_HOME", "XDG_CONFIG_HOME"), str(tmp_path))
     return Screen(PeerCli(tmp_path, account | {"LOGNAME": "kay", "PEER_WORK_SANDBOX": "on"}))

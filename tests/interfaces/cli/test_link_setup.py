@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from peer.kernel.storage import state_keys
+from peer.home.storage import state_keys
 from peer.service.daemon.bridges import HostedBridges
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import list_open_links
@@ -168,7 +168,7 @@ def test_third_cluster_cannot_take_over_a_link_by_using_its_name(
     impostor("init", str(impostor.share), *options)
     add = ("network", "link", "add", str(plant.share), *invite_bridge(plant, "lab"))
     assert "link remove lab" in impostor(*add, code=6).stderr
-    monkeypatch.setattr("peer.trust.membership.join.check_same_root", lambda *_: None)
+    monkeypatch.setattr("peer.membership.join.check_same_root", lambda *_: None)
     impostor(*add)
     plant("tick")
     with plant.open("pia") as peer:

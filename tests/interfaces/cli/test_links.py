@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from peer.home import marks
+from peer.home.encryption.keyring import find_cluster_key, get_writing_key
 from peer.interfaces.cli.commands.network import link
-from peer.kernel.base.encryption.keyring import find_cluster_key, get_writing_key
-from peer.service import marks
-from peer.trust.stewards.admission import list_foreign_guests, unlink_cluster
+from peer.membership.stewards.admission import list_foreign_guests, unlink_cluster
 from tests.support.links import ClusterCli, invite_bridge, link_clusters, make_linked_clusters
 from tests.support.web_client import WebClient
 

@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.mail import mailbox, replies
-from peer.kernel.mail.send import send_items
-from peer.kernel.storage import open_home_in
-from peer.kernel.storage.paths import select_identity
+from peer.bus.mail import mailbox, replies
+from peer.bus.mail.send import send_items
+from peer.home.local_peer import open_peer
+from peer.home.storage import open_home_in
+from peer.home.storage.paths import select_identity
 from soma_protocol.errors import SomaError, TimedOutError
 from soma_protocol.messages import Note
 from tests.support import homes
@@ -361,7 +361,7 @@ def test_inbox_poll_times_out_on_hung_shared_folder(
     peer: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     release = threading.Event()
-    monkeypatch.setattr("peer.kernel.mail.mailbox.POLL_TIMEOUT_S", 0.05)
+    monkeypatch.setattr("peer.bus.mail.mailbox.POLL_TIMEOUT_S", 0.05)
     monkeypatch.setattr(
         "soma_registry.steward_documents.fetch_marker", lambda share: release.wait(20) and b""
     )

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.base import lock
+from peer.home import lock
 from tests.support.peer_cli import NAMES, PeerCli, make_network
 
 TICK = {

@@ -15,10 +15,10 @@ from typing import Any
 
 import pytest
 
-from peer.kernel.base.clock import SystemClock
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.mail.send import send_items
-from peer.kernel.storage.paths import select_identity
+from peer.bus.mail.send import send_items
+from peer.home.clock import SystemClock
+from peer.home.local_peer import open_peer
+from peer.home.storage.paths import select_identity
 from peer.service.daemon.supervisor import (
     DAEMON_COMMAND,
     DaemonSpec,
@@ -204,10 +204,7 @@ def test_daemon_supervisor_imports_no_slow_or_blocking_modules(
     lines = [line for line in core.err.splitlines() if line.startswith("import time:")]
     loaded = {line.rpartition("|")[2].strip() for line in lines}
     assert not {name.partition(".")[0] for name in loaded} & SLOW_PACKAGES
-    assert (
-        not {"soma_registry.folder", "peer.kernel.base.local_peer", "peer.kernel.tick.phases"}
-        & loaded
-    )
+    assert not {"soma_registry.folder", "peer.home.local_peer", "peer.service.tick.phases"} & loaded
     assert "peer.service.daemon.supervisor" in loaded
 
 

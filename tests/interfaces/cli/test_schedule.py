@@ -11,9 +11,8 @@ from unittest.mock import patch
 
 import pytest
 
-from peer.kernel.base import lock
-from peer.kernel.storage import open_home_in, state_keys
-from peer.service import marks
+from peer.home import lock, marks
+from peer.home.storage import open_home_in, state_keys
 from peer.service.scheduling import service
 from peer.service.scheduling.host import Host, SchedulerError
 from peer.service.scheduling.install import install_schedule, list_jobs
@@ -98,7 +97,7 @@ def test_job_that_finds_nothing_due_loads_no_code_of_a_tick(peer: PeerCli) -> No
     command = [sys.executable, "-X", "importtime", "-m", "peer", "tick", "--scheduled"]
     loaded = subprocess.run(command, env=peer.environment, capture_output=True, text=True).stderr
     assert "peer.service.scheduling.service" in loaded
-    for module in ("peer.kernel.tick.phases", "peer.kernel.base.local_peer", "croniter"):
+    for module in ("peer.service.tick.phases", "peer.home.local_peer", "croniter"):
         assert module not in loaded
 
 

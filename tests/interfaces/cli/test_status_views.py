@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.base import lock
-from peer.kernel.base.clock import SystemClock
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.paths import select_identity
-from peer.kernel.tick.phases import run_tick
+from peer.home import lock
+from peer.home.clock import SystemClock
+from peer.home.local_peer import open_peer
+from peer.home.storage import state_keys
+from peer.home.storage.paths import select_identity
+from peer.service.tick.phases import run_tick
 from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import click
 import pytest
 
+from peer.home.extension_points import list_manifests
 from peer.interfaces.cli import cli, list_help_sections, list_hidden_commands, main
-from peer.kernel.extension_points import list_manifests
 from tests.support.imports import list_imports
 from tests.support.peer_cli import PeerCli, make_network
 
@@ -76,18 +76,18 @@ def test_help_imports_no_command_or_storage_module(peer: PeerCli) -> None:
         "peer.interfaces.cli",
         "peer.interfaces.cli.groups",
         "peer.kernel",
-        "peer.kernel.extension_points",
-        "peer.kernel.manifest",
+        "peer.home.extension_points",
+        "peer.home.manifest",
         "peer.interfaces.cli.options",
         "peer.interfaces.formatting.output",
         "peer.interfaces.cli.errors",
-        "peer.kernel.base",
-        "peer.kernel.base.text",
+        "peer.home",
+        "peer.home.text",
         "peer.interfaces.formatting",
         "peer.interfaces.formatting.hints",
-        "peer.kernel.platform",
-        "peer.kernel.platform.dates",
-        "peer.kernel.platform.terminal",
+        "peer.platform",
+        "peer.platform.dates",
+        "peer.platform.terminal",
         "soma_protocol",
         "soma_protocol.errors",
     }
@@ -113,7 +113,7 @@ def test_frequent_commands_avoid_slow_third_party_imports(peer: PeerCli) -> None
         ("message", "quarantine", "list"),
     ):
         assert not list_packages(*args, "--as", "librarian") & SLOW, args
-    assert "peer.kernel.mail.send" not in list_imports(peer, "inbox", "--as", "librarian")
+    assert "peer.bus.mail.send" not in list_imports(peer, "inbox", "--as", "librarian")
     peer("send", "--as", "core", "librarian", "hello")
     assert not list_packages("send", "--as", "core", "librarian", "hello") & (
         SLOW - {"cryptography"}
@@ -207,12 +207,12 @@ def test_commands_that_validate_new_files_load_only_the_validation_engine(tmp_pa
 
 @pytest.mark.integration
 def test_self_checks_are_imported_by_tick_but_not_send(peer: PeerCli) -> None:
-    assert "peer.kernel.health.self_checks" not in list_imports(
+    assert "peer.bus.health.self_checks" not in list_imports(
         peer, "send", "--as", "core", "scout", "hello"
     )
     loaded = list_imports(peer, "tick", "--as", "core")
-    assert "peer.kernel.health.self_checks" in loaded
-    assert "peer.kernel.delivery.cross_cluster" not in loaded, "few clusters have links"
+    assert "peer.bus.health.self_checks" in loaded
+    assert "peer.bus.delivery.cross_cluster" not in loaded, "few clusters have links"
     assert "peer.extensions.tasks.storage.rows" not in loaded, "this peer has no tasks"
 
 

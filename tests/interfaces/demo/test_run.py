@@ -14,10 +14,10 @@ from pathlib import Path
 
 import pytest
 
+from peer.home.extension_points import list_manifests
 from peer.interfaces.demo import run, scenes
 from peer.interfaces.demo.narrator import WIDTH
-from peer.kernel.extension_points import list_manifests
-from peer.kernel.platform.processes import find_processes_by_variable
+from peer.platform.processes import find_processes_by_variable
 from soma_protocol.errors import SomaError, UsageError
 from tests.support.inspection import read_all_files
 from tests.support.peer_cli import PeerCli

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.storage.paths import select_identity
+from peer.home.storage.paths import select_identity
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
 from tests.support import homes

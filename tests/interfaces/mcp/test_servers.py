@@ -8,11 +8,11 @@ from pathlib import Path
 import click
 import pytest
 
+from peer.home.caller import TASK_VARIABLE, TURN_VARIABLE
+from peer.home.extension_points import ExtensionPoint
 from peer.interfaces import operation
 from peer.interfaces.locator import Locator
 from peer.interfaces.mcp import main
-from peer.kernel.base.caller import TASK_VARIABLE, TURN_VARIABLE
-from peer.kernel.extension_points import ExtensionPoint
 from soma_protocol.errors import UsageError
 
 TURN_TOOLS = """

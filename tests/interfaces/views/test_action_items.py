@@ -9,7 +9,7 @@ import pytest
 from peer.interfaces.formatting.status import build_neighbour_rows
 from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.status import list_neighbours
-from peer.trust.stewards.halts import sign_halt
+from peer.membership.stewards.halts import sign_halt
 from soma_protocol.messages import Question, Severity
 from tests.support import homes
 from tests.support.network import make_network

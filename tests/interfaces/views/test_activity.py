@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from peer.interfaces.views.activity import MAX_ENTRIES, summarize_activity
-from peer.trust.stewards.halts import sign_halt
+from peer.membership.stewards.halts import sign_halt
 from soma_protocol.messages import Alert, Question
 from tests.support.network import SIX_HOURS_MS, Network, make_insight, make_network
 

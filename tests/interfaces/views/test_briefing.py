@@ -6,10 +6,10 @@ from typing import Any
 
 import pytest
 
+from peer.home.item_kinds import load_stored_item
 from peer.interfaces.views.briefing import MAX_BYTES, MAX_ENTRIES, build_briefing
-from peer.kernel.item_kinds import load_stored_item
-from peer.trust.stewards.charters import add_goal
-from peer.trust.stewards.halts import sign_halt
+from peer.membership.stewards.charters import add_goal
+from peer.membership.stewards.halts import sign_halt
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import (
     Alert,

@@ -16,13 +16,13 @@ from pathlib import Path
 import pytest
 
 from peer import Message
+from peer.home import lock
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.models import Neighbour, Status
 from peer.interfaces.views.status import build_status
 from peer.interfaces.web import auth, network, server, sync, team
 from peer.interfaces.web.server import POLL_INTERVAL_S, stream_changes
-from peer.kernel.base import lock
-from peer.kernel.base.local_peer import LocalPeer
 from soma_protocol.messages import Insight
 from soma_protocol.records import replace
 from tests.support import homes

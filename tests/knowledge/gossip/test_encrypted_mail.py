@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from peer.kernel.item_kinds import load_stored_item
-from peer.kernel.mail.attachments import AttachmentSource, join_attachments
-from peer.kernel.mail.pending import list_pending_messages
+from peer.bus.mail.attachments import AttachmentSource, join_attachments
+from peer.bus.mail.pending import list_pending_messages
+from peer.home.item_kinds import load_stored_item
 from soma_protocol import canonical
 from soma_protocol.messages import Relay
 from soma_protocol.records import replace

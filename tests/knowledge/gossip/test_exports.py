@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from peer.kernel.base.agent_config import AgentConfig, save_agent_config
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.agent_config import AgentConfig, save_agent_config
+from peer.home.local_peer import LocalPeer
 from soma_protocol.messages import Insight, Question
 from soma_protocol.page import ALL
 from tests.support import homes

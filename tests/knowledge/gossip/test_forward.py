@@ -10,15 +10,15 @@ from typing import Any
 
 import pytest
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.delivery.local_epochs import load_epoch_history, start_new_epoch
-from peer.kernel.mail.erase import erase_item
-from peer.kernel.mail.mailbox import Mailbox
-from peer.kernel.mail.send import send_items
-from peer.kernel.mail.trace import build_trace
+from peer.bus.delivery.local_epochs import load_epoch_history, start_new_epoch
+from peer.bus.mail.erase import erase_item
+from peer.bus.mail.mailbox import Mailbox
+from peer.bus.mail.send import send_items
+from peer.bus.mail.trace import build_trace
+from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights.beliefs import Beliefs
+from peer.membership.stewards.halts import sign_halt
 from peer.simulation.drive import Killed
-from peer.trust.stewards.halts import sign_halt
 from soma_protocol import canonical
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import (

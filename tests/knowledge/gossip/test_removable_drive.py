@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.mail.replies import send_reply
+from peer.bus.mail.replies import send_reply
 from soma_protocol.messages import Insight
 from tests.support import homes
 from tests.support.links import (

@@ -7,13 +7,13 @@ from typing import Any
 
 import pytest
 
+from peer.bus.mail.attachments import AttachmentSource, join_attachments
+from peer.bus.mail.cancel import cancel_message
+from peer.bus.mail.pending import list_pending_messages
+from peer.bus.mail.replies import send_reply, wait_for_stage
+from peer.bus.mail.trace import build_trace
+from peer.home.item_kinds import load_stored_item
 from peer.interfaces.sending import describe_delivery
-from peer.kernel.item_kinds import load_stored_item
-from peer.kernel.mail.attachments import AttachmentSource, join_attachments
-from peer.kernel.mail.cancel import cancel_message
-from peer.kernel.mail.pending import list_pending_messages
-from peer.kernel.mail.replies import send_reply, wait_for_stage
-from peer.kernel.mail.trace import build_trace
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.governance.documents import Rule

@@ -17,7 +17,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from peer.kernel.storage.paths import select_identity
+from peer.home.storage.paths import select_identity
 from peer.service.scheduling.service import read_service_status
 from tests.support import scheduler_tools
 from tests.support.links import invite_bridge

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from peer.kernel.mail.send import send_items
+from peer.bus.mail.send import send_items
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.messages import Alert, Dispute, Endorsement, Insight, Question
 from soma_protocol.page import ALL

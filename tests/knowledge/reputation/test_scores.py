@@ -6,21 +6,21 @@ from typing import Any
 
 import pytest
 
+from peer.bus.health import liveness
+from peer.bus.mail.replies import resolve_opinion_target, send_reply
+from peer.home.item_kinds import load_stored_item
 from peer.interfaces.views.reputation import (
     describe_reputation,
     list_reputations,
 )
-from peer.kernel.health import liveness
-from peer.kernel.item_kinds import load_stored_item
-from peer.kernel.mail.replies import resolve_opinion_target, send_reply
-from peer.kernel.tick import effects
-from peer.kernel.tick.process import MAX_LOOKUPS_PER_HOUR
 from peer.knowledge.questions.track_record import UNTRIED_SCORE
 from peer.knowledge.reputation.scores import (
     REASON_FORMER_HOLDER,
     REASON_KEY_COMPROMISED,
     ReputationScorer,
 )
+from peer.service.tick import effects
+from peer.service.tick.process import MAX_LOOKUPS_PER_HOUR
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.effect import Send

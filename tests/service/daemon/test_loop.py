@@ -13,11 +13,12 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from peer.kernel.base import lock
-from peer.kernel.base.config.settings_editor import update_settings
-from peer.kernel.delivery import download
-from peer.kernel.mail.attachments import AttachmentSource
-from peer.kernel.storage import state_keys
+from peer.bus.delivery import download
+from peer.bus.mail.attachments import AttachmentSource
+from peer.home import lock
+from peer.home.config.settings_editor import update_settings
+from peer.home.storage import state_keys
+from peer.membership.stewards.halts import sign_halt
 from peer.service.daemon.loop import (
     FALLBACK_SCAN_INTERVAL_MS,
     MAX_IDLE_BACKOFF_MS,
@@ -26,7 +27,6 @@ from peer.service.daemon.loop import (
     MIN_SCAN_INTERVAL_MS,
 )
 from peer.service.daemon.watcher import FolderScanner, NullNotifier
-from peer.trust.stewards.halts import sign_halt
 from soma_protocol import HOUR_MS
 from soma_protocol.messages import Alert, Insight, InsightTriggers
 from soma_registry import layout
@@ -67,7 +67,7 @@ def test_scheduled_tick_starts_after_a_fixed_per_peer_delay(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     set_local_time(network, "2026-11-21T05:00:00")
-    monkeypatch.setattr("peer.kernel.base.local_peer.compute_jitter_ms", lambda identity: 7_000)
+    monkeypatch.setattr("peer.home.local_peer.compute_jitter_ms", lambda identity: 7_000)
     assert LoopHarness(network).run_for(3 * HOUR_MS)[1:] == [("schedule", HOUR_MS + 7_000)]
 
 
@@ -341,7 +341,7 @@ def test_daemon_reports_session_events_of_another_process_in_one_prompt_receipt(
     harness = LoopHarness(network)
     version = [1]
     monkeypatch.setattr(
-        "peer.kernel.storage.database.Database.get_data_version", lambda self: version[0]
+        "peer.home.storage.database.Database.get_data_version", lambda self: version[0]
     )
 
     def record(event: str) -> Callable[[], None]:
@@ -367,7 +367,7 @@ def test_daemon_sends_message_that_another_process_failed_to_deliver(
     harness = LoopHarness(network)
     version = [1]
     monkeypatch.setattr(
-        "peer.kernel.storage.database.Database.get_data_version", lambda self: version[0]
+        "peer.home.storage.database.Database.get_data_version", lambda self: version[0]
     )
 
     def send(*faults: Fault) -> Callable[[], None]:

@@ -11,16 +11,16 @@ from typing import Any
 
 import pytest
 
+from peer.bus.health.log import LogEntry
+from peer.home.config.settings import ScheduleSettings, Settings
+from peer.home.local_peer import LocalPeer
+from peer.home.shared_folder import WatchdogShare
+from peer.home.tick_report import TickReport
 from peer.interfaces.views.status import build_status
-from peer.kernel.base.config.settings import ScheduleSettings, Settings
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.shared_folder import WatchdogShare
-from peer.kernel.base.tick_report import TickReport
-from peer.kernel.health.log import LogEntry
-from peer.kernel.tick import phases
 from peer.service.daemon.bootstrap import run_daemon
 from peer.service.daemon.supervisor import DaemonSpec, Supervisor
-from peer.service.ticks.runner import record_hang, run_monitored_tick
+from peer.service.tick import phases
+from peer.service.tick.runner import record_hang, run_monitored_tick
 from soma_protocol.errors import HomeError, ShareDeniedError, ShareError
 from tests.support import homes
 from tests.support.daemon_loop import MINUTE_MS, LoopHarness, set_local_time
@@ -119,7 +119,7 @@ def test_hang_is_logged_even_if_home_is_unavailable(
     def fail_to_open(path: str) -> Any:
         raise HomeError("it is gone")
 
-    monkeypatch.setattr("peer.service.ticks.runner.open_home", fail_to_open)
+    monkeypatch.setattr("peer.service.tick.runner.open_home", fail_to_open)
     simulate_hang(network.peers["core"])
     assert [entry["error"] for entry in list_entries(network.peers["core"], "failure")] == [
         "Stalled"

@@ -12,7 +12,7 @@ from typing import Any, cast
 
 import pytest
 
-from peer.kernel.base.shared_folder import MAX_STALL_MS, WatchdogShare
+from peer.home.shared_folder import MAX_STALL_MS, WatchdogShare
 from peer.service.daemon.ipc import EXIT_SHARE_HUNG, MAX_NO_PROGRESS_MS, SupervisorPipe
 from peer.service.daemon.supervisor import (
     EXIT_RESTART,

@@ -16,14 +16,14 @@ from tests.support.polling import wait_until
 pytestmark = pytest.mark.slow
 # The next version has another name.
 NEXT_VERSION = {
-    "peer/kernel/base/version.py": 'NAME = "soma-network 99"\n',
+    "peer/home/version.py": 'NAME = "soma-network 99"\n',
 }
 
 
 def install_copy(site: Path, additions: dict[str, str]) -> None:
     """Install this checkout with text appended to some files, writing `version.py` last."""
     staging = site.with_name("fresh")
-    stamp_file = "peer/kernel/base/version.py"
+    stamp_file = "peer/home/version.py"
     for package in PACKAGES:
         shutil.copytree(ROOT / package, staging / package)
     for name, text in additions.items():
@@ -54,7 +54,7 @@ def test_daemon_restarts_with_new_version_after_slow_upgrade(
     """Peers that run the old version keep working with it."""
     old = PeerCli(tmp_path)
     site = tmp_path / "site"
-    (site / "peer/kernel/base/version.py").unlink()
+    (site / "peer/home/version.py").unlink()
     wait_until(
         lambda: "installation has changed" in daemon.err, "the daemon did not notice the upgrade"
     )
@@ -73,7 +73,7 @@ def test_daemon_restarts_with_new_version_after_slow_upgrade(
 
 
 def test_daemon_waiting_for_upgrade_can_be_stopped(daemon: DaemonProcess, tmp_path: Path) -> None:
-    (tmp_path / "site/peer/kernel/base/version.py").unlink()
+    (tmp_path / "site/peer/home/version.py").unlink()
     wait_until(
         lambda: "installation has changed" in daemon.err, "the daemon did not notice the upgrade"
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from peer.service.scheduling.service import LOG_FILE
-from peer.service.ticks import scheduled
+from peer.service.tick import scheduled
 
 
 def test_trimming_the_log_keeps_newest_lines_and_an_open_writer_can_continue(

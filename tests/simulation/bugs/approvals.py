@@ -46,13 +46,13 @@ BUGS = (
         "Answers questions from an insight that a new charter withholds.",
         (
             Edit(
-                "peer.kernel.storage.governance.outgoing:OutgoingStore.hold_item",
+                "peer.home.storage.governance.outgoing:OutgoingStore.hold_item",
                 "remove_node(self._db, item_id)",
                 "pass",
             ),
             # The visibility check is a second defence, which would hide the first bug.
             Edit(
-                "peer.kernel.storage.mail.messages:MessageStore.find_withheld",
+                "peer.home.storage.mail.messages:MessageStore.find_withheld",
                 "        rows = ",
                 "        return set()\n        rows = ",
             ),

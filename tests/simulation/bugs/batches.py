@@ -8,17 +8,13 @@ BUGS = (
     Bug(
         "delivered-before-flush",
         "Reports a message as delivered although its batch failed.",
-        (Edit("peer.kernel.mail.send:_write_batch", "return False", "return all(results)"),),
+        (Edit("peer.bus.mail.send:_write_batch", "return False", "return all(results)"),),
         scenario="failed-batches",
     ),
     Bug(
         "receipt-recorded-before-flush",
         "Records a receipt as written although its batch failed.",
-        (
-            Edit(
-                "peer.kernel.delivery.write_receipts:_record_receipt", "if is_durable:", "if True:"
-            ),
-        ),
+        (Edit("peer.bus.delivery.write_receipts:_record_receipt", "if is_durable:", "if True:"),),
         scenario="failed-batches",
     ),
     Bug(
@@ -26,7 +22,7 @@ BUGS = (
         "Keeps showing a page as written after its batch failed.",
         (
             Edit(
-                "peer.kernel.delivery.send:write_pages",
+                "peer.bus.delivery.send:write_pages",
                 "_queue_until_durable(peer, list(pulled_by_page))",
                 "pass",
             ),

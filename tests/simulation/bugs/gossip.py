@@ -46,7 +46,7 @@ BUGS = (
         "Gives a message for another cluster to one bridge and never retries.",
         (
             Edit(
-                "peer.kernel.delivery.cross_cluster:_select_bridge_and_pages",
+                "peer.bus.delivery.cross_cluster:_select_bridge_and_pages",
                 "attempts += 1\n        last_row_id = 0\n",
                 "attempts += 1\n",
             ),
@@ -58,7 +58,7 @@ BUGS = (
         "Accepts a receipt from another cluster regardless of who signed it.",
         (
             Edit(
-                "peer.kernel.delivery.cross_cluster:ingest_remote_mail",
+                "peer.bus.delivery.cross_cluster:ingest_remote_mail",
                 "is_active = _verify_remote_key(",
                 "is_active = mail.encrypted.is_receipt or _verify_remote_key(",
             ),
@@ -70,7 +70,7 @@ BUGS = (
         "Processes a remote message again when another bridge delivers a duplicate.",
         (
             Edit(
-                "peer.kernel.delivery.store_pages:store_page",
+                "peer.bus.delivery.store_pages:store_page",
                 "if stored.hash == page.hash:\n",
                 "if stored.hash == page.hash:\n"
                 "            if header.network != peer.identity.network:\n"

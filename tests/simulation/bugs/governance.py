@@ -21,7 +21,7 @@ BUGS = (
         "Lets `send` ignore halts.",
         (
             Edit(
-                "peer.kernel.mail.send:check_may_send",
+                "peer.bus.mail.send:check_may_send",
                 "if authorization.halted:",
                 "if authorization.halted and not authorization.member:",
             ),
@@ -32,7 +32,7 @@ BUGS = (
         "Makes `send` create its folders before reading orders, so a failed write hides a halt.",
         (
             Edit(
-                "peer.kernel.mail.reachability:refresh_if_reachable",
+                "peer.bus.mail.reachability:refresh_if_reachable",
                 "        refresh.refresh_documents(",
                 "        peer.share.make_folder(f'peers/{peer.name}/inbox')\n"
                 "        refresh.refresh_documents(",
@@ -70,7 +70,7 @@ BUGS = (
     Bug(
         "orders-read-once",
         "Reads orders only when the process starts.",
-        (Constant("peer.kernel.base.local_peer:POLL_THROTTLE_MS", 10**12),),
+        (Constant("peer.home.local_peer:POLL_THROTTLE_MS", 10**12),),
     ),
     Bug(
         "deleting-file-lifts-halt",
@@ -107,12 +107,12 @@ BUGS = (
         "Archives a signed document before publishing it, and never republishes archived ones.",
         (
             Edit(
-                "peer.trust.stewards.signing:SigningSession.publish",
+                "peer.membership.stewards.signing:SigningSession.publish",
                 "        self.publish_if_reachable(",
                 "        self.archive.store(document)\n        self.publish_if_reachable(",
             ),
             Edit(
-                "peer.trust.stewards.signing:SigningSession.restore_missing",
+                "peer.membership.stewards.signing:SigningSession.restore_missing",
                 "        documents = self.load_catalog()",
                 "        return\n        documents = self.load_catalog()",
             ),

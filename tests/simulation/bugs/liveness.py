@@ -10,12 +10,12 @@ BUGS = (
         "Measures heartbeat age with the wall clock, which users can change.",
         (
             Edit(
-                "peer.kernel.delivery.heartbeat_age:measure_heartbeat_age_ms",
+                "peer.bus.delivery.heartbeat_age:measure_heartbeat_age_ms",
                 "same_boot = now.boot_id == neighbour.seen_boot_id",
                 "same_boot = False",
             ),
             Edit(
-                "peer.kernel.health.liveness:_has_clock_jumped",
+                "peer.bus.health.liveness:_has_clock_jumped",
                 "if not last_wall_ms:",
                 "if True:",
             ),
@@ -42,7 +42,7 @@ BUGS = (
     Bug(
         "grace-period-too-short",
         "Uses a grace period of one tick instead of three.",
-        (Constant("peer.kernel.health.liveness:GRACE_CHECKS", 1),),
+        (Constant("peer.bus.health.liveness:GRACE_CHECKS", 1),),
         scenario="partitions",
     ),
     Bug(
@@ -50,7 +50,7 @@ BUGS = (
         "Stops reading heartbeats at the first unreadable one.",
         (
             Edit(
-                "peer.kernel.delivery.read_heartbeats:_read_heartbeats",
+                "peer.bus.delivery.read_heartbeats:_read_heartbeats",
                 "_report_unreadable(peer, member.name, data, report)",
                 "_report_unreadable(peer, member.name, data, report)\n"
                 "                from soma_protocol.errors import ShareUnavailableError\n"
@@ -65,7 +65,7 @@ BUGS = (
         "Accepts a heartbeat signed by any key.",
         (
             Edit(
-                "peer.kernel.delivery.read_heartbeats:_verify_heartbeat",
+                "peer.bus.delivery.read_heartbeats:_verify_heartbeat",
                 'if state != "active":',
                 "if not heartbeat.key:",
             ),
@@ -77,7 +77,7 @@ BUGS = (
         "Ignores a heartbeat unless its number has advanced by at least two.",
         (
             Edit(
-                "peer.kernel.delivery.read_heartbeats:_verify_heartbeat",
+                "peer.bus.delivery.read_heartbeats:_verify_heartbeat",
                 "heartbeat.seq > previous.seq",
                 "heartbeat.seq > previous.seq + 1",
             ),
@@ -88,7 +88,7 @@ BUGS = (
         "Rejects heartbeats from any epoch other than the known one.",
         (
             Edit(
-                "peer.kernel.delivery.read_heartbeats:_verify_heartbeat",
+                "peer.bus.delivery.read_heartbeats:_verify_heartbeat",
                 "if heartbeat.epoch in remote_epochs.",
                 "if previous is not None or heartbeat.epoch in remote_epochs.",
             ),
@@ -99,7 +99,7 @@ BUGS = (
         "Never revives a peer that was declared dead.",
         (
             Edit(
-                "peer.kernel.health.liveness:evaluate_liveness",
+                "peer.bus.health.liveness:evaluate_liveness",
                 "return classify_liveness(",
                 "return 'dead' if row.state == 'dead' else classify_liveness(",
             ),
@@ -110,7 +110,7 @@ BUGS = (
         "Treats any heartbeat that differs from the last one as newer.",
         (
             Edit(
-                "peer.kernel.delivery.read_heartbeats:_verify_heartbeat",
+                "peer.bus.delivery.read_heartbeats:_verify_heartbeat",
                 "return reading if is_same or heartbeat.seq > previous.seq else None",
                 "return reading",
             ),
@@ -121,7 +121,7 @@ BUGS = (
         "Never ends the grace period, so silent peers are never declared dead.",
         (
             Edit(
-                "peer.kernel.health.liveness:_apply_grace_period",
+                "peer.bus.health.liveness:_apply_grace_period",
                 "max(checks_left - 1, 0)",
                 "max(checks_left, 1)",
             ),
@@ -133,7 +133,7 @@ BUGS = (
         "Reports a dead peer only if it was already reported.",
         (
             Edit(
-                "peer.kernel.health.liveness:_update_dead_problems",
+                "peer.bus.health.liveness:_update_dead_problems",
                 "sorted(names - reported)",
                 "sorted(names & reported)",
             ),

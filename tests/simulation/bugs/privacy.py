@@ -47,7 +47,7 @@ BUGS = (
         "Keeps using the cluster key until a new one arrives.",
         (
             Edit(
-                "peer.kernel.base.encryption.keyring:get_writing_key",
+                "peer.home.encryption.keyring:get_writing_key",
                 "keyring.hold_reason",
                 "False",
             ),
@@ -59,7 +59,7 @@ BUGS = (
         "Drops a removed member's box, but does not replace the key.",
         (
             Edit(
-                "peer.trust.stewards.roster_keys:attach_cluster_key",
+                "peer.membership.stewards.roster_keys:attach_cluster_key",
                 "_can_keep_key(",
                 "(lambda *_: True)(",
             ),
@@ -71,7 +71,7 @@ BUGS = (
         "Encrypts direct files for a revoked key.",
         (
             Edit(
-                "peer.kernel.base.encryption.keyring:find_member_key",
+                "peer.home.encryption.keyring:find_member_key",
                 'entry.state == "active" and',
                 "True or",
             ),
@@ -83,7 +83,7 @@ BUGS = (
         "Admits every request that it has read while the ticket was open.",
         (
             Edit(
-                "peer.trust.membership.admitter:_record_admission",
+                "peer.membership.admitter:_record_admission",
                 "or not any(",
                 "or False and not any(",
             ),

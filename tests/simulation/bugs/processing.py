@@ -10,7 +10,7 @@ BUGS = (
         "Refers to the newest alert instead of the first when a health issue is resolved.",
         (
             Edit(
-                "peer.kernel.health.alerts:_record_issue",
+                "peer.bus.health.alerts:_record_issue",
                 "first_alert_id or alert_id",
                 "alert_id",
             ),
@@ -34,7 +34,7 @@ BUGS = (
         "Marks items as processed in a transaction after the one with their effects.",
         (
             Edit(
-                "peer.kernel.tick.process:_process_batch",
+                "peer.service.tick.process:_process_batch",
                 "        peer.home.received.set_item_state(",
                 "    with peer.home.transaction(durable=False):\n"
                 "        peer.home.received.set_item_state(",
@@ -47,7 +47,7 @@ BUGS = (
         "Marks items as processed in a transaction before the one with their effects.",
         (
             Edit(
-                "peer.kernel.tick.process:_process_batch",
+                "peer.service.tick.process:_process_batch",
                 "    with peer.home.transaction(durable=False):\n",
                 "    with peer.home.transaction(durable=False):\n"
                 "        row_ids = [pending.row_id for pending in batch]\n"
@@ -63,7 +63,7 @@ BUGS = (
         "Identifies items by stream position, so an item resent in a new epoch counts as new.",
         (
             Edit(
-                "peer.kernel.storage.mail.received:ReceivedStore.add_items",
+                "peer.home.storage.mail.received:ReceivedStore.add_items",
                 " processed_at = excluded.processed_at WHERE state = 'new'",
                 " processed_at = excluded.processed_at",
             ),
@@ -74,7 +74,7 @@ BUGS = (
         "Processes only the first item of each page.",
         (
             Edit(
-                "peer.kernel.storage.mail.received:ReceivedStore.list_ready_items",
+                "peer.home.storage.mail.received:ReceivedStore.list_ready_items",
                 "item.state = 'new'",
                 "item.state = 'new' AND item.position < 1",
             ),
@@ -83,7 +83,11 @@ BUGS = (
     Bug(
         "automatic-reply-loop",
         "Lets handlers reply to automatic messages.",
-        (Edit("peer.kernel.tick.effects:_check_loop_rules", "if not item.head.auto:", "if True:"),),
+        (
+            Edit(
+                "peer.service.tick.effects:_check_loop_rules", "if not item.head.auto:", "if True:"
+            ),
+        ),
         scenario="reply-loops",
     ),
     Bug(
@@ -91,7 +95,7 @@ BUGS = (
         "Lets an automatic question cause another question.",
         (
             Edit(
-                "peer.kernel.tick.effects:_check_loop_rules",
+                "peer.service.tick.effects:_check_loop_rules",
                 "is_for_asker and isinstance(effect.body, Answer)",
                 "is_for_asker",
             ),
@@ -103,7 +107,7 @@ BUGS = (
         "Publishes an answer instead of sending it to the asker.",
         (
             Edit(
-                "peer.kernel.tick.effects:_queue_reply",
+                "peer.service.tick.effects:_queue_reply",
                 "audience = effect.to if isinstance(effect, Send) else ALL",
                 "audience = ALL",
             ),
@@ -114,14 +118,14 @@ BUGS = (
         "Replies to every alert with a note.",
         (
             Edit(
-                "peer.kernel.tick.routing:handle_alert",
+                "peer.service.tick.routing:handle_alert",
                 "    line = ",
                 "    from soma_protocol.messages import Note\n"
                 "    thanks = [Send(to=item.head.author, body=Note(text='thanks'))]\n"
                 "    line = ",
             ),
             Edit(
-                "peer.kernel.tick.routing:handle_alert",
+                "peer.service.tick.routing:handle_alert",
                 "    return [\n        Escalate(",
                 "    return thanks + [\n        Escalate(",
             ),
@@ -132,7 +136,7 @@ BUGS = (
         "Marks items as processed without applying their local effects.",
         (
             Edit(
-                "peer.kernel.tick.effects:apply_effects",
+                "peer.service.tick.effects:apply_effects",
                 "_apply_local_effect(",
                 "(lambda *_, **__: None)(",
             ),
@@ -143,7 +147,7 @@ BUGS = (
         "Treats its own insights as the asker's, which are never quoted.",
         (
             Edit(
-                "peer.kernel.tick.process:HomeView.find_answer",
+                "peer.service.tick.process:HomeView.find_answer",
                 "question, self._readers)",
                 "question, {self.address})",
             ),

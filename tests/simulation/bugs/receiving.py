@@ -10,7 +10,7 @@ BUGS = (
         "Stores a message whose attachments have not arrived yet.",
         (
             Edit(
-                "peer.kernel.delivery.verify_pages:accept_page",
+                "peer.bus.delivery.verify_pages:accept_page",
                 "if files := _list_files_if_incomplete(peer, page):",
                 "if files := ():",
             ),
@@ -37,7 +37,7 @@ BUGS = (
         "Does not check whether the author's key was ever admitted.",
         (
             Edit(
-                "peer.kernel.delivery.verify_pages:accept_page",
+                "peer.bus.delivery.verify_pages:accept_page",
                 "        _check_author(peer, authorization, page)\n",
                 "",
             ),
@@ -48,7 +48,7 @@ BUGS = (
         "Compares a page's author, epoch and number with its path, but not its audience.",
         (
             Edit(
-                "peer.kernel.delivery.verify_pages:_check_location",
+                "peer.bus.delivery.verify_pages:_check_location",
                 "location != (peer.full_address(name.author), name.epoch8, name.seq, "
                 "page_file.audience)",
                 "location[:3] != (peer.full_address(name.author), name.epoch8, name.seq)",
@@ -81,7 +81,7 @@ BUGS = (
         "Advances `received` to the newest page even if earlier pages are missing.",
         (
             Edit(
-                "peer.kernel.storage.mail.received:ReceivedStore.advance",
+                "peer.home.storage.mail.received:ReceivedStore.advance",
                 "                if seq > received + 1:\n                    break\n",
                 "",
             ),
@@ -92,7 +92,7 @@ BUGS = (
         "Acknowledges every fifth page without storing its items.",
         (
             Edit(
-                "peer.kernel.delivery.store_pages:store_page",
+                "peer.bus.delivery.store_pages:store_page",
                 "if rule is None:",
                 "if rule is None and header.seq % 5:",
             ),
@@ -103,17 +103,17 @@ BUGS = (
         "Neither acknowledges a duplicate page nor checks that its own receipts still exist.",
         (
             Edit(
-                "peer.kernel.tick.phases:_run_preflight_checks",
+                "peer.service.tick.phases:_run_preflight_checks",
                 "audit_own_receipt(peer, (*authorization.other_members, *authorization.mailboxes))",
                 "pass",
             ),
             Edit(
-                "peer.kernel.delivery.store_pages:store_page",
+                "peer.bus.delivery.store_pages:store_page",
                 "received.schedule_receipt(header.author, is_urgent=not awaits_reply)",
                 "pass",
             ),
             Edit(
-                "peer.kernel.delivery.store_pages:store_page",
+                "peer.bus.delivery.store_pages:store_page",
                 "    received.add_page(",
                 "    received.schedule_receipt(header.author)\n    received.add_page(",
             ),
@@ -124,7 +124,7 @@ BUGS = (
         "Never records that a receipt was written.",
         (
             Edit(
-                "peer.kernel.storage.mail.received:ReceivedStore.mark_receipt_written",
+                "peer.home.storage.mail.received:ReceivedStore.mark_receipt_written",
                 "SET is_due = 0",
                 "SET is_due = 1",
             ),
@@ -135,7 +135,7 @@ BUGS = (
         "Reads a feed only when it is at least two pages ahead.",
         (
             Edit(
-                "peer.kernel.storage.mail.received:ReceivedStore.list_feeds_ahead",
+                "peer.home.storage.mail.received:ReceivedStore.list_feeds_ahead",
                 "announced_seq > received AND",
                 "announced_seq > received + 1 AND",
             ),
@@ -146,17 +146,17 @@ BUGS = (
         "Stops reading the inbox at the first unreadable file.",
         (
             Edit(
-                "peer.kernel.delivery.receive:_read_message",
+                "peer.bus.delivery.receive:_read_message",
                 '{page_file.path}: {error}")\n        return False',
                 '{page_file.path}: {error}")\n        raise KeyError from error',
             ),
             Edit(
-                "peer.kernel.delivery.receive:_read_message",
+                "peer.bus.delivery.receive:_read_message",
                 "result = _quarantine_special_file(peer, page_file, error)",
                 "raise KeyError from error",
             ),
             Edit(
-                "peer.kernel.delivery.receive:_read_inbox",
+                "peer.bus.delivery.receive:_read_inbox",
                 "        if _read_message(\n"
                 "            peer, authorization, report, name, pending, is_ignored,"
                 " prefetched.get(name)\n"
@@ -176,7 +176,7 @@ BUGS = (
         "Aborts the tick when a page is quarantined.",
         (
             Edit(
-                "peer.kernel.delivery.verify_pages:_quarantine_page",
+                "peer.bus.delivery.verify_pages:_quarantine_page",
                 "    return PageResult(problem=",
                 "    raise error\n    return PageResult(problem=",
             ),
@@ -187,7 +187,7 @@ BUGS = (
         "Leaves messages in the inbox after acknowledging them.",
         (
             Edit(
-                "peer.kernel.tick.phases:_write_files",
+                "peer.service.tick.phases:_write_files",
                 "delete_inbox_pages(peer, tick.received_pages, report)",
                 "pass",
             ),
@@ -198,7 +198,7 @@ BUGS = (
         "Drops a second page at the same position as a duplicate without comparing them.",
         (
             Edit(
-                "peer.kernel.delivery.store_pages:store_page",
+                "peer.bus.delivery.store_pages:store_page",
                 "return _handle_fork(peer, page, stream, stored.signed_header)",
                 "return PageResult()",
             ),
@@ -210,7 +210,7 @@ BUGS = (
         "Treats a page whose predecessor has not arrived yet as a broken hash chain.",
         (
             Edit(
-                "peer.kernel.delivery.store_pages:_check_hash_chain",
+                "peer.bus.delivery.store_pages:_check_hash_chain",
                 "if previous is not None and previous.hash != page.header.prev:",
                 "if (None if previous is None else previous.hash) != page.header.prev:",
             ),
@@ -221,7 +221,7 @@ BUGS = (
         "Does not compare the feed head in a heartbeat with the stored page.",
         (
             Edit(
-                "peer.kernel.delivery.read_heartbeats:_apply_feed_head",
+                "peer.bus.delivery.read_heartbeats:_apply_feed_head",
                 "stored is not None and stored.hash != heartbeat.feed.hash",
                 "False",
             ),
@@ -233,7 +233,7 @@ BUGS = (
         "Accepts a feed page that differs from the head that its author announced.",
         (
             Edit(
-                "peer.kernel.delivery.store_pages:_check_hash_chain",
+                "peer.bus.delivery.store_pages:_check_hash_chain",
                 "seq == stream.announced_seq and",
                 "seq == -stream.announced_seq and",
             ),

@@ -10,7 +10,7 @@ BUGS = (
         "Reads the receipt of a peer in a new epoch only if messages for it are pending.",
         (
             Edit(
-                "peer.kernel.delivery.pending:deliver_pending",
+                "peer.bus.delivery.pending:deliver_pending",
                 "_recheck_receipts(peer, report)",
                 "pass",
             ),
@@ -21,7 +21,7 @@ BUGS = (
         "Never resends acknowledged pages, even if their recipient has lost its home.",
         (
             Edit(
-                "peer.kernel.delivery.read_receipts:apply_receipt",
+                "peer.bus.delivery.read_receipts:apply_receipt",
                 "bool(known_epochs) and receipt.reader_epoch not in known_epochs",
                 "not known_epochs",
             ),
@@ -33,7 +33,7 @@ BUGS = (
         "Forgets a neighbour's ended epochs, so old receipts and heartbeats count again.",
         (
             Edit(
-                "peer.kernel.delivery.remote_epochs:get_ended_epochs",
+                "peer.bus.delivery.remote_epochs:get_ended_epochs",
                 "return tuple(",
                 "return () and tuple(",
             ),
@@ -45,7 +45,7 @@ BUGS = (
         "Withdraws the open pages of the old epoch without requeueing their items.",
         (
             Edit(
-                "peer.kernel.storage.mail.sent:SentStore.requeue_ended_epochs",
+                "peer.home.storage.mail.sent:SentStore.requeue_ended_epochs",
                 "SET state = 'waiting', epoch",
                 "SET state = 'paged', epoch",
             ),
@@ -56,7 +56,7 @@ BUGS = (
         "Requeues the old epoch's items and starts the new epoch in separate transactions.",
         (
             Edit(
-                "peer.kernel.delivery.local_epochs:start_new_epoch",
+                "peer.bus.delivery.local_epochs:start_new_epoch",
                 "        epoch = home.state.begin_epoch(",
                 "            home.sent.requeue_ended_epochs([current])\n"
                 "    with home.transaction():\n"
@@ -70,7 +70,7 @@ BUGS = (
         "Ignores evidence of a clone, so a restored home continues to sign.",
         (
             Edit(
-                "peer.kernel.delivery.key_state:pause_for_clone",
+                "peer.bus.delivery.key_state:pause_for_clone",
                 "    with peer.home.transaction():",
                 "    if evidence:\n        return\n    with peer.home.transaction():",
             ),
@@ -83,7 +83,7 @@ BUGS = (
         " a clone's.",
         (
             Edit(
-                "peer.kernel.delivery.key_state:detect_clone_in_heartbeat",
+                "peer.bus.delivery.key_state:detect_clone_in_heartbeat",
                 "is_ahead = heartbeat.epoch == state.epoch and ",
                 "is_ahead = ",
             ),
@@ -94,7 +94,7 @@ BUGS = (
         "Announces the oldest page of its feed as the head instead of the newest.",
         (
             Edit(
-                "peer.kernel.storage.mail.sent:SentStore.get_feed_head",
+                "peer.home.storage.mail.sent:SentStore.get_feed_head",
                 "ORDER BY row_id DESC",
                 "ORDER BY row_id",
             ),
@@ -105,7 +105,7 @@ BUGS = (
         "Declares only the epochs that its own home knows as ended.",
         (
             Edit(
-                "peer.kernel.delivery.local_epochs:find_published_epochs",
+                "peer.bus.delivery.local_epochs:find_published_epochs",
                 "claims = _collect_epoch_claims(share, identity)",
                 "claims = []",
             ),

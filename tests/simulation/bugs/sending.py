@@ -10,7 +10,7 @@ BUGS = (
         "Writes only newly built pages, so a page that disappeared is never resent.",
         (
             Edit(
-                "peer.kernel.delivery.send:send_to_member",
+                "peer.bus.delivery.send:send_to_member",
                 "window = open_pages[: limits.stream_pages_unreceipted_max]",
                 "window = pages",
             ),
@@ -21,7 +21,7 @@ BUGS = (
         "Signs a page again when resending it instead of reusing its bytes.",
         (
             Edit(
-                "peer.kernel.delivery.send:write_pages",
+                "peer.bus.delivery.send:write_pages",
                 "        for page in missing:\n",
                 "        from soma_protocol import canonical, wire\n"
                 "        from soma_protocol.page import PageHeader, build_page\n"
@@ -58,7 +58,7 @@ BUGS = (
         "Writes pages inside the transaction that builds them.",
         (
             Edit(
-                "peer.kernel.delivery.send:publish_feed",
+                "peer.bus.delivery.send:publish_feed",
                 "    write_feed_pages(peer, pages)",
                 "        write_feed_pages(peer, pages)",
             ),
@@ -69,7 +69,7 @@ BUGS = (
         "Writes the heartbeat inside the transaction that allocates its number.",
         (
             Edit(
-                "peer.kernel.delivery.write_heartbeat:publish_heartbeat",
+                "peer.bus.delivery.write_heartbeat:publish_heartbeat",
                 "    peer_folder.write_heartbeat(",
                 "        peer_folder.write_heartbeat(",
             ),
@@ -80,7 +80,7 @@ BUGS = (
         "Allocates a heartbeat number in a transaction that a power loss rolls back.",
         (
             Edit(
-                "peer.kernel.delivery.write_heartbeat:publish_heartbeat",
+                "peer.bus.delivery.write_heartbeat:publish_heartbeat",
                 "peer.home.transaction()",
                 "peer.home.transaction(durable=False)",
             ),
@@ -92,7 +92,7 @@ BUGS = (
         "Numbers heartbeats by tick, although `send` also writes heartbeats.",
         (
             Edit(
-                "peer.kernel.delivery.write_heartbeat:publish_heartbeat",
+                "peer.bus.delivery.write_heartbeat:publish_heartbeat",
                 "state.get(state_keys.HEARTBEAT_SEQ) + 1",
                 "state.get(state_keys.TICK)",
             ),
@@ -103,7 +103,7 @@ BUGS = (
         "Allocates a receipt number in a transaction that a power loss rolls back.",
         (
             Edit(
-                "peer.kernel.delivery.write_receipts:write_due_receipts",
+                "peer.bus.delivery.write_receipts:write_due_receipts",
                 "peer.home.transaction()",
                 "peer.home.transaction(durable=False)",
             ),
@@ -115,7 +115,7 @@ BUGS = (
         "Reports success for a message stored in a transaction that a power loss rolls back.",
         (
             Edit(
-                "peer.kernel.mail.send:_send_composed",
+                "peer.bus.mail.send:_send_composed",
                 "peer.home.transaction()",
                 "peer.home.transaction(durable=False)",
             ),
@@ -127,7 +127,7 @@ BUGS = (
         "Reports success but stores no message while the shared folder is unreachable.",
         (
             Edit(
-                "peer.kernel.mail.send:_store_items",
+                "peer.bus.mail.send:_store_items",
                 "sent_store.add(items, audience, peer.clock.wall_ms())",
                 "pass",
             ),
@@ -149,7 +149,7 @@ BUGS = (
         "Acknowledges pages by number alone, although each epoch restarts the numbering.",
         (
             Edit(
-                "peer.kernel.storage.mail.receipts:ReceiptStore.acknowledge_pages",
+                "peer.home.storage.mail.receipts:ReceiptStore.acknowledge_pages",
                 "+epoch = ?",
                 "? <> ''",
             ),
@@ -160,7 +160,7 @@ BUGS = (
         "Does not check a receipt's signing key against the roster.",
         (
             Edit(
-                "peer.kernel.delivery.read_receipts:read_receipt",
+                "peer.bus.delivery.read_receipts:read_receipt",
                 "if _uses_retired_key(peer, recipient, receipt):",
                 "if not receipt.key:",
             ),
@@ -172,7 +172,7 @@ BUGS = (
         "Never checks whether its own feed is still in the shared folder.",
         (
             Edit(
-                "peer.kernel.delivery.pending:deliver_pending",
+                "peer.bus.delivery.pending:deliver_pending",
                 "repair_feed(peer, report)",
                 "pass",
             ),
@@ -183,7 +183,7 @@ BUGS = (
         "Rewrites feed pages in every tick without checking the existing files.",
         (
             Edit(
-                "peer.kernel.delivery.send:repair_feed",
+                "peer.bus.delivery.send:repair_feed",
                 "is_intact = _feed_has_page(peer, name, page.data)",
                 "is_intact = False",
             ),
@@ -192,7 +192,7 @@ BUGS = (
     Bug(
         "feed-audit-unbounded",
         "Audits every page of its feed in every tick instead of eight pages.",
-        (Constant("peer.kernel.delivery.send:AUDITED_PAGES_PER_TICK", 1_000),),
+        (Constant("peer.bus.delivery.send:AUDITED_PAGES_PER_TICK", 1_000),),
     ),
     Bug(
         "temporary-file-leaked",

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator
 
+from peer.home.text import format_count
 from peer.interfaces.formatting import output
-from peer.kernel.base.text import format_count
 from peer.simulation import checkers, faults, scenario
 from peer.simulation.results import RunResult, Violation
 from soma_protocol import DAY_MS, HOUR_MS

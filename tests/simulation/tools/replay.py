@@ -13,7 +13,7 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any
 
-from peer.kernel.base.version import NAME
+from peer.home.version import NAME
 from peer.simulation.plan import Plan
 from peer.simulation.results import Violation
 from peer.simulation.scenario import scenario_from_dict

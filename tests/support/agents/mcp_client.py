@@ -14,9 +14,9 @@ import pytest
 from peer import Peer
 from peer.extensions.sessions.runtime.registry import SessionLock, register_session
 from peer.extensions.sessions.runtime.waking import END_OF_TURN, claim_wake
+from peer.home.caller import Caller
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.mcp.main import build_server
-from peer.kernel.base.caller import Caller
 from tests.support.peer_cli import PeerCli
 
 _RUN_NUMBERS = count()

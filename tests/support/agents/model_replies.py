@@ -13,9 +13,9 @@ from peer.extensions.engines.api.agent import AgentSetup, ApiAgent
 from peer.extensions.engines.api.client import ModelClient
 from peer.extensions.engines.api.history import SessionLog
 from peer.extensions.engines.api.tools import WORKSPACE_TOOLS, Tool, ToolResult
-from peer.extensions.engines.base.engine import EngineEvent
+from peer.extensions.engines.interface.engine import EngineEvent
 from peer.extensions.engines.providers import list_providers
-from peer.kernel.base.config.settings import build_settings
+from peer.home.config.settings import build_settings
 from tests.support.servers.json_server import Json, Responder, Response, serve_json
 
 

@@ -8,6 +8,10 @@ from typing import Any
 
 import pytest
 
+from peer.bus.mail.mailbox import Mailbox
+from peer.bus.mail.message import Message
+from peer.bus.mail.replies import send_reply
+from peer.bus.mail.send import send_items
 from peer.extensions.sessions.runtime.inbox import (
     list_unread_messages,
     mark_shown,
@@ -15,12 +19,8 @@ from peer.extensions.sessions.runtime.inbox import (
 )
 from peer.extensions.sessions.runtime.registry import SessionLock, register_session
 from peer.extensions.sessions.runtime.waking import claim_wake, confirm_wakes
-from peer.kernel.base.caller import Caller
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.mailbox import Mailbox
-from peer.kernel.mail.message import Message
-from peer.kernel.mail.replies import send_reply
-from peer.kernel.mail.send import send_items
+from peer.home.caller import Caller
+from peer.home.local_peer import LocalPeer
 from soma_protocol.messages import Note, Question
 from soma_protocol.records import replace
 from tests.support import homes

@@ -15,7 +15,7 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.task_paths import LOG, get_task_dir
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
-from peer.kernel.base.config import settings, settings_editor
+from peer.home.config import settings, settings_editor
 from tests.support.homes import tasks as homes
 from tests.support.network import FolderNetwork
 

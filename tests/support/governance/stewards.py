@@ -6,15 +6,15 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
-from peer.kernel.base.effective_documents import (
+from peer.home.effective_documents import (
     load_effective_documents,
 )
-from peer.kernel.storage.paths import Identity
+from peer.home.storage.paths import Identity
+from peer.membership.stewards.catalog import build_catalog
+from peer.membership.stewards.reset import draft_reset, sign_reset
+from peer.membership.stewards.roster_keys import attach_cluster_key
+from peer.membership.stewards.signing import SigningSession
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.stewards.catalog import build_catalog
-from peer.trust.stewards.reset import draft_reset, sign_reset
-from peer.trust.stewards.roster_keys import attach_cluster_key
-from peer.trust.stewards.signing import SigningSession
 from soma_protocol import canonical
 from soma_protocol.governance import verify
 from soma_protocol.governance.documents import (

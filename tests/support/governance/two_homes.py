@@ -5,12 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from peer.kernel.base import keys
-from peer.kernel.base.clock import SystemClock, SystemEntropy
-from peer.kernel.base.shared_folder import open_share
-from peer.kernel.storage.paths import select_identity
-from peer.trust.stewards.signing import SigningSession
-from peer.trust.stewards.store import FolderArchive
+from peer.home import keys
+from peer.home.clock import SystemClock, SystemEntropy
+from peer.home.shared_folder import open_share
+from peer.home.storage.paths import select_identity
+from peer.membership.stewards.signing import SigningSession
+from peer.membership.stewards.store import FolderArchive
 from soma_protocol.governance.documents import CHARTER, Charter, Rule
 from soma_protocol.signing import Signer
 from tests.support.peer_cli import PeerCli

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from peer.bus.mail.send import Sent
 from peer.extensions.collective.voting import proposals
 from peer.extensions.collective.voting.publishing import cast_vote, publish_proposal
 from peer.extensions.collective.wire.voting import Vote
-from peer.kernel.base.text import Row
-from peer.kernel.mail.send import Sent
+from peer.home.text import Row
 from soma_protocol.governance.documents import Decision
 from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.messages import item_hash

@@ -20,7 +20,7 @@ from typing import IO, NoReturn
 import pytest
 
 from peer.__main__ import main
-from peer.kernel.base import keys, shared_folder
+from peer.home import keys, shared_folder
 from peer.service.scheduling.host import Host, ToolResult
 from tests.support.fork_server import CHEAP_ARGON2
 

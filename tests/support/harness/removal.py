@@ -19,7 +19,7 @@ import venv
 from collections.abc import Collection
 from pathlib import Path
 
-from peer.kernel.extension_points import list_manifests
+from peer.home.extension_points import list_manifests
 
 ROOT = Path(__file__).resolve().parents[3]
 # These suites check the complete repository's sources and documents.

@@ -6,7 +6,7 @@ import sqlite3
 from collections.abc import Callable
 from typing import Any, Protocol, TypeAlias, TypeVar
 
-from peer.kernel.storage import Home
+from peer.home.storage import Home
 
 
 class HasHome(Protocol):

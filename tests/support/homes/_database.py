@@ -6,8 +6,8 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from peer.kernel.storage import Home, create_home, state_keys
-from peer.kernel.storage.database import Database
+from peer.home.storage import Home, create_home, state_keys
+from peer.home.storage.database import Database
 from peer.simulation.drive import Killed
 from soma_protocol.governance.verify import StewardDocument
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_rows

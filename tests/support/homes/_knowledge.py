@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from peer.kernel.storage.governance.documents import StoredDocument
-from peer.kernel.storage.knowledge.graph import KnowledgeNode, OpinionRecord
-from peer.kernel.storage.knowledge.index import NodeFilter
-from peer.kernel.storage.neighbours import Neighbour
+from peer.home.storage.governance.documents import StoredDocument
+from peer.home.storage.knowledge.graph import KnowledgeNode, OpinionRecord
+from peer.home.storage.knowledge.index import NodeFilter
+from peer.home.storage.neighbours import Neighbour
 from peer.trust.approvals.store import Approval, ApprovalStore
 from soma_protocol.governance.documents import DocumentHead
 from soma_protocol.governance.verify import StewardDocument

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from peer.kernel.storage.mail.messages import StoredMessage
+from peer.home.storage.mail.messages import StoredMessage
 from soma_protocol import canonical
 from soma_protocol.messages import Item
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_records, _read_rows

@@ -13,10 +13,10 @@ from hashlib import sha256
 from itertools import count
 from typing import Any, NamedTuple
 
-from peer.kernel.delivery.heartbeat_sections import load_sections
-from peer.kernel.delivery.pool_heartbeats import encrypt_for_readers
-from peer.kernel.item_kinds import find_body_type
-from peer.kernel.mail.attachments import AttachmentSource, register_attachments, store_attachments
+from peer.bus.delivery.heartbeat_sections import load_sections
+from peer.bus.delivery.pool_heartbeats import encrypt_for_readers
+from peer.bus.mail.attachments import AttachmentSource, register_attachments, store_attachments
+from peer.home.item_kinds import find_body_type
 from peer.trust.policy import Party
 from soma_protocol import canonical, wire
 from soma_protocol.governance import documents

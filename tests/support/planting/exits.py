@@ -18,11 +18,11 @@ from unittest.mock import patch
 import anyio
 import click
 
+from peer.home.caller import AGENT_VARIABLE, TURN_VARIABLE, UNREGISTERED, Caller
 from peer.interfaces.cli import cli
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.mcp.main import build_server
 from peer.interfaces.views.briefing import build_briefing
-from peer.kernel.base.caller import AGENT_VARIABLE, TURN_VARIABLE, UNREGISTERED, Caller
 from soma_protocol.errors import SomaError
 from tests.support.planting.documents import TOPIC, Planter
 from tests.support.planting.world import AGENT, USER, World

@@ -12,13 +12,13 @@ from unittest.mock import Mock
 import pytest
 
 from peer.agents.turns.launcher import start_turn
-from peer.kernel.base.agent_config import HOST_FILE, AgentConfig, save_agent_config
-from peer.kernel.base.clock import SystemClock
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.base.shared_folder import open_share
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.paths import select_identity
-from peer.trust.membership.join import join_network
+from peer.home.agent_config import HOST_FILE, AgentConfig, save_agent_config
+from peer.home.clock import SystemClock
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.shared_folder import open_share
+from peer.home.storage import state_keys
+from peer.home.storage.paths import select_identity
+from peer.membership.join import join_network
 from peer.trust.policy import Party
 from soma_protocol.file_encryption import derive_decryption_key
 from soma_protocol.governance.documents import (

@@ -33,8 +33,8 @@ import tempfile
 from collections.abc import Sequence
 from dataclasses import replace
 
+from peer.home.storage.paths import IdentityRole, list_identities, save_identity
 from peer.interfaces.demo.scenes import AGENTS_FOLDER
-from peer.kernel.storage.paths import IdentityRole, list_identities, save_identity
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.signing import Signer
 from soma_registry import layout

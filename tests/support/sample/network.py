@@ -8,23 +8,23 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from peer.kernel.base import keys
-from peer.kernel.base.clock import Clock, Entropy
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.base.shared_folder import open_share
-from peer.kernel.base.tick_report import TickReport
-from peer.kernel.mail.send import send_items
-from peer.kernel.storage.paths import select_identity
-from peer.kernel.tick.phases import run_tick
+from peer.bus.mail.send import send_items
+from peer.home import keys
+from peer.home.clock import Clock, Entropy
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.shared_folder import open_share
+from peer.home.storage.paths import select_identity
+from peer.home.tick_report import TickReport
+from peer.membership.join import join_network
+from peer.membership.stewards import halts
+from peer.membership.stewards.admission import admit_peer
+from peer.membership.stewards.charters import add_goal
+from peer.membership.stewards.create_network import create_network
+from peer.membership.stewards.signing import SigningSession
+from peer.membership.stewards.store import FolderArchive
+from peer.membership.stewards.tickets import issue_ticket
+from peer.service.tick.phases import run_tick
 from peer.trust.governance.pinning import format_root_fingerprint
-from peer.trust.membership.join import join_network
-from peer.trust.stewards import halts
-from peer.trust.stewards.admission import admit_peer
-from peer.trust.stewards.charters import add_goal
-from peer.trust.stewards.create_network import create_network
-from peer.trust.stewards.signing import SigningSession
-from peer.trust.stewards.store import FolderArchive
-from peer.trust.stewards.tickets import issue_ticket
 from soma_protocol import canonical
 from soma_protocol.messages import Body, ItemHead, Note, build_item
 from soma_protocol.page import PageHeader, build_page

@@ -14,7 +14,7 @@ import sys
 import threading
 from contextlib import ExitStack, suppress
 
-from peer.kernel.platform.programs import find_program
+from peer.platform.programs import find_program
 from soma_protocol.errors import UsageError
 
 _PROGRAM = "nats-server"

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from peer.trust.membership.join import join_network
-from peer.trust.stewards.admission import admit_peer
+from peer.membership.join import join_network
+from peer.membership.stewards.admission import admit_peer
 from tests.support.network import FolderNetwork, SeededEntropy
 
 

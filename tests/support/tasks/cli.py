@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from peer.extensions.tasks.storage.rows import Task
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.storage.paths import select_identity
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage.paths import select_identity
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission.commands import submit_command
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from tests.support.homes import tasks as homes
 
 

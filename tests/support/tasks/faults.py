@@ -9,8 +9,8 @@ import pytest
 from peer.extensions.tasks.lifecycle.incidents import list_incidents
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.views import engines
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform import disks
+from peer.home.local_peer import LocalPeer
+from peer.platform import disks
 from tests.support.homes import tasks as homes
 
 

@@ -31,10 +31,10 @@ from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.task_paths import MIRRORS, get_task_dir
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
-from peer.kernel.base.config.settings_editor import update_settings
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.platform.deletion import delete_tree
-from peer.kernel.storage.paths import select_identity
+from peer.home.config.settings_editor import update_settings
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage.paths import select_identity
+from peer.platform.deletion import delete_tree
 from soma_protocol import wire
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network

@@ -15,7 +15,7 @@ from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.storage.worker_files import slot_lock_name
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.wire.task_messages import CheckSummary
-from peer.kernel.base import lock
+from peer.home import lock
 from tests.support.homes import tasks as homes
 from tests.support.repositories import run_git
 from tests.support.tasks.cli import UNUSED_SLOT

@@ -20,10 +20,10 @@ from peer.extensions.tasks.wire.task_messages import (
     TaskSubmission,
 )
 from peer.extensions.tasks.worker.loop import run_slot
-from peer.kernel.base.config import settings
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.config import settings
+from peer.home.local_peer import LocalPeer
+from peer.membership.stewards.decisions import sign_decision
 from peer.trust.approvals.decisions import find_approval
-from peer.trust.stewards.decisions import sign_decision
 from soma_protocol.governance.documents import Budget, Rule
 from tests.support.harness.templates import reuse_network
 from tests.support.homes import tasks as homes

@@ -15,8 +15,8 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_slot
-from peer.kernel.base.config import settings
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.config import settings
+from peer.home.local_peer import LocalPeer
 from tests.support.homes import tasks as homes
 from tests.support.servers.json_server import serve_json
 from tests.support.tasks.network import (

@@ -6,7 +6,7 @@ from peer.extensions.tasks.lifecycle.evidence import Evidence
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.wire.task_messages import ChangeStat, CheckSummary
 from peer.extensions.tasks.wire.task_records import TaskCode
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from tests.support.homes import tasks as homes
 from tests.support.tasks.network import start_task
 

@@ -7,8 +7,8 @@ from typing import Any
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
-from peer.kernel.base.config import settings
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.config import settings
+from peer.home.local_peer import LocalPeer
 from soma_protocol.governance.documents import Budget
 from tests.support.harness.templates import reuse_network
 from tests.support.homes import tasks as homes

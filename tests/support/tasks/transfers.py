@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from peer.bus.mail.attachments import AttachmentSource, store_attachments
 from peer.extensions.code.queue.merge_queue import run_merge_queues
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle import updates
@@ -19,10 +20,9 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.transfer import artifacts
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
-from peer.kernel.base.config.settings_editor import update_settings
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.attachments import AttachmentSource, store_attachments
-from peer.kernel.tick.phases import run_tick
+from peer.home.config.settings_editor import update_settings
+from peer.home.local_peer import LocalPeer
+from peer.service.tick.phases import run_tick
 from peer.trust.governance.escalations import compose_automatic
 from soma_protocol.messages import Attachment, Note
 from soma_protocol.records import replace

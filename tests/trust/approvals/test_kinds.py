@@ -10,9 +10,9 @@ from types import ModuleType
 
 import pytest
 
+from peer.home import extension_points
+from peer.home.caller import Caller
 from peer.interfaces.views.action_items import list_action_items
-from peer.kernel import extension_points
-from peer.kernel.base.caller import Caller
 from peer.trust.approvals.decisions import decide, find_approval, list_approvals, list_pending
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from tests.support import homes
@@ -23,8 +23,8 @@ from tests.support.web_client import WebClient
 EXTENSION = """
 from pathlib import Path
 
-from peer.kernel.manifest import Manifest
-from peer.kernel.tick.jobs import Job
+from peer.home.manifest import Manifest
+from peer.service.tick.jobs import Job
 from peer.trust.approvals.kinds import ApprovalKind, build_request, require_approval
 
 SCRIPT = Path(__file__).with_name("deploy.sh")

@@ -9,15 +9,15 @@ from typing import Any
 
 import pytest
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.cancel import Cancelled, cancel_message
-from peer.kernel.mail.replies import retract_item
-from peer.kernel.tick import routing
+from peer.bus.mail.cancel import Cancelled, cancel_message
+from peer.bus.mail.replies import retract_item
+from peer.home.local_peer import LocalPeer
+from peer.membership.stewards.decisions import sign_decision
+from peer.service.tick import routing
 from peer.trust.approvals import signed
 from peer.trust.approvals.decisions import find_approval
 from peer.trust.approvals.mailbox import list_signed_requests
 from peer.trust.approvals.store import Approval
-from peer.trust.stewards.decisions import sign_decision
 from soma_protocol import canonical, limits
 from soma_protocol.effect import Effect, Publish
 from soma_protocol.errors import HumanNeededError, NotFoundError, RuleError, SomaError, UsageError

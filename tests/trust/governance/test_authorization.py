@@ -9,15 +9,15 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.base.effective_documents import get_effective_document
-from peer.kernel.delivery.write_heartbeat import build_heartbeat
-from peer.kernel.tick import routing
+from peer.bus.delivery.write_heartbeat import build_heartbeat
+from peer.home.effective_documents import get_effective_document
+from peer.membership.join import join_network
+from peer.membership.stewards.admission import admit_peer
+from peer.membership.stewards.halts import sign_halt, sign_resume
+from peer.membership.stewards.signing import SigningSession
+from peer.membership.stewards.store import FolderArchive
+from peer.service.tick import routing
 from peer.trust.governance import authorization
-from peer.trust.membership.join import join_network
-from peer.trust.stewards.admission import admit_peer
-from peer.trust.stewards.halts import sign_halt, sign_resume
-from peer.trust.stewards.signing import SigningSession
-from peer.trust.stewards.store import FolderArchive
 from soma_protocol import canonical, peer_documents
 from soma_protocol.errors import (
     HumanNeededError,

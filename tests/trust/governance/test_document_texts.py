@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from peer.kernel.base.encryption.keyring import get_writing_key
+from peer.home.encryption.keyring import get_writing_key
+from peer.membership.stewards import charters
+from peer.membership.stewards.charter_toml import CharterDraft
+from peer.membership.stewards.halts import sign_halt
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.stewards import charters
-from peer.trust.stewards.charter_toml import CharterDraft
-from peer.trust.stewards.halts import sign_halt
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.file_encryption import make_cluster_key
 from soma_protocol.governance import texts

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
+from peer.bus.mail.mailbox import Mailbox
 from peer.interfaces.views import status
 from peer.interfaces.views.action_items import list_action_items
-from peer.kernel.mail.mailbox import Mailbox
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import MAX_AUTO_SENDS_PER_HOUR
 from peer.trust.governance.escalations import MAX_REPORTS

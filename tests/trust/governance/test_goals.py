@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
+from peer.membership.stewards.charters import add_goal, list_charters, retire_goal
 from peer.trust.governance.goals import list_goals, load_effective_charters
-from peer.trust.stewards.charters import add_goal, list_charters, retire_goal
 from soma_protocol import limits
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import Charter, Goal

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.base import keys
-from peer.kernel.delivery.card import publish_card
+from peer.bus.delivery.card import publish_card
+from peer.home import keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import list_own_machines
 from soma_protocol.governance.documents import Member, MemberKey, Roster

@@ -12,11 +12,11 @@ from typing import Any
 
 import pytest
 
+from peer.membership.stewards.delegation import delegate_roles, revoke_key
+from peer.membership.stewards.halts import sign_halt, sign_resume
 from peer.trust.governance import quotas, withheld
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.withheld import find_unknown_heads, record_withheld
-from peer.trust.stewards.delegation import delegate_roles, revoke_key
-from peer.trust.stewards.halts import sign_halt, sign_resume
 from soma_protocol import canonical, wire
 from soma_protocol.cache import enable_cache
 from soma_protocol.governance.documents import (

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
+from peer.bus.mail.mailbox import Mailbox
+from peer.home.storage import state_keys
+from peer.home.storage.problems import Problem
 from peer.interfaces.views.status import build_status
-from peer.kernel.mail.mailbox import Mailbox
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.problems import Problem
+from peer.membership.stewards.delegation import revoke_key
 from peer.trust.governance.refresh import refresh_documents
-from peer.trust.stewards.delegation import revoke_key
 from tests.support import homes
 from tests.support.network import CLUSTER, FIVE_PEERS, Network, make_network
 from tests.support.peer_cli import make_network as make_cli_network

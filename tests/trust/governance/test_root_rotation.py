@@ -12,11 +12,11 @@ from dataclasses import replace
 
 import pytest
 
-from peer.kernel.delivery.write_heartbeat import build_heartbeat
-from peer.kernel.storage.mail.quarantine import TRUST_DEPENDENT_RULES
+from peer.bus.delivery.write_heartbeat import build_heartbeat
+from peer.home.storage.mail.quarantine import TRUST_DEPENDENT_RULES
+from peer.membership.stewards.delegation import RootChange, sign_next_root
 from peer.trust.governance import refresh
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.stewards.delegation import RootChange, sign_next_root
 from soma_protocol import limits
 from soma_protocol import peer_documents as documents
 from soma_protocol.canonical import decode, encode

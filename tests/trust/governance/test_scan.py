@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from peer.membership.stewards.halts import sign_halt
 from peer.trust.governance import scan
-from peer.trust.stewards.halts import sign_halt
 from soma_protocol.governance.documents import Order
 from soma_registry import layout, steward_documents
 from tests.support.network import Network, get_document_path, make_network

@@ -8,22 +8,22 @@ from typing import Any
 
 import pytest
 
+from peer.home.effective_documents import load_admissions
+from peer.home.encryption.keyring import find_cluster_key, get_writing_key
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.views.revocation import list_names_to_review
-from peer.kernel.base.effective_documents import load_admissions
-from peer.kernel.base.encryption.keyring import find_cluster_key, get_writing_key
-from peer.kernel.base.local_peer import LocalPeer
+from peer.membership.admitter import admit_joiners
+from peer.membership.stewards.admission import absorb_admissions, link_cluster
+from peer.membership.stewards.delegation import revoke_key
+from peer.membership.stewards.key_rotation import rotate_cluster_key
+from peer.membership.stewards.signing import load_current_roster
+from peer.membership.stewards.squads import update_squad
+from peer.membership.stewards.tickets import cancel_ticket, issue_ticket
+from peer.membership.tickets import build_request, get_ticket_status, publish_request
 from peer.trust.governance import refresh
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import publish_remote_rosters
 from peer.trust.governance.ticket_codes import TicketCode
-from peer.trust.membership.admitter import admit_joiners
-from peer.trust.membership.tickets import build_request, get_ticket_status, publish_request
-from peer.trust.stewards.admission import absorb_admissions, link_cluster
-from peer.trust.stewards.delegation import revoke_key
-from peer.trust.stewards.key_rotation import rotate_cluster_key
-from peer.trust.stewards.signing import load_current_roster
-from peer.trust.stewards.squads import update_squad
-from peer.trust.stewards.tickets import cancel_ticket, issue_ticket
 from soma_protocol import DAY_MS, canonical, wire
 from soma_protocol.errors import HumanNeededError, ShareError, UsageError
 from soma_protocol.file_encryption import FileKey

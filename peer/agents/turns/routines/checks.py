@@ -12,12 +12,12 @@ from subprocess import Popen
 from peer.agents.turns.limits import find_obstacle
 from peer.agents.turns.routines.folders import list_folder
 from peer.agents.turns.routines.runs import list_open_runs
-from peer.kernel.base import lock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.version import python_command
-from peer.kernel.storage.paths import get_home_root
-from peer.kernel.storage.routines import StoredRoutine
-from peer.service.environment import start_user_process
+from peer.home import lock
+from peer.home.environment import start_user_process
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import get_home_root
+from peer.home.storage.routines import StoredRoutine
+from peer.home.version import python_command
 from peer.trust.governance.authorization import get_authorization
 
 RESTART_DELAY_MS = 12_000  # It is also the time that a new process has to take its lock.

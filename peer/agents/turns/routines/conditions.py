@@ -12,15 +12,15 @@ from contextlib import suppress
 
 from peer.agents.turns.routines.checks import get_event_folder
 from peer.agents.turns.routines.runs import MAX_EVENT_BYTES, add_event
-from peer.kernel.base.child_process import kill_leftover_processes, locate_group_records
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import mask_secrets
-from peer.kernel.base.subprocesses import kill_process_tree, wait_for_exit
-from peer.kernel.base.text import one_line
-from peer.kernel.platform.process_trees import start_process_tree
-from peer.kernel.platform.shell import build_shell_command
-from peer.kernel.storage.paths import make_private_folder, open_private
-from peer.kernel.storage.routines import StoredRoutine
+from peer.home.child_process import kill_leftover_processes, locate_group_records
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import mask_secrets
+from peer.home.storage.paths import make_private_folder, open_private
+from peer.home.storage.routines import StoredRoutine
+from peer.home.subprocesses import kill_process_tree, wait_for_exit
+from peer.home.text import one_line
+from peer.platform.process_trees import start_process_tree
+from peer.platform.shell import build_shell_command
 from soma_protocol import HOUR_MS
 
 TIMEOUT_MS = 60_000

@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 import shutil
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage.paths import write_private
-from peer.kernel.storage.routines import RoutineRun
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import write_private
+from peer.home.storage.routines import RoutineRun
 
 MAX_TEXT_BYTES = 32_000
 _DATA_FILE = "event"

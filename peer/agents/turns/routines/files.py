@@ -18,15 +18,15 @@ from peer.agents.turns.routines.folders import (
     list_folder,
 )
 from peer.agents.turns.routines.runs import add_event
-from peer.kernel.base.agent_config import load_agent_config
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_count, one_line
-from peer.kernel.platform.deletion import delete_tree
-from peer.kernel.platform.drives import is_inside
-from peer.kernel.platform.files import sync_file, sync_folder
-from peer.kernel.platform.untrusted_files import copy_untrusted_file
-from peer.kernel.storage.paths import make_private_folder, open_private
-from peer.kernel.storage.routines import StoredRoutine
+from peer.home.agent_config import load_agent_config
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import make_private_folder, open_private
+from peer.home.storage.routines import StoredRoutine
+from peer.home.text import format_count, one_line
+from peer.platform.deletion import delete_tree
+from peer.platform.drives import is_inside
+from peer.platform.files import sync_file, sync_folder
+from peer.platform.untrusted_files import copy_untrusted_file
 from soma_protocol.errors import HomeError, UsageError
 
 SETTLE_MS = 10_000  # A file is complete if it has not changed for this long.

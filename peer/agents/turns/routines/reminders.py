@@ -13,16 +13,16 @@ from peer.agents.turns import causes
 from peer.agents.turns.routines import runs
 from peer.agents.turns.routines.slots import schedule_after
 from peer.agents.turns.routines.status import RoutineStatus, describe_routine, format_local_time
-from peer.kernel.base.journal import find_calling_turn, record_action, replay_action
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.schedule import describe_schedule, load_zone, parse_schedule
-from peer.kernel.base.secrets import mask_secrets
-from peer.kernel.base.text import one_line
-from peer.kernel.base.validation import parse_duration_ms, validate_text
-from peer.kernel.mail.sender import load_readable_head
-from peer.kernel.storage.mail.messages import StoredMessage
-from peer.kernel.storage.routines import StoredRoutine
-from peer.kernel.storage.turns import TurnRecord
+from peer.bus.mail.sender import load_readable_head
+from peer.home.journal import find_calling_turn, record_action, replay_action
+from peer.home.local_peer import LocalPeer
+from peer.home.schedule import describe_schedule, load_zone, parse_schedule
+from peer.home.secrets.detection import mask_secrets
+from peer.home.storage.mail.messages import StoredMessage
+from peer.home.storage.routines import StoredRoutine
+from peer.home.storage.turns import TurnRecord
+from peer.home.text import one_line
+from peer.home.validation import parse_duration_ms, validate_text
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.page import ALL

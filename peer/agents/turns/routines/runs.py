@@ -8,10 +8,10 @@ from typing import NamedTuple
 from peer.agents.turns.directory import read_checklist
 from peer.agents.turns.outcomes import list_outcomes
 from peer.agents.turns.states import activate_cause, apply_event
-from peer.kernel.base.agent_config import load_agent_config
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage.routines import RoutineRun, StoredRoutine, Trigger
-from peer.kernel.storage.turns import HISTORY_DAYS, Cause
+from peer.home.agent_config import load_agent_config
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.routines import RoutineRun, StoredRoutine, Trigger
+from peer.home.storage.turns import HISTORY_DAYS, Cause
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError, UsageError
 

@@ -12,12 +12,12 @@ import os
 
 from peer.agents.turns.routines import runs
 from peer.agents.turns.routines.folders import FolderListing, list_folder
-from peer.kernel.base.agent_config import load_agent_config
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.schedule import NEVER, Schedule
-from peer.kernel.platform.deletion import delete_tree
-from peer.kernel.storage import Home
-from peer.kernel.storage.routines import StoredRoutine
+from peer.home.agent_config import load_agent_config
+from peer.home.local_peer import LocalPeer
+from peer.home.schedule import NEVER, Schedule
+from peer.home.storage import Home
+from peer.home.storage.routines import StoredRoutine
+from peer.platform.deletion import delete_tree
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS, HOUR_MS
 

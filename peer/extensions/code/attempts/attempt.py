@@ -22,7 +22,7 @@ from peer.extensions.code.workspace.checkout import detach_git_directory
 from peer.extensions.code.workspace.cleanup import make_room_for_workspace
 from peer.extensions.code.workspace.home import prepare_additions
 from peer.extensions.code.workspace.setup import list_modified_paths
-from peer.extensions.engines.base.engine import Engine
+from peer.extensions.engines.interface.engine import Engine
 from peer.extensions.engines.sandbox.launch import offline_prefix
 from peer.extensions.engines.sandbox.policy import (
     SandboxAdditions,
@@ -51,7 +51,7 @@ from peer.extensions.tasks.workspace.runner import (
     CheckStoppedError,
     CommandRunner,
 )
-from peer.kernel.storage.paths import write_private
+from peer.home.storage.paths import write_private
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace

@@ -9,9 +9,9 @@ from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.task_secrets import open_detector
 from peer.extensions.tasks.worker.attempt import Attempt
-from peer.kernel.base.secrets import mask_secrets
-from peer.kernel.base.text import one_line
-from peer.kernel.base.untrusted import quote_untrusted
+from peer.home.secrets.detection import mask_secrets
+from peer.home.text import one_line
+from peer.home.untrusted import quote_untrusted
 
 _MAX_SUBJECTS = 10
 _MAX_SUBJECT_CHARS = 100

@@ -15,7 +15,7 @@ from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.worker.attempt import Attempt
-from peer.kernel.base.untrusted import quote_untrusted
+from peer.home.untrusted import quote_untrusted
 
 UNCOMMITTED_DIFF = "uncommitted-change.diff"
 _REPOSITORY = (

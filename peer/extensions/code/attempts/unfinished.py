@@ -15,7 +15,7 @@ from peer.extensions.code.workspace.worktree import WorkspaceState
 from peer.extensions.engines.wire import MAX_QUESTION_CHARS
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.rows import TaskAttempt
-from peer.kernel.base.untrusted import quote_untrusted
+from peer.home.untrusted import quote_untrusted
 from soma_protocol.records import replace
 
 Shortfall = Literal["no_change", "question", "cut_off", "stray_work"]

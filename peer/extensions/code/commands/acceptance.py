@@ -24,12 +24,12 @@ from peer.extensions.tasks.operations.task import accept_results
 from peer.extensions.tasks.policy.acceptance import Finding, encode_path, record_shown
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.syncing import refresh_results
+from peer.home.caller import get_agent_name
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
 from peer.interfaces.formatting import output
-from peer.kernel.base.caller import get_agent_name
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.platform.terminal import is_terminal
+from peer.platform.terminal import is_terminal
 from soma_protocol.errors import SomaError
 
 _MAX_PREVIEW_LINES = 40

@@ -11,12 +11,12 @@ from peer.extensions.engines.omissions import format_omissions
 from peer.extensions.tasks.cli.start import is_interactive
 from peer.extensions.tasks.commands.task import group
 from peer.extensions.tasks.lifecycle.baselines import DRAFT_HINT, DRAFT_QUESTION
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_count
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.progress import Progress
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_count
 
 _OUTPUT_LINES = 25
 _OUTCOMES = {

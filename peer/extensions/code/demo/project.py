@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from peer.kernel.platform.shell import quote_posix
+from peer.platform.shell import quote_posix
 
 ENGINE_FILE = "scripted_engine.py"
 _PLAN = """\

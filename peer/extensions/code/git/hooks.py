@@ -18,7 +18,7 @@ from peer.extensions.code.git.patches import EXECUTABLE_MODE
 from peer.extensions.engines.git.command import LINK_MODE, Git, split_paths
 from peer.extensions.tasks.git.trees import Tree
 from peer.extensions.tasks.git.user_repository import UserRepository
-from peer.kernel.platform.untrusted_files import write_untrusted_file
+from peer.platform.untrusted_files import write_untrusted_file
 from soma_protocol.errors import UsageError
 
 MAX_HOOK_FILES = 1_000

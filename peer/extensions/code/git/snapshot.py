@@ -49,12 +49,12 @@ from peer.extensions.tasks.git.read_only import (
     refuse_submodule_changes,
 )
 from peer.extensions.tasks.git.rules import append_settings
-from peer.kernel.base.clock import SystemClock
-from peer.kernel.platform.deletion import delete_tree, is_real_directory
-from peer.kernel.platform.encoding import decode_losslessly, encode_losslessly
-from peer.kernel.platform.files import HAS_PERMISSION_BITS
-from peer.kernel.platform.shell import join_posix
-from peer.kernel.platform.untrusted_files import open_untrusted_file
+from peer.home.clock import SystemClock
+from peer.platform.deletion import delete_tree, is_real_directory
+from peer.platform.encoding import decode_losslessly, encode_losslessly
+from peer.platform.files import HAS_PERMISSION_BITS
+from peer.platform.shell import join_posix
+from peer.platform.untrusted_files import open_untrusted_file
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import record, replace
 

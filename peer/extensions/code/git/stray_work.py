@@ -17,9 +17,9 @@ from collections.abc import Sequence
 from peer.extensions.code.git.snapshot import Confine, open_reader
 from peer.extensions.tasks.git.mirror import StagingRepository, TaskMirror
 from peer.extensions.tasks.git.read_only import ChangeRefusedError
-from peer.kernel.platform.deletion import is_real_directory
-from peer.kernel.platform.encoding import decode_losslessly
-from peer.kernel.platform.shell import join_posix
+from peer.platform.deletion import is_real_directory
+from peer.platform.encoding import decode_losslessly
+from peer.platform.shell import join_posix
 
 MAX_DIFF_BYTES = 64 << 20  # For all places together.
 _UNREADABLE = "git data that cannot be read"

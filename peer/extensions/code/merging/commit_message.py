@@ -22,8 +22,8 @@ from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.transfer.artifacts import unpack_received
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import JsonModel
+from peer.home.local_peer import LocalPeer
+from peer.home.text import JsonModel
 from soma_protocol.records import record
 
 

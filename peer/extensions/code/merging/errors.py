@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.workspace.runner import CheckBlockedError
-from peer.kernel.base.text import JsonModel, Row, format_count
+from peer.home.text import JsonModel, Row, format_count
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import record
 

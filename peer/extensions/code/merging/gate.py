@@ -52,9 +52,9 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.tasks.task_secrets import open_detector
 from peer.extensions.tasks.transfer.artifacts import unpack_received
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import SecretDetector
-from peer.kernel.base.text import format_count
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import SecretDetector
+from peer.home.text import format_count
 from soma_protocol.errors import HumanNeededError, UsageError
 
 _MAX_CONTENT_BYTES = 16 << 20

@@ -24,7 +24,7 @@ from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.transfer.artifacts import unpack_received
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import SomaError
 
 _MAX_PATHSPECS = 100  # Windows limits the length of a command line.

@@ -10,8 +10,8 @@ if TYPE_CHECKING:
     from peer.extensions.code.merging.unmerged import Log
     from peer.extensions.tasks.policy.user_review import ReviewedCommits
     from peer.extensions.tasks.storage.rows import Task
+    from peer.home.local_peer import LocalPeer
     from peer.interfaces.views.models import ActionItem
-    from peer.kernel.base.local_peer import LocalPeer
 
 
 class Publisher(Protocol):

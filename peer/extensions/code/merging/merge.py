@@ -79,10 +79,10 @@ from peer.extensions.tasks.policy.user_review import (
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.base import lock
-from peer.kernel.base.caller import require_user
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.extension_points import list_hooks
+from peer.home import lock
+from peer.home.caller import require_user
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import SomaError, UsageError
 
 _MERGE_LOCK = "merge.lock"  # Held during the checks, which can take minutes.

@@ -30,10 +30,10 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.task_paths import WORKSPACE
 from peer.extensions.tasks.workspace.hints import describe_refusals
 from peer.extensions.tasks.workspace.runner import CheckBlockedError, Step, StepResult
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import mask_secrets
-from peer.kernel.platform.shell import join_posix
-from peer.kernel.platform.untrusted_files import open_untrusted_file
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import mask_secrets
+from peer.platform.shell import join_posix
+from peer.platform.untrusted_files import open_untrusted_file
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from peer.extensions.code.merging.errors import QueueFailure
 from peer.extensions.engines.omissions import Omission
-from peer.kernel.base.text import JsonModel
+from peer.home.text import JsonModel
 from soma_protocol.records import record
 
 

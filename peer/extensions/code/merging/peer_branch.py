@@ -19,8 +19,8 @@ from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.transfer.artifacts import unpack_queue
-from peer.kernel.base import lock
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home import lock
+from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import SomaError
 
 _BRANCH_LOCK = "user-branch.lock"

@@ -8,7 +8,7 @@ from peer.extensions.code.merging.unmerged import TaskCommit
 from peer.extensions.tasks.git.merge_trees import merge_trees
 from peer.extensions.tasks.git.mirror import TaskMirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 
 Range = tuple[str, str]  # A commit, and the commit or tree to compare with it.
 

@@ -25,8 +25,8 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.wire.task_records import MergeQueueState
-from peer.kernel.base.caller import require_user
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.caller import require_user
+from peer.home.local_peer import LocalPeer
 from soma_protocol import wire
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace

@@ -23,7 +23,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.workspace.hints import describe_refusals
 from peer.extensions.tasks.workspace.runner import CheckBlockedError
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
 

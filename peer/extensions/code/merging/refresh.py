@@ -51,10 +51,10 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import stage_command
 from peer.extensions.tasks.wire.task_records import MergeQueueState
-from peer.kernel.base import lock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_count
-from peer.kernel.extension_points import list_hooks
+from peer.home import lock
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_count
 from soma_protocol import wire
 from soma_protocol.errors import HomeError, SomaError, UsageError
 from soma_protocol.records import replace

@@ -21,9 +21,9 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.tasks.transfer.artifacts import unpack_received
 from peer.extensions.tasks.views.tasks import require_visible_task
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import JsonModel
-from peer.kernel.storage.paths import expand_user_path
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import expand_user_path
+from peer.home.text import JsonModel
 from peer.trust.governance.secret_screening import refuse_closed_path
 from soma_protocol.errors import HomeError, HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import record

@@ -12,8 +12,8 @@ from pathlib import Path
 from peer.extensions.code.git.patches import EXECUTABLE_MODE
 from peer.extensions.engines.git.command import LINK_MODE, Git, find_git
 from peer.extensions.tasks.git.objects import list_changes
-from peer.kernel.platform import INHERITED_PATH
-from peer.kernel.platform.programs import WINDOWS_SUFFIXES, absolute_path_entries, find_program
+from peer.platform import INHERITED_PATH
+from peer.platform.programs import WINDOWS_SUFFIXES, absolute_path_entries, find_program
 
 _MODULE = re.compile(r"(\w+)(/__init__)?\.(py[cw]?|([\w-]+\.)?(so|pyd))")
 

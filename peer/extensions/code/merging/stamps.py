@@ -16,7 +16,7 @@ from peer.extensions.tasks.state_keys import MERGE_STAMP
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import MIRRORS
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import HomeError, SomaError
 
 

@@ -48,9 +48,9 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueSto
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.transfer.artifacts import unpack_queue, unpack_received
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.shell import quote_argument
-from peer.kernel.platform.temporary import open_temporary_directory
+from peer.home.local_peer import LocalPeer
+from peer.platform.shell import quote_argument
+from peer.platform.temporary import open_temporary_directory
 from soma_protocol.errors import SomaError, UsageError
 
 Log = Callable[[str], None]

@@ -14,7 +14,7 @@ from peer.extensions.tasks.syncing import refresh_results, start_worker_for, syn
 from peer.interfaces.formatting.output import sanitize_line
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Id, Param
-from peer.kernel.platform.shell import quote_argument
+from peer.platform.shell import quote_argument
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.records import replace
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from peer.extensions.code.merging.outcome import MergeOutcome
     from peer.extensions.code.merging.results import FetchResult
     from peer.extensions.tasks.views.models import TaskSummary
-    from peer.kernel.base.local_peer import LocalPeer
+    from peer.home.local_peer import LocalPeer
 
 Branch = Annotated[str, Param(metavar="BRANCH")]
 

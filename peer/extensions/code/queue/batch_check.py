@@ -35,7 +35,7 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import CheckSummary
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol.records import project, replace
 
 # Once the rest of a batch has landed, its suspect usually gives the tree that has already failed.

@@ -10,7 +10,7 @@ from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol.records import replace
 
 

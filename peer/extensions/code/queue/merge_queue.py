@@ -65,10 +65,10 @@ from peer.extensions.tasks.workspace.runner import (
     CheckBlockedError,
     CheckStoppedError,
 )
-from peer.kernel.base import lock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.deletion import delete_tree
-from peer.kernel.storage.paths import make_private_folder
+from peer.home import lock
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import make_private_folder
+from peer.platform.deletion import delete_tree
 from soma_protocol.errors import MachineFaultError, SomaError, UsageError
 from soma_protocol.records import project, replace
 

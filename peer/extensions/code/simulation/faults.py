@@ -7,7 +7,7 @@ from peer.extensions.tasks.lifecycle.updates import send_update
 from peer.extensions.tasks.replication.standby import combine_messages
 from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.extensions.tasks.wire.task_messages import Assigner, TaskEvent, TaskState
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.simulation.faults import register_fault
 from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng

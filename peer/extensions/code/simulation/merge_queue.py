@@ -23,7 +23,7 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueSto
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import CheckSummary
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.simulation.instance import Instance
 from peer.simulation.world import World
 from soma_protocol.records import replace

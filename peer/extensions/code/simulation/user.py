@@ -33,7 +33,7 @@ from peer.extensions.tasks.submission.prepare import PreparedTasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.wire.task_records import MergeQueueState, RepositoryConfig
 from peer.extensions.tasks.wire.tasks import AGENT
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World

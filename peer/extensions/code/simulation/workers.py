@@ -27,7 +27,7 @@ from peer.extensions.tasks.wire.tasks import AGENT
 from peer.extensions.tasks.worker import loop
 from peer.extensions.tasks.worker.agent_run import check_budget
 from peer.extensions.tasks.worker.attempt import Attempt
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.simulation.faults.machines import make_kill_action
 from peer.simulation.instance import Instance
 from peer.simulation.world import World

@@ -26,11 +26,11 @@ from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.waiting import wait_for_task
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.wire.tasks import AGENT
-from peer.kernel.base.config.toml_source import parse_toml
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import mask_secrets
-from peer.kernel.base.text import one_line
-from peer.kernel.base.untrusted import quote_untrusted
+from peer.home.config.toml_source import parse_toml
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import mask_secrets
+from peer.home.text import one_line
+from peer.home.untrusted import quote_untrusted
 from soma_protocol.errors import SomaError, UsageError
 
 REMEDY = "choose an agent with --engine, or edit the file that `peer task init` writes"

@@ -24,10 +24,10 @@ from peer.extensions.tasks.repository.repo_config import (
     sets_commands,
 )
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
-from peer.kernel.base.caller import require_user
-from peer.kernel.base.config.toml_source import decode_source
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.shell import join_command
+from peer.home.caller import require_user
+from peer.home.config.toml_source import decode_source
+from peer.home.local_peer import LocalPeer
+from peer.platform.shell import join_command
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import record, replace
 

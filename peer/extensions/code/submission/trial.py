@@ -17,7 +17,7 @@ from peer.extensions.tasks.wire.task_messages import CheckSummary
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.workspace.hints import describe_refusals
 from peer.extensions.tasks.workspace.runner import AccessNeededError, CheckBlockedError
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol.records import record, replace
 
 

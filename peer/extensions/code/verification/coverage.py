@@ -27,9 +27,9 @@ from peer.extensions.tasks.repository.repository_data import PASSES, locate_repo
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.wire.task_messages import MAX_OMISSIONS, CheckSummary, Coverage
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
-from peer.kernel.storage.paths import write_private
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import write_private
+from peer.home.text import one_line
 from soma_protocol.errors import HomeError
 from soma_protocol.records import replace
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 from itertools import islice
 
 from peer.extensions.engines.git.command import Git
-from peer.kernel.platform.untrusted_files import copy_untrusted_file
+from peer.platform.untrusted_files import copy_untrusted_file
 from soma_protocol.errors import UsageError
 
 COMMIT_PREFIX = "commit:"  # Marks a fingerprint that is a failed commit in the local mirror.

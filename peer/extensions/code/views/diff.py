@@ -13,9 +13,9 @@ from peer.extensions.tasks.formatting.findings import (
     format_task_command,
 )
 from peer.extensions.tasks.lifecycle.evidence import describe_evidence
+from peer.home.text import format_count
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
-from peer.kernel.base.text import format_count
 
 if TYPE_CHECKING:
     from peer.extensions.code.merging.diff import FileDiff, TaskDiff

@@ -12,16 +12,16 @@ from peer.extensions.tasks.lifecycle.states import is_ready
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.home.local_peer import LocalPeer
+from peer.home.text import (
+    format_count,
+    one_line,
+)
 from peer.interfaces.formatting.output import (
     ID_CHARS,
     sanitize_line,
 )
 from peer.interfaces.formatting.terminal import truncate_line
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import (
-    format_count,
-    one_line,
-)
 
 _COLUMNS = 80
 

@@ -18,9 +18,9 @@ from peer.extensions.tasks.formatting.findings import escape_path
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import sanitize_text
-from peer.kernel.base.text import Row
 from soma_protocol.errors import NotFoundError, SomaError
 
 MAX_LINES_PER_PAGE = 20_000

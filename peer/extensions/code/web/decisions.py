@@ -18,9 +18,9 @@ from peer.extensions.tasks.policy.acceptance import Finding, encode_path
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.web.tasks import require_shown_result
+from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.models import Form
-from peer.kernel.base.text import Row
 from soma_protocol.errors import HumanNeededError, SomaError
 
 

@@ -26,12 +26,12 @@ from peer.extensions.engines.omissions import format_omissions
 from peer.extensions.tasks.syncing import refresh_results
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import summarize_task
+from peer.home.clock import SystemEntropy
+from peer.home.storage.paths import Identity
+from peer.home.text import Row, format_count
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.models import Form, FormResult, Page, PageRequest
 from peer.interfaces.web.operation_forms import submit_form
-from peer.kernel.base.clock import SystemEntropy
-from peer.kernel.base.text import Row, format_count
-from peer.kernel.storage.paths import Identity
 from soma_protocol.errors import SomaError, UsageError
 
 _SERVER_ID = SystemEntropy().random_bytes(8).hex()

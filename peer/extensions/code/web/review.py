@@ -8,9 +8,9 @@ from peer.extensions.tasks.operations.task import get_task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.web import tasks
+from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.models import Form, FormResult, Page, PageRequest
-from peer.kernel.base.text import Row
 from soma_protocol.errors import UsageError
 
 

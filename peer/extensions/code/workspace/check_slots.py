@@ -15,11 +15,11 @@ from itertools import count
 from pathlib import Path
 
 from peer.extensions.tasks.storage.rows import Task
-from peer.kernel.base import lock
-from peer.kernel.base.child_process import kill_leftover_processes
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.deletion import delete_tree
-from peer.kernel.storage.paths import make_private_folder
+from peer.home import lock
+from peer.home.child_process import kill_leftover_processes
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import make_private_folder
+from peer.platform.deletion import delete_tree
 from soma_protocol.records import record
 
 _CHECKS_DIR = "checks"  # In the identity's directory.

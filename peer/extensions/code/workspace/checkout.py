@@ -21,9 +21,9 @@ from peer.extensions.tasks.git.mirror import TaskMirror
 from peer.extensions.tasks.repository.detection import read_workspace_rules
 from peer.extensions.tasks.repository.repositories import load_clone
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.deletion import delete_tree, is_real_directory, make_accessible
-from peer.kernel.platform.encoding import encode_losslessly
+from peer.home.local_peer import LocalPeer
+from peer.platform.deletion import delete_tree, is_real_directory, make_accessible
+from peer.platform.encoding import encode_losslessly
 from soma_protocol.records import record, replace
 
 

@@ -51,10 +51,10 @@ from peer.extensions.tasks.workspace.runner import (
     Step,
     StepResult,
 )
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
-from peer.kernel.platform.deletion import delete_tree
-from peer.kernel.storage.paths import make_private_folder, write_private
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import make_private_folder, write_private
+from peer.home.text import one_line
+from peer.platform.deletion import delete_tree
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HomeError, UsageError
 from soma_protocol.records import project, record, replace

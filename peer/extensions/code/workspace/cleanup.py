@@ -30,11 +30,11 @@ from peer.extensions.tasks.workspace.in_use import (
     list_tasks_with_workspace,
     unregister_workspace,
 )
-from peer.kernel.base import lock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.deletion import delete_tree, is_real_directory
-from peer.kernel.platform.untrusted_files import open_untrusted_file, write_untrusted_file
-from peer.kernel.storage.paths import make_private_folder
+from peer.home import lock
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import make_private_folder
+from peer.platform.deletion import delete_tree, is_real_directory
+from peer.platform.untrusted_files import open_untrusted_file, write_untrusted_file
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
 

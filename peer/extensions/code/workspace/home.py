@@ -9,8 +9,8 @@ from peer.extensions.code.workspace.checkout import Checkout
 from peer.extensions.engines.sandbox.policy import SandboxAdditions
 from peer.extensions.tasks.repository.network_access import get_approved_access
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.deletion import make_accessible
+from peer.home.local_peer import LocalPeer
+from peer.platform.deletion import make_accessible
 
 # HOME and the working directory are separate mounts, so hard links between them fail. pnpm would
 # react by putting its store into the working directory, and uv by printing a warning. Yarn 1 avoids

@@ -9,7 +9,7 @@ from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.task_paths import OMITTED_DIR, WORKSPACE, get_task_dir
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import SomaError
 
 

@@ -14,8 +14,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
-from peer.kernel.platform.deletion import open_accessible_directory
-from peer.kernel.platform.files import SAFE_OPEN_FLAGS
+from peer.platform.deletion import open_accessible_directory
+from peer.platform.files import SAFE_OPEN_FLAGS
 from soma_protocol.errors import SomaError
 
 MAX_EXPANSION = 32  # A file's size over its disk space, which compression can reduce.

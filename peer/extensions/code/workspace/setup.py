@@ -36,9 +36,9 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.task_paths import WORKSPACE, get_task_dir
 from peer.extensions.tasks.workspace.runner import CommandRunner
-from peer.kernel.platform.deletion import delete_tree
-from peer.kernel.platform.encoding import decode_losslessly, encode_losslessly
-from peer.kernel.storage.paths import make_private_folder, write_private
+from peer.home.storage.paths import make_private_folder, write_private
+from peer.platform.deletion import delete_tree
+from peer.platform.encoding import decode_losslessly, encode_losslessly
 from soma_protocol.errors import UsageError
 
 _MAX_LISTING_BYTES = 256 << 20

@@ -58,9 +58,9 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import AGENT_STATE, OMITTED_DIR, get_task_dir
 from peer.extensions.tasks.workspace.in_use import register_workspace
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.deletion import delete_tree, is_real_directory, make_accessible
-from peer.kernel.storage.paths import make_private_folder, write_private
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import make_private_folder, write_private
+from peer.platform.deletion import delete_tree, is_real_directory, make_accessible
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import field_names, record, replace
 

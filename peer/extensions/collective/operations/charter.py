@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Annotated, Literal
 
+from peer.bus.mail.send import Sent
 from peer.extensions.collective.voting.proposals import (
     ProposalStatus,
     list_proposals,
@@ -14,14 +15,13 @@ from peer.extensions.collective.voting.publishing import (
     publish_proposal,
     validate_proposal,
 )
+from peer.home.caller import TURN_PROGRAM, get_agent_name
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_count, format_minute
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Result, Tool, operation
 from peer.interfaces.parameters import Id, Param, Reason
 from peer.interfaces.sending import report_sent
-from peer.kernel.base.caller import TURN_PROGRAM, get_agent_name
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_count, format_minute
-from peer.kernel.mail.send import Sent
 
 
 @operation(

@@ -5,9 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 
 from peer.extensions.collective.summaries import fetch_summaries
-from peer.kernel.base import lock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.tick.receiving import fetch_presence
+from peer.home import lock
+from peer.home.local_peer import LocalPeer
+from peer.service.tick.receiving import fetch_presence
 from soma_protocol.errors import HomeError, ShareError
 
 

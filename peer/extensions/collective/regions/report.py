@@ -14,8 +14,8 @@ from peer.extensions.collective.regions.refresh import refresh_summaries
 from peer.extensions.collective.regions.summarize import build_summary, list_cluster_orders
 from peer.extensions.collective.summaries import ClusterDirectory, is_stale, iter_rejections
 from peer.extensions.collective.wire.summary import Summary, Totals, list_links
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import JsonModel, Row, format_timestamp
+from peer.home.local_peer import LocalPeer
+from peer.home.text import JsonModel, Row, format_timestamp
 from peer.trust.governance.authorization import get_authorization, get_effective_documents
 from peer.trust.governance.remote_members import MAX_REMOTE_CLUSTERS
 from peer.trust.policy import WITHHELD_TEXT, is_hidden_from_caller

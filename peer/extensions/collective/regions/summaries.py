@@ -32,8 +32,8 @@ from peer.extensions.collective.wire.summary import (
     BundleEntry,
     encode_bundle,
 )
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
 from peer.knowledge.gossip.link import open_linked_identity
 from peer.knowledge.insights.visibility import is_blocked_by_charter
 from peer.trust.governance.authorization import get_authorization

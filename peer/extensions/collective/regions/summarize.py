@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections import Counter
 from hashlib import sha256
 
+from peer.bus.delivery import spending
+from peer.bus.delivery.heartbeat_age import measure_heartbeat_age_ms
 from peer.extensions.collective.state_keys import SUMMARY_REVISION
 from peer.extensions.collective.summaries import RENEWAL_TICKS, ClusterDirectory, is_stale
 from peer.extensions.collective.wire.limits import summary_alerts_max, summary_topics_max
@@ -22,15 +24,13 @@ from peer.extensions.collective.wire.summary import (
     add_totals,
     list_subclusters,
 )
-from peer.kernel.base.clock import read_clock
-from peer.kernel.base.effective_documents import parse_readable_body
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import mask_secrets
-from peer.kernel.base.text import one_line
-from peer.kernel.delivery import spending
-from peer.kernel.delivery.heartbeat_age import measure_heartbeat_age_ms
-from peer.kernel.item_kinds import load_stored_item
-from peer.kernel.storage import state_keys, statistics
+from peer.home.clock import read_clock
+from peer.home.effective_documents import parse_readable_body
+from peer.home.item_kinds import load_stored_item
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import mask_secrets
+from peer.home.storage import state_keys, statistics
+from peer.home.text import one_line
 from peer.knowledge.insights.visibility import (
     filter_visible,
     is_blocked_by_charter,

@@ -14,10 +14,10 @@ from typing import Literal
 from peer.extensions.collective.state_keys import TEAM_VOTES_STAMP
 from peer.extensions.collective.statistics import summarize_votes
 from peer.extensions.collective.voting.store import VoteStore
-from peer.kernel.base.effective_documents import parse_readable_body
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import JsonModel, Row, format_timestamp
-from peer.kernel.storage.mail.messages import StoredMessage
+from peer.home.effective_documents import parse_readable_body
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.mail.messages import StoredMessage
+from peer.home.text import JsonModel, Row, format_timestamp
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import Action, allows, build_classifier
 from soma_protocol import DAY_MS, canonical

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
+from peer.bus.mail.send import Sent, check_may_send, report_duplicate, send_items
+from peer.bus.mail.turn_mail import was_sent_by_earlier_turn
 from peer.extensions.collective.voting.proposals import (
     MIN_VOTERS,
     ProposalStatus,
@@ -18,12 +20,10 @@ from peer.extensions.collective.wire.voting import (
     Proposal,
     Vote,
 )
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_timestamp
-from peer.kernel.base.validation import check_utf8, validate_text, validate_topics
-from peer.kernel.item_kinds import load_stored_item
-from peer.kernel.mail.send import Sent, check_may_send, report_duplicate, send_items
-from peer.kernel.mail.turn_mail import was_sent_by_earlier_turn
+from peer.home.item_kinds import load_stored_item
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_timestamp
+from peer.home.validation import check_utf8, validate_text, validate_topics
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import limits
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError

@@ -10,8 +10,8 @@ from peer.extensions.collective.wire.voting import (
     Proposal,
     Vote,
 )
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage.database import Store
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.database import Store
 from soma_protocol.messages import Item, item_hash
 from soma_protocol.page import ALL
 

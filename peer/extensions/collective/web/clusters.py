@@ -12,10 +12,10 @@ from peer.extensions.collective.regions.formatting import (
 from peer.extensions.collective.regions.report import read_cluster_report
 from peer.extensions.collective.state_keys import CLUSTERS_REFRESH
 from peer.extensions.collective.wire.summary import SPENDING_DAYS, list_links
+from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.graphs import Drawing, Edge, Node, draw_graph
 from peer.interfaces.web.models import Page
-from peer.kernel.base.text import Row
 from peer.trust.governance.authorization import get_authorization
 
 # A refresh writes to the home, which reloads an open page. Without a pause, that never ends.

@@ -6,9 +6,9 @@ import os
 
 from peer.extensions.collective.operations.charter import list_votes
 from peer.extensions.collective.web.clusters import add_clusters
+from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.models import Page, Pages
-from peer.kernel.base.text import Row
 
 MAX_DECIDED_VOTES = 5
 

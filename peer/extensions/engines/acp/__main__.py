@@ -21,9 +21,9 @@ from peer.extensions.engines.acp.client import AgentClient
 from peer.extensions.engines.acp.connection import RpcError
 from peer.extensions.engines.acp.failures import MAX_ERROR_CHARS, describe_request_error
 from peer.extensions.engines.acp.job import AGENT_VARIABLE_PREFIX, Job
-from peer.extensions.engines.base.driver import print_event
-from peer.extensions.engines.base.engine import EngineEvent
-from peer.extensions.engines.base.tool_socket import serve_task_tools
+from peer.extensions.engines.interface.driver import print_event
+from peer.extensions.engines.interface.engine import EngineEvent
+from peer.extensions.engines.interface.tool_socket import serve_task_tools
 from soma_protocol.errors import UsageError
 
 START_TIMEOUT_S = 300  # The command may first download the agent, as `npx` does.

@@ -13,16 +13,16 @@ from contextlib import closing, suppress
 
 from peer.extensions.engines.acp.job import AGENT_VARIABLE_PREFIX, Job
 from peer.extensions.engines.json_fields import Json
-from peer.kernel.base.caller import RUN_VARIABLES
-from peer.kernel.base.text import one_line
-from peer.kernel.platform.process_trees import (
+from peer.home.caller import RUN_VARIABLES
+from peer.home.text import one_line
+from peer.platform.process_trees import (
     CAN_INHERIT_LOCKS,
     GroupRecord,
     get_detached_options,
     signal_process_tree,
 )
-from peer.kernel.platform.processes import KILL, TERMINATE
-from peer.kernel.platform.programs import (
+from peer.platform.processes import KILL, TERMINATE
+from peer.platform.programs import (
     resolve_command,
     restrict_search_path,
 )

@@ -19,10 +19,10 @@ from peer.extensions.engines.acp.job import Job
 from peer.extensions.engines.acp.reporter import Reporter
 from peer.extensions.engines.acp.session_setup import initialize_agent, open_session, select_model
 from peer.extensions.engines.acp.tool_calls import ToolCall
-from peer.extensions.engines.base.driver import print_event
-from peer.extensions.engines.base.engine import EngineEvent
+from peer.extensions.engines.interface.driver import print_event
+from peer.extensions.engines.interface.engine import EngineEvent
 from peer.extensions.engines.json_fields import Json, get_field, get_text, list_objects
-from peer.kernel.base.clock import SystemClock
+from peer.home.clock import SystemClock
 
 MAX_PROVIDER_ERRORS = 3  # In a row, without any progress.
 PROVIDER_PATIENCE_S = 30  # The longest silence after such an error.

@@ -8,11 +8,11 @@ from abc import abstractmethod
 from collections.abc import Sequence
 
 from peer.extensions.engines.acp.job import AGENT_VARIABLE_PREFIX, SERVER_NAME, Job, encode_job
-from peer.extensions.engines.base.driver import DriverEngine, decode_event
-from peer.extensions.engines.base.engine import EngineEvent, EngineRequest
-from peer.extensions.engines.base.error_kinds import classify_message
-from peer.extensions.engines.base.mentions import escape_common_mentions, escape_file_mentions
-from peer.extensions.engines.base.whole_agent import (
+from peer.extensions.engines.interface.driver import DriverEngine, decode_event
+from peer.extensions.engines.interface.engine import EngineEvent, EngineRequest
+from peer.extensions.engines.interface.error_kinds import classify_message
+from peer.extensions.engines.interface.mentions import escape_common_mentions, escape_file_mentions
+from peer.extensions.engines.interface.whole_agent import (
     AgentSetup,
     append_fix,
     explain_blocked_host,
@@ -20,8 +20,8 @@ from peer.extensions.engines.base.whole_agent import (
     prepare_state_directory,
 )
 from peer.extensions.engines.sandbox.launch import Launch
-from peer.kernel.base.version import python_command
-from peer.kernel.platform.shell import split_command
+from peer.home.version import python_command
+from peer.platform.shell import split_command
 from soma_protocol.records import project, replace
 
 _MISSING_LOGIN = re.compile(

@@ -10,12 +10,12 @@ import json
 import re
 from typing import Literal
 
-from peer.extensions.engines.base.engine import EngineEvent, ErrorKind
-from peer.extensions.engines.base.error_kinds import classify_message, classify_status
-from peer.extensions.engines.base.reset_times import find_reset_time
 from peer.extensions.engines.catalog import list_programs
+from peer.extensions.engines.interface.engine import EngineEvent, ErrorKind
+from peer.extensions.engines.interface.error_kinds import classify_message, classify_status
+from peer.extensions.engines.interface.reset_times import find_reset_time
 from peer.extensions.engines.json_fields import get_field, get_number
-from peer.kernel.base.clock import SystemClock
+from peer.home.clock import SystemClock
 
 MAX_ERROR_CHARS = 4_000
 AUTHENTICATION_REQUIRED = -32000

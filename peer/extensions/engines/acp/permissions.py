@@ -33,7 +33,7 @@ from peer.extensions.engines.acp.job import Job
 from peer.extensions.engines.acp.tool_calls import ToolCall, describe_content, get_kind, list_paths
 from peer.extensions.engines.json_fields import Json, get_text
 from peer.extensions.engines.wire import MAX_QUESTION_CHARS
-from peer.kernel.base.untrusted import quote_untrusted
+from peer.home.untrusted import quote_untrusted
 
 Verdict = Literal["allow", "reject", "ask"]
 

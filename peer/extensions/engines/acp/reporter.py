@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from peer.extensions.engines.acp.job import Job
 from peer.extensions.engines.acp.tool_calls import ToolCall, describe_output
-from peer.extensions.engines.base.driver import print_event
-from peer.extensions.engines.base.engine import EngineEvent
-from peer.extensions.engines.base.transcript import (
+from peer.extensions.engines.interface.driver import print_event
+from peer.extensions.engines.interface.engine import EngineEvent
+from peer.extensions.engines.interface.transcript import (
     UNFINISHED_CALL,
     EntryKind,
     TranscriptEntry,

@@ -9,7 +9,7 @@ from peer.extensions.engines.acp.connection import Connection, RpcError
 from peer.extensions.engines.acp.failures import describe_request_error
 from peer.extensions.engines.acp.job import SERVER_NAME, Job
 from peer.extensions.engines.json_fields import Json, get_field, get_text, list_objects
-from peer.kernel.base.version import VERSION
+from peer.home.version import VERSION
 from soma_protocol.errors import UsageError
 
 # The ID is stored, and is later passed to the agent's own interface as an argument.

@@ -6,7 +6,7 @@ import json
 import re
 
 from peer.extensions.engines.acp.job import SERVER_NAME
-from peer.extensions.engines.base.transcript import format_tool_input
+from peer.extensions.engines.interface.transcript import format_tool_input
 from peer.extensions.engines.json_fields import Json, get_field, get_text, list_objects
 
 MAX_DETAIL_CHARS = 20_000

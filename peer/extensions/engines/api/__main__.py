@@ -16,12 +16,12 @@ from peer.extensions.engines.api.agent import AgentSetup, ApiAgent
 from peer.extensions.engines.api.client import ModelClient
 from peer.extensions.engines.api.history import Json, SessionLog
 from peer.extensions.engines.api.tools import Tool, ToolProcess, ToolResult
-from peer.extensions.engines.base.driver import print_event
-from peer.extensions.engines.base.engine import EngineEvent
+from peer.extensions.engines.interface.driver import print_event
+from peer.extensions.engines.interface.engine import EngineEvent
 from peer.extensions.engines.providers import Provider
 from peer.extensions.engines.sandbox.launch import Launch
-from peer.kernel.base.caller import RUN_VARIABLES
-from peer.kernel.base.secret_files import read_secret
+from peer.home.caller import RUN_VARIABLES
+from peer.home.secrets.files import read_secret
 
 _MAX_ARGUMENT_CHARS = 10_000  # The worker would not answer an overlong line.
 

@@ -14,8 +14,8 @@ from peer.extensions.engines.api.client import ModelClient, ModelError
 from peer.extensions.engines.api.formats import MAX_OUTPUT_TOKENS, ModelReply
 from peer.extensions.engines.api.history import Json, Message, SessionLog, ToolCall
 from peer.extensions.engines.api.tools import Tool, ToolResult, ToolStartError, coerce_arguments
-from peer.extensions.engines.base.engine import STUCK_NOTE, EngineEvent
-from peer.extensions.engines.base.transcript import (
+from peer.extensions.engines.interface.engine import STUCK_NOTE, EngineEvent
+from peer.extensions.engines.interface.transcript import (
     TranscriptEntry,
     format_tool_input,
     summarize_call,

@@ -18,19 +18,19 @@ from peer.extensions.engines.api.formats import API_FORMATS, Dialect, ModelReply
 from peer.extensions.engines.api.history import Json, Message, measure_replies, trim_messages
 from peer.extensions.engines.api.reply_text import extract_calls, strip_reasoning
 from peer.extensions.engines.api.tools import Tool
-from peer.extensions.engines.base.engine import ErrorKind
-from peer.extensions.engines.base.error_kinds import classify_status
-from peer.extensions.engines.base.reset_times import find_reset_time
 from peer.extensions.engines.http import (
     HttpConnectionError,
     HttpRequestError,
     HttpResponse,
     send_request,
 )
+from peer.extensions.engines.interface.engine import ErrorKind
+from peer.extensions.engines.interface.error_kinds import classify_status
+from peer.extensions.engines.interface.reset_times import find_reset_time
 from peer.extensions.engines.json_fields import get_field, get_text, list_objects, parse_object
 from peer.extensions.engines.providers import Provider
-from peer.kernel.base.clock import SystemClock, sleep_ms
-from peer.kernel.base.text import one_line
+from peer.home.clock import SystemClock, sleep_ms
+from peer.home.text import one_line
 from soma_protocol.records import replace
 
 _REPLY_TIMEOUT_S = 840  # After 15 minutes, the worker considers the agent stuck.

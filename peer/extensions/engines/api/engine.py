@@ -8,14 +8,14 @@ import shutil
 import sys
 from collections.abc import Mapping, Sequence
 
-from peer.extensions.engines.base.driver import DriverEngine
-from peer.extensions.engines.base.engine import EngineRequest
+from peer.extensions.engines.interface.driver import DriverEngine
+from peer.extensions.engines.interface.engine import EngineRequest
 from peer.extensions.engines.providers import Provider
 from peer.extensions.engines.sandbox.launch import Launch, launch_in_sandbox
-from peer.kernel.base.version import python_command
-from peer.kernel.platform import workspace_tools
-from peer.kernel.platform.programs import find_program
-from peer.kernel.storage.paths import write_private
+from peer.home.storage.paths import write_private
+from peer.home.version import python_command
+from peer.platform import workspace_tools
+from peer.platform.programs import find_program
 from soma_protocol.records import field_names
 
 _READ_TOOLS = ("read_file", "list_files", "search_files")

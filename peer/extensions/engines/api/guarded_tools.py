@@ -14,8 +14,8 @@ from contextlib import suppress
 from pathlib import PurePath
 from typing import IO
 
-from peer.kernel.platform.untrusted_files import open_untrusted_file, write_untrusted_file
-from peer.kernel.platform.workspace_tools import ToolError, WorkspaceTools, serve_requests
+from peer.platform.untrusted_files import open_untrusted_file, write_untrusted_file
+from peer.platform.workspace_tools import ToolError, WorkspaceTools, serve_requests
 from soma_protocol.errors import UsageError
 
 

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import field
 from typing import Any, Literal, NamedTuple
 
-from peer.kernel.platform.files import sync_file
+from peer.platform.files import sync_file
 from soma_protocol.records import record, replace
 
 Json = dict[str, Any]

@@ -15,7 +15,7 @@ from threading import Thread
 from typing import IO, Any, Final
 
 from peer.extensions.engines.sandbox.launch import Launch
-from peer.kernel.platform.workspace_tools import FILE_TIMEOUT_S, MAX_OUTPUT_CHARS
+from peer.platform.workspace_tools import FILE_TIMEOUT_S, MAX_OUTPUT_CHARS
 from soma_protocol.records import record
 
 Json = dict[str, Any]

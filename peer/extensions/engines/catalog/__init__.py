@@ -1,7 +1,7 @@
 """The list of supported agent programs.
 
 A program is a plug-in: the package `peer.extensions.engines.programs.NAME`, whose `Program` class
-describes it, and its name in `peer.kernel.base.agent_programs`. No other module imports that
+describes it, and its name in `peer.home.agent_programs`. No other module imports that
 package or names the program. Every layer asks the catalog instead, so it imports almost nothing.
 
 A program that only takes a prompt and prints an answer needs no package; configure it with the
@@ -11,8 +11,8 @@ setting `engines.NAME`. For one that speaks the Agent Client Protocol, the setti
 from __future__ import annotations
 
 from peer.extensions.engines.catalog.descriptor import AgentProgram
-from peer.kernel.base.agent_programs import PROGRAM_NAMES
-from peer.kernel.manifest import import_member
+from peer.home.agent_programs import PROGRAM_NAMES
+from peer.home.manifest import import_member
 
 _SHARED_REPOSITORY_PATHS = {"rules": ("AGENTS.md",), "skills": (".agents/skills",)}
 _BORROWED_RULES = {"opencode": "claude"}  # Without its own, it loads the other's main rule file.

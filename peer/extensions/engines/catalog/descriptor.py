@@ -6,7 +6,7 @@ refer to their program's code by name.
 
 from __future__ import annotations
 
-from peer.kernel.manifest import import_member
+from peer.home.manifest import import_member
 
 TYPE_CHECKING = False  # Avoids the cost of importing `typing`.
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ class AgentProgram:
     session_id_variable = ""  # Holds the session's id, if one process runs several sessions.
     session_variable_prefixes: Sequence[str] = ()  # A shared daemon must not inherit these.
 
-    # Its login. `peer.service.environment` explains the three kinds of variables.
+    # Its login. `peer.home.environment` explains the three kinds of variables.
     general_variables: Sequence[str] = ()
     account_patterns: Sequence[str] = ()  # Regular expressions for the names of variables.
     secret_patterns: Sequence[str] = ()  # Likewise.

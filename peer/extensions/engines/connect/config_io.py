@@ -18,8 +18,8 @@ from typing import Any
 
 from peer.extensions.engines.json_fields import Json, get_field
 from peer.extensions.engines.jsonc import parse_json
-from peer.kernel.platform.files import replace_file
-from peer.kernel.storage.paths import make_private_folder, write_private
+from peer.home.storage.paths import make_private_folder, write_private
+from peer.platform.files import replace_file
 from soma_protocol.errors import SomaError
 
 
@@ -47,7 +47,7 @@ def parse_config(text: str, file: str) -> Json:
     try:
         if not file.endswith(".toml"):
             return parse_json(text)
-        from peer.kernel.base.config.toml_editor import parse_toml
+        from peer.home.config.toml_editor import parse_toml
 
         return parse_toml(text)
     except ValueError as error:
@@ -84,7 +84,7 @@ def edit_object(text: str, file: str, path: Sequence[str], change: Callable[[Jso
     for parent, key in reversed(list(zip(objects, path, strict=False))):
         if not parent[key]:
             del parent[key]
-    from peer.kernel.base.config.toml_editor import update_toml
+    from peer.home.config.toml_editor import update_toml
 
     try:
         return (update_toml if file.endswith(".toml") else _update_json)(text, objects[0])

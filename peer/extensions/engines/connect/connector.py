@@ -18,9 +18,9 @@ from peer.extensions.engines.connect.config_files import (
 )
 from peer.extensions.engines.connect.config_io import ConfigFileError, read_setting
 from peer.extensions.engines.json_fields import read_object
-from peer.kernel.base.version import PEER_COMMAND
-from peer.kernel.storage.paths import expand_user_path
-from peer.service.findings import Findings
+from peer.home.findings import Findings
+from peer.home.storage.paths import expand_user_path
+from peer.home.version import PEER_COMMAND
 from soma_protocol.records import record
 
 IDENTITY_VARIABLES = {"PEER_AGENT": "{name}", "PEER_HOME": "{home}", "PEER_PROGRAM": "{agent}"}

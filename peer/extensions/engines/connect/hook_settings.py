@@ -19,8 +19,8 @@ from peer.extensions.engines.connect.config_files import Placeholders
 from peer.extensions.engines.connect.config_io import edit_object, invalid_file_error
 from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS
 from peer.extensions.engines.json_fields import Json, list_objects
-from peer.kernel.base.version import PEER_COMMAND
-from peer.kernel.platform.shell import (
+from peer.home.version import PEER_COMMAND
+from peer.platform.shell import (
     HAS_WINDOWS_SHELLS,
     join_posix,
     join_powershell,

@@ -10,9 +10,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 
 from peer.extensions.engines.connect.connector import Connector
-from peer.kernel.platform.process_trees import signal_process_tree, start_process_tree
-from peer.kernel.platform.processes import KILL
-from peer.kernel.platform.programs import (
+from peer.platform.process_trees import signal_process_tree, start_process_tree
+from peer.platform.processes import KILL
+from peer.platform.programs import (
     get_system_directory,
     resolve_command,
     restrict_search_path,

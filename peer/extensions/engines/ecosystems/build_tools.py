@@ -10,7 +10,7 @@ import re
 
 from peer.extensions.engines.ecosystems.project import Commands, Project
 from peer.extensions.engines.json_fields import read_object
-from peer.kernel.platform.shell import join_posix
+from peer.platform.shell import join_posix
 
 MAKEFILES = ("GNUmakefile", "makefile", "Makefile")  # In the order in which make tries them.
 _JVM_TESTS = r"(.*/)?(tests?|src/\w+Test)/.*\.(java|kt|scala|groovy)"

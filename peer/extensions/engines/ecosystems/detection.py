@@ -20,8 +20,8 @@ from peer.extensions.engines.ecosystems.project import AUXILIARY, Commands, Proj
 from peer.extensions.engines.ecosystems.python import VENV_MODULE
 from peer.extensions.engines.ecosystems.table import ECOSYSTEMS, MAKE, Ecosystem
 from peer.extensions.engines.omissions import Omission
-from peer.kernel.platform.programs import find_program
-from peer.kernel.platform.shell import quote_posix
+from peer.platform.programs import find_program
+from peer.platform.shell import quote_posix
 from soma_protocol.records import record
 
 MAX_COMMAND_CHARS = 6_000

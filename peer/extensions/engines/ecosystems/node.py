@@ -12,7 +12,7 @@ from fnmatch import fnmatchcase
 
 from peer.extensions.engines.ecosystems.project import Commands, Project, list_strings
 from peer.extensions.engines.json_fields import read_object
-from peer.kernel.platform.shell import quote_posix
+from peer.platform.shell import quote_posix
 
 _MAX_WORKSPACES = 100
 _MAX_SCRIPT_CHARS = 2_000

@@ -22,7 +22,7 @@ from peer.extensions.engines.ecosystems.project import (
     list_strings,
 )
 from peer.extensions.engines.json_fields import read_object
-from peer.kernel.platform.shell import join_posix, quote_posix
+from peer.platform.shell import join_posix, quote_posix
 
 VENV_MODULE = "python3-venv"  # Debian ships this part of Python separately.
 _MAX_LINE_CHARS = 1_000  # The INI parser's time is quadratic in the length of a line.

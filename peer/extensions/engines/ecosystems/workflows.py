@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from peer.extensions.engines.ecosystems.project import Project, list_strings
 from peer.extensions.engines.json_fields import read_object
 from peer.extensions.engines.omissions import Omission
-from peer.kernel.base.text import one_line
+from peer.home.text import one_line
 
 _WORKFLOW = (
     r"(\.(github|gitea|forgejo)/workflows/[^/]+|\.gitlab-ci|\.circleci/config|\.travis"

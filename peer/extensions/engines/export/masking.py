@@ -13,8 +13,8 @@ from itertools import chain
 
 from peer.extensions.engines.export.reader import FilePart, read_lines
 from peer.extensions.engines.omissions import Omission
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import (
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import (
     SecretDetector,
     is_distinctive,
     mask_home_directory,

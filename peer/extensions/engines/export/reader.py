@@ -12,8 +12,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
-from peer.extensions.engines.base.conversation import ConversationEntry
-from peer.extensions.engines.base.transcript import format_tool_input
+from peer.extensions.engines.interface.conversation import ConversationEntry
+from peer.extensions.engines.interface.transcript import format_tool_input
 from peer.extensions.engines.json_fields import Json, get_text, parse_object
 from peer.extensions.engines.omissions import Omission
 

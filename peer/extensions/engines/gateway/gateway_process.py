@@ -15,12 +15,12 @@ from peer.extensions.engines.sandbox.launch import Launch, launch_in_sandbox
 from peer.extensions.engines.sandbox.policy import Sandbox
 from peer.extensions.engines.sandbox.spawn import start_process
 from peer.extensions.engines.settings import WORK
-from peer.kernel.base.caller import TOOL_PROCESS_SUFFIX, TURN_VARIABLE
-from peer.kernel.base.version import python_command
-from peer.kernel.platform.programs import resolve_command, restrict_search_path
-from peer.kernel.platform.temporary import open_temporary_directory
-from peer.kernel.platform.unix_sockets import open_private_address
-from peer.service.environment import omit_proxy_variables
+from peer.home.caller import TOOL_PROCESS_SUFFIX, TURN_VARIABLE
+from peer.home.environment import omit_proxy_variables
+from peer.home.version import python_command
+from peer.platform.programs import resolve_command, restrict_search_path
+from peer.platform.temporary import open_temporary_directory
+from peer.platform.unix_sockets import open_private_address
 from soma_protocol.errors import UsageError
 
 SandboxOpener = Callable[[], AbstractContextManager[Sandbox | None]]

@@ -6,8 +6,8 @@ import os
 
 from peer.extensions.engines.connect.environment import repair_forwarded_variables
 from peer.extensions.engines.gateway.gateway_client import GatewayMiddleware
+from peer.home.caller import GATEWAY_VARIABLE
 from peer.interfaces.mcp.toolbox import Toolbox
-from peer.kernel.base.caller import GATEWAY_VARIABLE
 
 
 def add_tools(toolbox: Toolbox) -> None:

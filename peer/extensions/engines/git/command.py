@@ -24,14 +24,14 @@ from typing import IO, NamedTuple
 
 from peer.extensions.engines.git.facts import ObjectFacts
 from peer.extensions.engines.sandbox.environment import allowed_environment
-from peer.kernel.base.subprocesses import run_bounded
-from peer.kernel.base.text import one_line
-from peer.kernel.platform.encoding import decode_losslessly, encode_losslessly
-from peer.kernel.platform.process_trees import (
+from peer.home.subprocesses import run_bounded
+from peer.home.text import one_line
+from peer.platform.encoding import decode_losslessly, encode_losslessly
+from peer.platform.process_trees import (
     NO_WINDOW,
     start_process_tree,
 )
-from peer.kernel.platform.programs import absolute_path_entries, find_program
+from peer.platform.programs import absolute_path_entries, find_program
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import record
 

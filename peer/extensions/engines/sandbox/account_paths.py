@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 
 from peer.extensions.engines.catalog import list_programs
 from peer.extensions.engines.state_keys import ACCOUNT_PATHS
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 
 _CLOUD_PATH_VARIABLES = (
     "AWS_CONFIG_FILE",

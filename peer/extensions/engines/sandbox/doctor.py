@@ -14,11 +14,11 @@ from peer.extensions.engines.sandbox.probe import (
     update_sandbox_problem,
 )
 from peer.extensions.engines.settings import WORK
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.platform.programs import find_program
-from peer.kernel.platform.shell import split_command
-from peer.kernel.storage.paths import Identity
-from peer.service.findings import Findings, finding_ok, finding_warn
+from peer.home.findings import Findings, finding_ok, finding_warn
+from peer.home.local_peer import open_peer
+from peer.home.storage.paths import Identity
+from peer.platform.programs import find_program
+from peer.platform.shell import split_command
 from soma_protocol.errors import SomaError
 
 _CHECK = "sandbox"

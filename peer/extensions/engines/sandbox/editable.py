@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import PurePath
 
 from peer.extensions.engines.sandbox.paths import has_prefix, match_paths, read_text
-from peer.kernel.platform.programs import absolute_path_entries
+from peer.platform.programs import absolute_path_entries
 
 _SITE_DIRECTORIES = ("lib/python*/site-packages", "Lib/site-packages")
 # The import hooks of setuptools and of the library `editables` pair a module with its path.

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from fnmatch import fnmatchcase
 
-from peer.kernel.base.config.settings import environment_name, list_secret_settings
-from peer.service.environment import (
+from peer.home.config.settings import environment_name, list_secret_settings
+from peer.home.environment import (
     CERTIFICATE_VARIABLES,
     PROXY_VARIABLES,
     TOOLCHAIN_VARIABLES,

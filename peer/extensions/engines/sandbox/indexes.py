@@ -18,8 +18,8 @@ from urllib.parse import urlsplit
 
 from peer.extensions.engines.sandbox.paths import read_text
 from peer.extensions.engines.state_keys import PACKAGE_INDEXES
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.programs import find_program
+from peer.home.local_peer import LocalPeer
+from peer.platform.programs import find_program
 
 _INDEX_VARIABLES = (
     "PIP_INDEX_URL",

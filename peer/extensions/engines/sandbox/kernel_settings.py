@@ -10,9 +10,9 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from peer.kernel.platform.programs import find_program
-from peer.kernel.platform.shell import join_posix, quote_posix
-from peer.kernel.platform.system import get_user_id
+from peer.platform.programs import find_program
+from peer.platform.shell import join_posix, quote_posix
+from peer.platform.system import get_user_id
 
 CORE_PATTERN = "/proc/sys/kernel/core_pattern"
 READ_ONLY_MOUNT = ("--ro-bind", "/proc/sys", "/proc/sys")

@@ -19,10 +19,10 @@ from peer.extensions.engines.sandbox.policy import Sandbox, list_direct_hosts
 from peer.extensions.engines.sandbox.ports import build_listener_script
 from peer.extensions.engines.sandbox.proxy_log import UNSET_RECORDER, install_recorder
 from peer.extensions.engines.sandbox.toolchains import program_paths, system_directories
-from peer.kernel.platform.programs import find_program, require_program
-from peer.kernel.platform.shell import join_posix, quote_posix
-from peer.kernel.storage.paths import get_default_home
-from peer.service.environment import PROXY_VARIABLES
+from peer.home.environment import PROXY_VARIABLES
+from peer.home.storage.paths import get_default_home
+from peer.platform.programs import find_program, require_program
+from peer.platform.shell import join_posix, quote_posix
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
 

@@ -43,11 +43,9 @@ from peer.extensions.engines.sandbox.ports import CAN_FORWARD_PORTS, LOOPBACK_HO
 from peer.extensions.engines.sandbox.secret_sources import list_secret_sources
 from peer.extensions.engines.sandbox.startup import build_link_script, build_startup_script
 from peer.extensions.engines.settings import WORK
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_files import remove_stored_tokens
-from peer.kernel.platform.shell import split_command
-from peer.kernel.platform.temporary import open_temporary_directory
-from peer.kernel.storage.paths import (
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.files import remove_stored_tokens
+from peer.home.storage.paths import (
     SANDBOX_FOLDER_PREFIX,
     get_default_home,
     get_home_root,
@@ -55,6 +53,8 @@ from peer.kernel.storage.paths import (
     is_git_url,
     list_identities,
 )
+from peer.platform.shell import split_command
+from peer.platform.temporary import open_temporary_directory
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
 

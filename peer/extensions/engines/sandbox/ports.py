@@ -15,8 +15,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from threading import BoundedSemaphore, Thread
 
-from peer.kernel.platform.shell import quote_posix
-from peer.kernel.platform.unix_sockets import create_unix_socket
+from peer.platform.shell import quote_posix
+from peer.platform.unix_sockets import create_unix_socket
 
 # On macOS a sandbox shares the machine's loopback interface, and can open only all ports or none.
 CAN_FORWARD_PORTS = sys.platform == "linux"

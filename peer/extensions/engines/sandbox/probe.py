@@ -21,13 +21,13 @@ from peer.extensions.engines.sandbox.launch import (
 from peer.extensions.engines.sandbox.policy import open_sandbox
 from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.state_keys import SANDBOX_PROBE
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.subprocesses import run_command
-from peer.kernel.base.text import one_line
-from peer.kernel.platform.deletion import delete_tree
-from peer.kernel.platform.programs import find_program, require_program
-from peer.kernel.platform.shell import join_command
-from peer.kernel.platform.temporary import open_temporary_directory
+from peer.home.local_peer import LocalPeer
+from peer.home.subprocesses import run_command
+from peer.home.text import one_line
+from peer.platform.deletion import delete_tree
+from peer.platform.programs import find_program, require_program
+from peer.platform.shell import join_command
+from peer.platform.temporary import open_temporary_directory
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record, replace

@@ -34,9 +34,9 @@ from peer.extensions.engines.wire import (
     Refusal,
     RefusalKind,
 )
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import find_secret
-from peer.kernel.platform.programs import find_program
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import find_secret
+from peer.platform.programs import find_program
 
 _MAX_LINES = 500
 _MAX_LINE_CHARS = 1_000

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from peer.kernel.base.config.settings import Settings
-from peer.kernel.extension_points import ExtensionPoint
+from peer.home.config.settings import Settings
+from peer.home.extension_points import ExtensionPoint
 
 _SECRETS = ExtensionPoint[Callable[[Settings], str]]("secrets")
 

@@ -10,7 +10,7 @@ import os
 import subprocess
 from pathlib import PurePath
 
-from peer.kernel.platform.programs import (
+from peer.platform.programs import (
     absolute_path_entries,
     find_program,
     resolve_command,

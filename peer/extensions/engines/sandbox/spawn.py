@@ -9,13 +9,13 @@ from peer.extensions.engines.sandbox.environment import allowed_environment
 from peer.extensions.engines.sandbox.launch import Launch
 from peer.extensions.engines.sandbox.secret_sources import list_secret_sources
 from peer.extensions.engines.settings import WORK
-from peer.kernel.base.caller import TASK_VARIABLE
-from peer.kernel.base.child_process import TaskProcess, check_wrap_command
-from peer.kernel.base.config.settings import strip_privileged_variables
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_files import remove_stored_tokens
-from peer.kernel.platform.programs import resolve_command, restrict_search_path
-from peer.kernel.platform.shell import split_command
+from peer.home.caller import TASK_VARIABLE
+from peer.home.child_process import TaskProcess, check_wrap_command
+from peer.home.config.settings import strip_privileged_variables
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.files import remove_stored_tokens
+from peer.platform.programs import resolve_command, restrict_search_path
+from peer.platform.shell import split_command
 
 # If a git hook runs `peer do`, the git variables name the hook's repository.
 _DROPPED_VARIABLES = ("PEER_NAME", "GIT_DIR", "GIT_WORK_TREE", "GIT_INDEX_FILE", "GIT_PREFIX")

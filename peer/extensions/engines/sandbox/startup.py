@@ -15,7 +15,7 @@ from pathlib import PurePath
 from peer.extensions.engines.ecosystems.table import CACHE_DIRECTORIES
 from peer.extensions.engines.sandbox.mirrors import Mirrors
 from peer.extensions.engines.sandbox.paths import has_prefix
-from peer.kernel.platform.shell import join_posix, quote_posix
+from peer.platform.shell import join_posix, quote_posix
 
 # A saved environment moves between checkouts, so its name must not depend on their paths. Java
 # takes its home from the password file, and RubyGems installs into a system directory.

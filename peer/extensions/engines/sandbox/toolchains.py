@@ -16,8 +16,8 @@ from contextlib import suppress
 from peer.extensions.engines.sandbox.installations import Installations
 from peer.extensions.engines.sandbox.paths import match_paths, read_text
 from peer.extensions.engines.sandbox.projects import is_project_source, is_shared
-from peer.kernel.platform.programs import absolute_path_entries, find_program
-from peer.service.environment import CERTIFICATE_VARIABLES
+from peer.home.environment import CERTIFICATE_VARIABLES
+from peer.platform.programs import absolute_path_entries, find_program
 from soma_protocol.records import record
 
 _UNIX_DIRECTORIES = ("/usr", "/bin", "/sbin", "/lib", "/lib32", "/lib64", "/etc", "/opt")

@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import os
 
-from peer.extensions.engines.base.engine import Engine
+from peer.extensions.engines.interface.engine import Engine
 from peer.extensions.engines.settings import MODEL_API
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 
 # These rates, in millionths of a dollar, apply to engines that report no cost.
 _COST_PER_TOKEN = 5

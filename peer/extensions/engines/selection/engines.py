@@ -10,12 +10,12 @@ from collections.abc import Mapping
 
 from peer.extensions.engines.acp.engine import AcpEngine, CustomAcpEngine
 from peer.extensions.engines.api.engine import ApiEngine
-from peer.extensions.engines.base.command import CommandEngine
-from peer.extensions.engines.base.engine import Engine, EngineEvent
-from peer.extensions.engines.base.error_kinds import classify_message, is_model_limit
 from peer.extensions.engines.catalog import get_program, list_programs
 from peer.extensions.engines.connect.connector import list_connectors
 from peer.extensions.engines.connect.queries import is_logged_out
+from peer.extensions.engines.interface.command import CommandEngine
+from peer.extensions.engines.interface.engine import Engine, EngineEvent
+from peer.extensions.engines.interface.error_kinds import classify_message, is_model_limit
 from peer.extensions.engines.providers import list_key_sources, list_providers
 from peer.extensions.engines.sandbox.environment import select_variables
 from peer.extensions.engines.selection import rate_limits
@@ -23,10 +23,10 @@ from peer.extensions.engines.selection.billing import list_withheld_keys
 from peer.extensions.engines.selection.candidate import Candidate
 from peer.extensions.engines.selection.status import format_cooldown_name
 from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, WORK
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_files import remove_stored_tokens
-from peer.kernel.base.text import one_line
-from peer.service.environment import override_environment
+from peer.home.environment import override_environment
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.files import remove_stored_tokens
+from peer.home.text import one_line
 
 _PLACEHOLDER = "{}"  # Some of the variables are parsed as JSON.
 

@@ -13,8 +13,8 @@ from peer.extensions.engines.catalog import get_program
 from peer.extensions.engines.sandbox.environment import select_variables
 from peer.extensions.engines.sandbox.ports import LOOPBACK_HOSTS
 from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, WORK
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.shell import quote_argument
+from peer.home.local_peer import LocalPeer
+from peer.platform.shell import quote_argument
 
 
 def find_login_refusal(

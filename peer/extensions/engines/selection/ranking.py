@@ -17,7 +17,7 @@ from peer.extensions.engines.selection.status import get_cooldown, list_installe
 from peer.extensions.engines.settings import WORK, WorkSettings
 from peer.extensions.engines.state_keys import CONNECTED_PROGRAMS
 from peer.extensions.engines.wire import LEVELS
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol import limits
 from soma_protocol.names import engine_pattern, model_pattern
 

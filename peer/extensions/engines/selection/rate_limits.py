@@ -9,10 +9,10 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 
-from peer.extensions.engines.base.engine import EngineEvent, ErrorKind, UsageWindow
-from peer.extensions.engines.base.error_kinds import MAX_MESSAGE_CHARS, classify_message
-from peer.extensions.engines.base.reset_times import find_reset_time
 from peer.extensions.engines.catalog import get_program
+from peer.extensions.engines.interface.engine import EngineEvent, ErrorKind, UsageWindow
+from peer.extensions.engines.interface.error_kinds import MAX_MESSAGE_CHARS, classify_message
+from peer.extensions.engines.interface.reset_times import find_reset_time
 from peer.extensions.engines.selection.status import (
     clear_cooldown,
     format_cooldown_name,
@@ -20,9 +20,9 @@ from peer.extensions.engines.selection.status import (
 )
 from peer.extensions.engines.selection.usage_windows import StoredWindow, store_windows
 from peer.extensions.engines.state_keys import ENGINE_COOLDOWN
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_minute, format_timestamp
-from peer.kernel.platform.system import LAUNCHD_JOB_VARIABLE
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_minute, format_timestamp
+from peer.platform.system import LAUNCHD_JOB_VARIABLE
 from soma_protocol import DAY_MS, HOUR_MS
 
 _DEFAULT_COOLDOWN_MS = {"usage_limit": HOUR_MS // 2, "outage": 5 * 60_000, "login": 10 * 60_000}

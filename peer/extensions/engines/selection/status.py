@@ -16,10 +16,10 @@ from peer.extensions.engines.providers import list_enabled_providers
 from peer.extensions.engines.selection.usage_windows import get_reserve_pause
 from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES
 from peer.extensions.engines.state_keys import ENGINE_COOLDOWN
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.programs import find_program
-from peer.kernel.platform.shell import split_command
-from peer.service.environment import get_search_path
+from peer.home.environment import get_search_path
+from peer.home.local_peer import LocalPeer
+from peer.platform.programs import find_program
+from peer.platform.shell import split_command
 from soma_protocol import DAY_MS
 
 ALL_PAUSED_REASON: Final = "all engines (agent programs) are temporarily unavailable"

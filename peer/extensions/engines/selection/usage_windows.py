@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.state_keys import USAGE_WINDOWS
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 
 
 class StoredWindow(NamedTuple):

@@ -28,11 +28,11 @@ from peer.extensions.engines.turns.engine_options import (
 )
 from peer.extensions.engines.turns.protection import Protection
 from peer.extensions.engines.wire import Refusal
-from peer.kernel.base.agent_config import find_host_folder, is_agent_home, load_agent_config
-from peer.kernel.base.text import one_line
-from peer.kernel.base.version import PACKAGE_ROOT
-from peer.kernel.storage import open_home_in
-from peer.kernel.storage.paths import get_home_root, list_identities
+from peer.home.agent_config import find_host_folder, is_agent_home, load_agent_config
+from peer.home.storage import open_home_in
+from peer.home.storage.paths import get_home_root, list_identities
+from peer.home.text import one_line
+from peer.home.version import PACKAGE_ROOT
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 

@@ -18,10 +18,10 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from peer.extensions.engines.file_names import CONVERSATIONS
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.deletion import delete_tree
-from peer.kernel.storage.paths import make_private_folder, write_private
-from peer.kernel.storage.turns import TurnRecord
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import make_private_folder, write_private
+from peer.home.storage.turns import TurnRecord
+from peer.platform.deletion import delete_tree
 
 STATE_FOLDER = "state"  # The only part of a conversation's directory that a sandbox may write.
 _OUTSIDE_FILES = "outside.json"

@@ -19,8 +19,8 @@ from peer.extensions.engines.turns.engine_options import (
     read_mcp_servers,
 )
 from peer.extensions.engines.turns.instructions import Instructions
-from peer.kernel.base.agent_config import AgentConfig
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.agent_config import AgentConfig
+from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 
 

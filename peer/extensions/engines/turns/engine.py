@@ -13,8 +13,8 @@ from contextlib import ExitStack
 
 from peer.agents.runner.context import RunningTurn
 from peer.agents.turns.result import TurnResult
-from peer.extensions.engines.base.engine import Engine, EngineEvent
-from peer.extensions.engines.base.error_kinds import classify_message
+from peer.extensions.engines.interface.engine import Engine, EngineEvent
+from peer.extensions.engines.interface.error_kinds import classify_message
 from peer.extensions.engines.sandbox.paths import has_prefix
 from peer.extensions.engines.sandbox.probe import find_sandbox_problem
 from peer.extensions.engines.selection.candidate import Candidate
@@ -35,8 +35,8 @@ from peer.extensions.engines.turns.protection import (
     restore_directory,
 )
 from peer.extensions.engines.turns.turn_run import TurnPrompt, TurnRun
-from peer.kernel.base.text import one_line
-from peer.service.environment import load_account, override_environment
+from peer.home.environment import load_account, override_environment
+from peer.home.text import one_line
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 

@@ -31,8 +31,8 @@ from peer.extensions.engines.selection.ranking import (
 from peer.extensions.engines.selection.status import list_engine_programs, list_installed_engines
 from peer.extensions.engines.settings import CUSTOM_ENGINES, WORK
 from peer.extensions.engines.wire import MAX_TOOL_SERVERS, SERVER_NAME_PATTERN
-from peer.kernel.base.agent_config import AgentConfig
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.agent_config import AgentConfig
+from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 
 _MAX_SERVER_FILE_BYTES = 256 * 1024

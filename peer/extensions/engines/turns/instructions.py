@@ -25,8 +25,8 @@ from peer.extensions.engines.skill_format import (
     SkillError,
     parse_skill,
 )
-from peer.kernel.base.text import one_line
-from peer.kernel.base.untrusted import REQUEST_MARGIN, quote_untrusted
+from peer.home.text import one_line
+from peer.home.untrusted import REQUEST_MARGIN, quote_untrusted
 
 MAX_INSTRUCTION_BYTES = 48_000  # Of all files together.
 MAX_INSTRUCTION_FILES = 100

@@ -24,7 +24,7 @@ from peer.agents.turns.directory import CHECKLIST_FILE, DEFINITION_FILE
 from peer.extensions.engines.catalog import list_programs
 from peer.extensions.engines.sandbox.paths import has_prefix
 from peer.extensions.engines.turns.instructions import list_skill_directories
-from peer.kernel.storage.paths import write_private
+from peer.home.storage.paths import write_private
 
 _RECORD_FILE = "protection.json"  # In the agent's identity directory.
 _FILES = (CHECKLIST_FILE, DEFINITION_FILE, ".mcp.json", ".envrc")

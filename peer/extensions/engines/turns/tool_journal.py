@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 from peer.agents.runner.context import RunningTurn
-from peer.extensions.engines.base.engine import Engine
-from peer.extensions.engines.base.transcript import UNFINISHED_CALL, TranscriptEntry, shorten_text
-from peer.kernel.base.secrets import SecretDetector
+from peer.extensions.engines.interface.engine import Engine
+from peer.extensions.engines.interface.transcript import (
+    UNFINISHED_CALL,
+    TranscriptEntry,
+    shorten_text,
+)
+from peer.home.secrets.detection import SecretDetector
 
 MAX_JOURNAL_CHARS = 2_000
 # A secret that the first cut splits lies in the part that the second one leaves out.

@@ -11,8 +11,8 @@ from peer.agents.runner.context import RunningTurn
 from peer.agents.turns.limits import compute_remaining_budget
 from peer.agents.turns.prompt import format_journal
 from peer.agents.turns.result import TurnResult
-from peer.extensions.engines.base.engine import EngineEvent, EngineRequest
 from peer.extensions.engines.file_names import AGENT_LOGIN
+from peer.extensions.engines.interface.engine import EngineEvent, EngineRequest
 from peer.extensions.engines.json_fields import clean_text
 from peer.extensions.engines.sandbox.policy import Sandbox
 from peer.extensions.engines.sandbox.refusals import RefusalFinder
@@ -24,14 +24,14 @@ from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.supervisor import EngineSupervisor, RunState, Session, Timeouts
 from peer.extensions.engines.turns import conversations
 from peer.extensions.engines.turns.tool_journal import ToolJournal
-from peer.kernel.base.caller import GATEWAY_VARIABLE, TURN_VARIABLE
-from peer.kernel.base.child_process import TaskProcess, locate_group_records
-from peer.kernel.base.secrets import mask_own_secrets
-from peer.kernel.base.text import one_line
-from peer.kernel.base.version import PEER_COMMAND
-from peer.kernel.platform.deletion import delete_tree
-from peer.kernel.platform.process_trees import tie_process_tree
-from peer.kernel.storage.paths import make_private_folder
+from peer.home.caller import GATEWAY_VARIABLE, TURN_VARIABLE
+from peer.home.child_process import TaskProcess, locate_group_records
+from peer.home.secrets.detection import mask_own_secrets
+from peer.home.storage.paths import make_private_folder
+from peer.home.text import one_line
+from peer.home.version import PEER_COMMAND
+from peer.platform.deletion import delete_tree
+from peer.platform.process_trees import tie_process_tree
 from soma_protocol.records import record, replace
 
 # This uses up a retry, or one costly message would take the whole budget of every day.

@@ -25,8 +25,8 @@ from peer.extensions.forge.clients.errors import (
     RefusedError,
 )
 from peer.extensions.forge.clients.records import ForgeLocation
-from peer.kernel.base.clock import SystemClock
-from peer.kernel.base.text import one_line
+from peer.home.clock import SystemClock
+from peer.home.text import one_line
 
 MAX_PAGES = 200
 _TIMEOUT_S = 60

@@ -2,7 +2,7 @@
 
 An agent must read no more than the person who approved the text saw in a browser, so incoming
 Markdown loses the parts that are not rendered. This happens once, before the text is stored. It is
-still untrusted afterwards, and enters a prompt only through `peer.kernel.base.untrusted`.
+still untrusted afterwards, and enters a prompt only through `peer.home.untrusted`.
 
 Outgoing text appears under the token's account. It must not reveal a secret, notify people, close
 issues or command bots.
@@ -16,7 +16,7 @@ from collections import Counter
 
 from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.git.message_text import BOT_COMMAND, remove_directives, remove_invisible
-from peer.kernel.base.secrets import MASK, SecretDetector, mask_secrets
+from peer.home.secrets.detection import MASK, SecretDetector, mask_secrets
 
 # The group is the address.
 IMAGE_TAG = r"""(?i:<img(?:"[^"<]*+"|[^<>"])*?\ssrc\s*+=\s*+["']?([^\s"'<>]++)[^<>]*+>?)"""

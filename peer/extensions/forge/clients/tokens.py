@@ -17,8 +17,8 @@ from dataclasses import asdict, field
 
 from peer.extensions.forge.clients.errors import BadTokenError
 from peer.extensions.forge.clients.records import ForgeKind, ForgeLocation
-from peer.kernel.base.secret_files import list_token_files
-from peer.kernel.storage.paths import make_private_folder, read_private, write_private
+from peer.home.secrets.files import list_token_files
+from peer.home.storage.paths import make_private_folder, read_private, write_private
 from soma_protocol.records import record
 
 TOKEN_FILE_PREFIX = "key-forge-"  # `secret_files.list_stored_tokens` finds files with such names.

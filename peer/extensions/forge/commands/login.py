@@ -12,11 +12,11 @@ from peer.extensions.forge.commands import group
 from peer.extensions.forge.polling.poll import poll_now
 from peer.extensions.forge.polling.repositories import locate_source
 from peer.extensions.tasks.dispatch.launcher import start_worker
+from peer.home.caller import require_user
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
-from peer.kernel.base.caller import require_user
-from peer.kernel.platform.encoding import decode_text
-from peer.kernel.platform.terminal import is_terminal
+from peer.platform.encoding import decode_text
+from peer.platform.terminal import is_terminal
 from soma_protocol.errors import UsageError
 
 _MAX_INPUT_BYTES = 16_384

@@ -14,13 +14,13 @@ from peer.extensions.forge.storage.forge import ForgeIssueStore
 from peer.extensions.forge.views import summarize_forges
 from peer.extensions.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_usd
 from peer.extensions.tasks.storage.options import TaskOptions
+from peer.home import lock
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row, format_count, format_minute, format_usd
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.terminal import wrap_line
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param
-from peer.kernel.base import lock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row, format_count, format_minute, format_usd
 from soma_protocol.errors import SomaError
 
 _CI_WARNING = (

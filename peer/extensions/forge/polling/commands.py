@@ -22,8 +22,8 @@ from peer.extensions.tasks.submission.prepare import PreparedTasks, prepare_task
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin
 from peer.extensions.tasks.wire.tasks import AGENT, PLAN
-from peer.kernel.base.caller import get_agent_name, require_user
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.caller import get_agent_name, require_user
+from peer.home.local_peer import LocalPeer
 from peer.trust.policy import show
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from soma_protocol.records import replace

@@ -10,7 +10,7 @@ from peer.extensions.forge.clients.errors import BadTokenError, RateLimitError
 from peer.extensions.forge.clients.interface import Forge
 from peer.extensions.forge.clients.records import Issue, Repository
 from peer.extensions.forge.storage.forge import ForgeRepository
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.trust.policy import Action, Party, is_allowed
 from soma_protocol.errors import HomeError, SomaError
 

@@ -12,7 +12,7 @@ from peer.extensions.forge.clients.errors import (
     RateLimitError,
 )
 from peer.extensions.forge.schedule import MAX_DELAY_MS, POLL_INTERVAL_MS
-from peer.kernel.base.text import one_line
+from peer.home.text import one_line
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.messages import Severity
 

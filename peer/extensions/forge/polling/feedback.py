@@ -28,7 +28,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import stage_command
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol import wire
 from soma_protocol.records import replace
 

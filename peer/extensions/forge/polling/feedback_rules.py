@@ -6,12 +6,12 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal
 
-from peer.extensions.engines.base.transcript import shorten_text
+from peer.extensions.engines.interface.transcript import shorten_text
 from peer.extensions.engines.omissions import Omission, format_omissions
 from peer.extensions.forge.clients.records import Check, CheckState, Comment
 from peer.extensions.forge.clients.text import clean_log
 from peer.extensions.tasks.storage.rows import Task
-from peer.kernel.base.untrusted import quote_untrusted
+from peer.home.untrusted import quote_untrusted
 from soma_protocol.records import record
 
 MAX_ROUNDS = 3

@@ -32,7 +32,7 @@ from peer.extensions.tasks.submission.prepare import PreparedTasks, prepare_task
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin
 from peer.extensions.tasks.wire.tasks import AGENT
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import traceback
 
+from peer.bus.health.log import MAX_VALUE_CHARS, PeerLog
 from peer.extensions.forge import schedule as forge_schedule
 from peer.extensions.forge.clients.errors import OutageError
 from peer.extensions.forge.polling import repositories
@@ -25,10 +26,9 @@ from peer.extensions.forge.schedule import (
 from peer.extensions.forge.state_keys import PUBLICATION_RETRY_AT, PUBLICATION_STAMP
 from peer.extensions.forge.storage.forge import ForgeRepository, ForgeRepositoryStore
 from peer.extensions.tasks.policy.blockers import find_work_blocker
-from peer.kernel.base import lock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.safe_call import call_safely
-from peer.kernel.health.log import MAX_VALUE_CHARS, PeerLog
+from peer.home import lock
+from peer.home.local_peer import LocalPeer
+from peer.home.safe_call import call_safely
 from soma_protocol.errors import SomaError
 
 

@@ -16,8 +16,8 @@ from peer.extensions.tasks.lifecycle.states import is_ready
 from peer.extensions.tasks.progress.assess import lacks_commits
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.safe_call import call_safely
+from peer.home.local_peer import LocalPeer
+from peer.home.safe_call import call_safely
 
 
 def publish_ready_work(peer: LocalPeer) -> None:

@@ -18,9 +18,9 @@ from peer.extensions.forge.pull_requests.remote_base import read_base_url
 from peer.extensions.forge.schedule import POLL_LOCK, list_poll_times
 from peer.extensions.forge.storage.forge import ForgeRepository, ForgeRepositoryStore
 from peer.extensions.tasks.git.user_repository import UserRepository
-from peer.kernel.base import lock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage.paths import make_private_folder
+from peer.home import lock
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import make_private_folder
 
 _CLONES = "clones"  # In the identity's directory.
 

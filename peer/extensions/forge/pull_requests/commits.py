@@ -21,8 +21,8 @@ from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.saved_work import FOLLOW_UP
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.task_secrets import list_task_directories
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import SecretDetector
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import SecretDetector
 
 
 class BranchConflictError(MergeError):

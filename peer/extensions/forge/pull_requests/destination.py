@@ -20,8 +20,8 @@ from peer.extensions.tasks.lifecycle.merge_records import get_target
 from peer.extensions.tasks.repository.locations import locate_repository
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
 from soma_protocol.errors import SomaError, UsageError
 
 _MAX_REASON_CHARS = 300

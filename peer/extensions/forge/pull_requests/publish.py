@@ -67,9 +67,9 @@ from peer.extensions.tasks.policy.user_review import (
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.base.caller import require_user
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_count
+from peer.home.caller import require_user
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_count
 from soma_protocol.errors import HumanNeededError, UsageError
 
 _MAX_TITLE_CHARS = 200

@@ -15,7 +15,7 @@ from peer.extensions.forge.clients.locations import locate_forge
 from peer.extensions.forge.clients.tokens import git_environment
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.pull_requests import RemoteBase
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import SomaError, UsageError
 
 _TRANSPORTS = "file:git:http:https:ssh"

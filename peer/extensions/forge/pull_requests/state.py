@@ -6,7 +6,7 @@ from peer.extensions.forge.storage.pull_requests import PullRequestStore
 from peer.extensions.tasks.lifecycle.states import is_ready
 from peer.extensions.tasks.pull_requests import PullRequestSummary
 from peer.extensions.tasks.storage.rows import Task
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 
 
 def has_unpublished_work(peer: LocalPeer, task: Task) -> bool:

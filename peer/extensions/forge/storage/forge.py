@@ -6,7 +6,7 @@ import json
 from typing import Literal, NamedTuple
 
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.kernel.storage.database import Row, Store
+from peer.home.storage.database import Row, Store
 from soma_protocol import wire
 from soma_protocol.errors import NotFoundError
 

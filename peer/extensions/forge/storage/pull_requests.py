@@ -6,7 +6,7 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Literal, NamedTuple, TypedDict, Unpack
 
-from peer.kernel.storage.database import Store
+from peer.home.storage.database import Store
 
 PullRequestState = Literal["pending", "pushed", "open", "merged", "closed"]
 

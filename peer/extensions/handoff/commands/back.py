@@ -15,11 +15,11 @@ from peer.extensions.handoff import take_back
 from peer.extensions.handoff.actions import take_back_handoff
 from peer.extensions.handoff.commands import group
 from peer.extensions.tasks.formatting.findings import escape_path
+from peer.home.text import format_count
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
-from peer.kernel.base.text import format_count
-from peer.kernel.platform.terminal import is_terminal
+from peer.platform.terminal import is_terminal
 from soma_protocol.records import replace
 
 

@@ -20,11 +20,11 @@ from peer.extensions.tasks.cli.submission import (
 )
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.waiting import wait_for_start
+from peer.home.validation import validate_timeout
 from peer.interfaces.cli.confirmation import confirm_changes
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import allow_secret_option
 from peer.interfaces.formatting import output
-from peer.kernel.base.validation import validate_timeout
 
 _SESSION_WAIT_S = 30
 

@@ -14,13 +14,13 @@ from peer.extensions.memory.embedding.full_index import build_full_index
 from peer.extensions.memory.embedding.postgres import open_shared_index
 from peer.extensions.memory.indexing import enable_indexing
 from peer.extensions.memory.settings import MEMORY
+from peer.home.config.settings import load_settings
+from peer.home.storage import open_home_in
+from peer.home.text import format_count
 from peer.interfaces.cli.commands.knowledge import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.progress import Progress
 from peer.interfaces.formatting import output
-from peer.kernel.base.config.settings import load_settings
-from peer.kernel.base.text import format_count
-from peer.kernel.storage import open_home_in
 from soma_protocol.errors import HomeError
 
 

@@ -18,7 +18,7 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
-from peer.kernel.base.version import format_install_command
+from peer.home.version import format_install_command
 from soma_protocol.errors import SomaError
 
 if TYPE_CHECKING:

@@ -10,7 +10,7 @@ from peer.extensions.memory import embedding
 from peer.extensions.memory.embedding.postgres import SharedIndex
 from peer.extensions.memory.embedding.semantic import Progress, SemanticIndex
 from peer.extensions.memory.storage.vectors import VectorStore
-from peer.kernel.storage import Home
+from peer.home.storage import Home
 
 _BATCH_SIZE = 200
 

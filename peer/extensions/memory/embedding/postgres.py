@@ -20,8 +20,8 @@ from typing import TYPE_CHECKING, Any
 
 from peer.extensions.memory.embedding import REVISION
 from peer.extensions.memory.embedding.model import DIMENSIONS
-from peer.kernel.base.version import format_install_command
-from peer.kernel.storage.paths import Identity
+from peer.home.storage.paths import Identity
+from peer.home.version import format_install_command
 from soma_protocol.errors import SomaError
 
 if TYPE_CHECKING:

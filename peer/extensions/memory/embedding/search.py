@@ -10,10 +10,10 @@ from peer.extensions.memory import embedding
 from peer.extensions.memory.embedding.postgres import SharedIndex, open_shared_index
 from peer.extensions.memory.embedding.semantic import SemanticIndex
 from peer.extensions.memory.settings import MEMORY
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_count
-from peer.kernel.storage import Home
-from peer.kernel.storage.knowledge.index import NodeFilter
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import Home
+from peer.home.storage.knowledge.index import NodeFilter
+from peer.home.text import format_count
 from peer.knowledge.hooks import Progress
 from soma_protocol.records import record
 

@@ -21,8 +21,8 @@ from peer.extensions.memory.embedding.model import Embedder, compute_cosines
 from peer.extensions.memory.embedding.postgres import SharedIndex
 from peer.extensions.memory.embedding.vector_source import VectorSource
 from peer.extensions.memory.storage.vectors import VectorStore
-from peer.kernel.storage import Home
-from peer.kernel.storage.knowledge.index import NodeFilter
+from peer.home.storage import Home
+from peer.home.storage.knowledge.index import NodeFilter
 
 Progress = Callable[[int, int, str], None]
 

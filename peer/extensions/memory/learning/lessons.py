@@ -15,14 +15,14 @@ import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from peer.bus.mail.send import add_local_topic
 from peer.extensions.memory.learning import REQUEST_PREFIX
 from peer.extensions.memory.learning.failures import is_retry
 from peer.extensions.memory.storage.lesson_cues import LessonCue, LessonCueStore
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.repository import find_repository
-from peer.kernel.base.secrets import mask_home_directory
-from peer.kernel.base.untrusted import quote_untrusted
-from peer.kernel.mail.send import add_local_topic
+from peer.home.local_peer import LocalPeer
+from peer.home.repository import find_repository
+from peer.home.secrets.detection import mask_home_directory
+from peer.home.untrusted import quote_untrusted
 from soma_protocol import limits
 from soma_protocol.messages import Insight, InsightTriggers
 from soma_protocol.records import replace

@@ -17,8 +17,8 @@ from peer.extensions.memory.markdown.rule_scope import (
     merge_globs,
 )
 from peer.extensions.memory.markdown.sections import Document, parse_document
-from peer.kernel.base.repository import find_repository
-from peer.kernel.base.text import JsonModel
+from peer.home.repository import find_repository
+from peer.home.text import JsonModel
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record
 

@@ -16,9 +16,9 @@ from pathlib import PurePath
 
 from peer.extensions.engines.catalog import list_equipment_paths, list_programs
 from peer.extensions.engines.catalog.descriptor import AgentProgram
-from peer.kernel.base.repository import find_repository
-from peer.kernel.platform.encoding import decode_text
-from peer.kernel.platform.untrusted_files import open_untrusted_file
+from peer.home.repository import find_repository
+from peer.platform.encoding import decode_text
+from peer.platform.untrusted_files import open_untrusted_file
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record
 

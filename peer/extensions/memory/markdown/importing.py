@@ -20,6 +20,13 @@ from collections import defaultdict, deque
 from collections.abc import Iterator
 from functools import cache
 
+from peer.bus.delivery import key_state
+from peer.bus.mail.publication import (
+    flush_feed,
+    queue_publication,
+    withdraw_insight,
+)
+from peer.bus.mail.send import build_insight, check_may_send
 from peer.extensions.memory.markdown import files
 from peer.extensions.memory.markdown.collection import DocumentCollection, SkippedText
 from peer.extensions.memory.markdown.exporting import (
@@ -32,19 +39,12 @@ from peer.extensions.memory.storage.imports import (
     ImportOptions,
     ImportStore,
 )
-from peer.kernel.base.caller import require_user
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.repository import find_repository, identify_repository
-from peer.kernel.base.secrets import SecretDetector
-from peer.kernel.base.text import JsonModel, one_line
-from peer.kernel.base.validation import convert_to_topic
-from peer.kernel.delivery import key_state
-from peer.kernel.mail.publication import (
-    flush_feed,
-    queue_publication,
-    withdraw_insight,
-)
-from peer.kernel.mail.send import build_insight, check_may_send
+from peer.home.caller import require_user
+from peer.home.local_peer import LocalPeer
+from peer.home.repository import find_repository, identify_repository
+from peer.home.secrets.detection import SecretDetector
+from peer.home.text import JsonModel, one_line
+from peer.home.validation import convert_to_topic
 from peer.knowledge.insights.scope import describe_repository
 from peer.trust.audiences import describe_readers
 from peer.trust.governance.refresh import read_local_documents

@@ -12,7 +12,7 @@ import re
 from collections.abc import Iterator, Sequence
 from itertools import groupby, pairwise
 
-from peer.kernel.base.agent_programs import PROGRAM_NAMES
+from peer.home.agent_programs import PROGRAM_NAMES
 from soma_protocol.records import record
 
 MAX_PART_CHARS = 1_000  # Without the heading. A prompt has room for about this much.

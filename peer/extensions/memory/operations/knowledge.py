@@ -6,20 +6,20 @@ import os
 from collections.abc import Iterator, Sequence
 from typing import Annotated
 
+from peer.bus.mail.publication import flush_feed, queue_publication
+from peer.bus.mail.reachability import refresh_if_reachable
+from peer.bus.mail.restricted import find_blocking_rule
+from peer.bus.mail.send import check_may_send
 from peer.extensions.memory.markdown.exporting import ExportResult, export_insights
 from peer.extensions.memory.markdown.importing import ImportResult, import_path
 from peer.extensions.memory.storage.imports import ImportOptions
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import expand_user_path
+from peer.home.text import JsonModel, format_count
+from peer.home.validation import validate_topics
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Note, Result, operation
 from peer.interfaces.parameters import Param
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import JsonModel, format_count
-from peer.kernel.base.validation import validate_topics
-from peer.kernel.mail.publication import flush_feed, queue_publication
-from peer.kernel.mail.reachability import refresh_if_reachable
-from peer.kernel.mail.restricted import find_blocking_rule
-from peer.kernel.mail.send import check_may_send
-from peer.kernel.storage.paths import expand_user_path
 from peer.knowledge.insights.scope import check_own_squad, describe_repository, resolve_repository
 from peer.trust import audiences
 from peer.trust.governance.squads import list_squad_members

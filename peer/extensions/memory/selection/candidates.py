@@ -16,7 +16,7 @@ from peer.extensions.memory.selection.situation import Situation
 from peer.extensions.memory.triggers.lookup import TriggerMatch, find_triggered
 from peer.extensions.memory.triggers.paths import list_cited_paths
 from peer.extensions.memory.triggers.probe import TriggerProbe
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights import gate, relevance
 from peer.knowledge.insights.relevance import RelevantInsight
 

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.extensions.memory.selection.situation import PromptEntry
-from peer.kernel.base.text import format_timestamp, one_line
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.home.text import format_timestamp, one_line
+from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.knowledge.globs import describe_globs, prefix_scope
 from peer.knowledge.insights.beliefs import ID_CHARS
 from peer.knowledge.insights.relevance import RelevantInsight, quote_insight_text

@@ -12,7 +12,7 @@ from collections import Counter, deque
 from collections.abc import Iterable, Sequence
 from hashlib import sha256
 
-from peer.extensions.engines.base.mentions import measure_escaped_bytes
+from peer.extensions.engines.interface.mentions import measure_escaped_bytes
 from peer.extensions.memory.selection import formatting
 from peer.extensions.memory.selection.annotation import Annotator
 from peer.extensions.memory.selection.candidates import (
@@ -25,7 +25,7 @@ from peer.extensions.memory.selection.situation import PromptEntry, Selection, S
 from peer.extensions.memory.settings import MEMORY
 from peer.extensions.memory.storage.shown_insights import ShownInsightStore
 from peer.extensions.memory.triggers.paths import list_cited_paths
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights.beliefs import ID_CHARS
 from peer.knowledge.insights.relevance import MAX_TEXT_CHARS, RelevantInsight
 from soma_protocol.records import replace

@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from peer.kernel.storage.database import Store
+from peer.home.storage.database import Store
 
 
 class ImportOptions(NamedTuple):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple
 
-from peer.kernel.storage.database import Store
+from peer.home.storage.database import Store
 
 _SELECT = "SELECT conversation, digest, commands, error, state, author FROM lesson_cue"
 

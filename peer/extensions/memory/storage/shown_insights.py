@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from peer.kernel.storage.database import Store
+from peer.home.storage.database import Store
 from soma_protocol import DAY_MS
 
 KEEP_MS = 30 * DAY_MS  # A conversation that is resumed later may be shown an insight again.

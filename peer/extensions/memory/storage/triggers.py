@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.kernel.storage.database import Row, Store
-from peer.kernel.storage.knowledge.index import NodeFilter
+from peer.home.storage.database import Row, Store
+from peer.home.storage.knowledge.index import NodeFilter
 
 _BATCH = 200
 _CROWDED_KEY_ROWS = 8

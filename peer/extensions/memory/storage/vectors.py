@@ -14,8 +14,8 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
-from peer.kernel.storage.database import Database, Store
-from peer.kernel.storage.knowledge.index import SEARCHABLE_KINDS, NodeFilter
+from peer.home.storage.database import Database, Store
+from peer.home.storage.knowledge.index import SEARCHABLE_KINDS, NodeFilter
 from soma_protocol import canonical
 
 _BATCH = 500  # Deletions per request.

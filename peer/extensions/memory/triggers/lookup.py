@@ -9,9 +9,9 @@ from peer.extensions.memory.state_keys import TRIGGERS_INDEXED_ROW
 from peer.extensions.memory.storage.triggers import TriggerStore
 from peer.extensions.memory.triggers.derivation import derive_triggers
 from peer.extensions.memory.triggers.probe import MAX_CANDIDATES, TriggerProbe, list_possible_keys
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import Home
-from peer.kernel.storage.knowledge.index import NodeFilter
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import Home
+from peer.home.storage.knowledge.index import NodeFilter
 from soma_protocol import canonical
 
 

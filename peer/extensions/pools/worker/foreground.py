@@ -22,25 +22,25 @@ from peer.extensions.pools.pool_worker import (
 from peer.extensions.pools.worker import preflight, shutdown
 from peer.extensions.tasks.hand_back import wait_for_attempts
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.base.clock import SystemClock, SystemEntropy, sleep_ms
-from peer.kernel.base.config.settings import (
+from peer.home.clock import SystemClock, SystemEntropy, sleep_ms
+from peer.home.config.settings import (
     SETTINGS_FILE,
     ScheduleSettings,
     environment_name,
     load_settings,
 )
-from peer.kernel.base.departure import announce_departure
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.platform.temporary import open_temporary_directory
-from peer.kernel.storage.location import diagnose_network_drive
-from peer.kernel.storage.paths import is_git_url, write_private
+from peer.home.departure import announce_departure
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage.location import diagnose_network_drive
+from peer.home.storage.paths import is_git_url, write_private
+from peer.membership.pending_join import JoinRefusedError
+from peer.platform.temporary import open_temporary_directory
 from peer.service.daemon.supervisor import (
     DaemonSpec,
     EventFields,
     Supervisor,
     SupervisorTimeouts,
 )
-from peer.trust.membership.pending_join import JoinRefusedError
 from soma_protocol.errors import HumanNeededError, ShareError, SomaError, TimedOutError
 from soma_protocol.records import record
 

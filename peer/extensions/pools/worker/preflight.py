@@ -13,9 +13,9 @@ from peer.extensions.engines.selection.ranking import list_offered_engines
 from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.wire import LEVELS
 from peer.extensions.tasks.settings import CUSTOM_METHODS
-from peer.kernel.base.config.settings import environment_name
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.programs import find_program
+from peer.home.config.settings import environment_name
+from peer.home.local_peer import LocalPeer
+from peer.platform.programs import find_program
 from soma_protocol.errors import HumanNeededError
 
 

@@ -14,18 +14,18 @@ from peer.extensions.pools.pool_worker import leave_pool
 from peer.extensions.tasks.hand_back import hand_back_work
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.worker.orphans import clean_up_attempts
-from peer.kernel.base.clock import SystemClock, sleep_ms
-from peer.kernel.base.departure import announce_departure
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.platform.processes import (
+from peer.home.clock import SystemClock, sleep_ms
+from peer.home.departure import announce_departure
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage.paths import get_home_root, read_identity
+from peer.platform.processes import (
     KILL,
     find_processes_by_variable,
     is_process_running,
     signal_process,
 )
-from peer.kernel.storage.paths import get_home_root, read_identity
-from peer.kernel.tick.phases import run_tick
 from peer.service.scheduling.service import wait_until
+from peer.service.tick.phases import run_tick
 from soma_protocol.errors import ShareUnavailableError, SomaError
 
 # These three count from the request to stop.

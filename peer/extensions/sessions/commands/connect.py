@@ -21,14 +21,14 @@ from peer.extensions.sessions.connect.connect import (
     find_peers,
 )
 from peer.extensions.sessions.connect.connections import list_installed_agents
+from peer.home import keys
+from peer.home.schedule import describe_schedule
+from peer.home.storage import paths
+from peer.home.version import PEER_COMMAND
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.cli.scheduling import EVERY_OPTION, schedule_and_tick
 from peer.interfaces.formatting import output
-from peer.kernel.base import keys
-from peer.kernel.base.schedule import describe_schedule
-from peer.kernel.base.version import PEER_COMMAND
-from peer.kernel.storage import paths
 from soma_protocol.errors import NotFoundError, SomaError
 
 Json = dict[str, Any]

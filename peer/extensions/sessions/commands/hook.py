@@ -9,20 +9,20 @@ from typing import Any
 
 import click
 
-from peer.extensions.engines.base.waker import select_hook_waker
 from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS
+from peer.extensions.engines.interface.waker import select_hook_waker
 from peer.extensions.engines.json_fields import parse_object
 from peer.extensions.sessions.hooks import hooks
 from peer.extensions.sessions.hooks.prompt_hook import drop_inherited_settings
 from peer.extensions.sessions.runtime.waking import fail_wake
+from peer.home.caller import RUN_VARIABLES
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.hints import GIVEN_OPTIONS_KEY
-from peer.kernel.base.caller import RUN_VARIABLES
-from peer.kernel.platform.encoding import decode_text
-from peer.kernel.platform.terminal import is_terminal
+from peer.platform.encoding import decode_text
+from peer.platform.terminal import is_terminal
 from soma_protocol.errors import UsageError
 
 # An agent program runs the tool if its hook times out, so the hook has to fail before that. This

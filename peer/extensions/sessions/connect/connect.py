@@ -17,10 +17,10 @@ from peer.extensions.sessions.connect.connections import (
 )
 from peer.extensions.sessions.connect.manual_steps import check_search_path, list_manual_steps
 from peer.extensions.sessions.runtime.registry import list_live_sessions
+from peer.home.local_peer import open_peer
+from peer.home.storage import open_home_in, paths
+from peer.home.storage.paths import Identity
 from peer.interfaces.locator import Locator
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.storage import open_home_in, paths
-from peer.kernel.storage.paths import Identity
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record
 

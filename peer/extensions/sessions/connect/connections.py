@@ -22,7 +22,7 @@ from peer.extensions.engines.connect.config_io import (
     read_setting,
 )
 from peer.extensions.engines.connect.connector import Connector, list_connectors, load_connector
-from peer.kernel.platform.programs import find_program
+from peer.platform.programs import find_program
 from soma_protocol.records import record
 
 _IDENTITY_MEMBER = re.compile(r'"(PEER_AGENT|PEER_HOME)": ?("(?:[^"\\]|\\.)*")')

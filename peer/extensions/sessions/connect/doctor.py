@@ -7,9 +7,9 @@ from collections.abc import Iterable, Sequence
 from contextlib import closing
 from functools import partial
 
-from peer.extensions.engines.base.waker import create_waker
 from peer.extensions.engines.connect.config_io import ConfigFileError
 from peer.extensions.engines.connect.connector import Connector, list_connectors
+from peer.extensions.engines.interface.waker import create_waker
 from peer.extensions.sessions.connect import install
 from peer.extensions.sessions.connect.connections import (
     find_connection,
@@ -18,17 +18,17 @@ from peer.extensions.sessions.connect.manual_steps import check_search_path, lis
 from peer.extensions.sessions.runtime.registry import list_live_sessions
 from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.storage.agent_sessions import AgentSession
-from peer.kernel.base.config.settings import Settings, load_settings
-from peer.kernel.storage import open_home_in
-from peer.kernel.storage.paths import Identity, is_same_path
-from peer.service.findings import (
+from peer.home.config.settings import Settings, load_settings
+from peer.home.findings import (
     Finding,
     Findings,
     finding_critical,
     finding_ok,
     finding_warn,
 )
-from peer.service.marks import is_served
+from peer.home.marks import is_served
+from peer.home.storage import open_home_in
+from peer.home.storage.paths import Identity, is_same_path
 from soma_protocol.errors import SomaError
 
 

@@ -20,7 +20,7 @@ from peer.extensions.engines.connect.config_io import (
 )
 from peer.extensions.engines.connect.connector import Connector
 from peer.extensions.engines.connect.hook_settings import HookEntry
-from peer.kernel.storage.paths import make_private_folder, write_private
+from peer.home.storage.paths import make_private_folder, write_private
 
 
 class FileChange(NamedTuple):

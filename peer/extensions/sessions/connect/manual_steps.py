@@ -8,8 +8,8 @@ import sys
 from peer.extensions.engines.connect.config_io import read_setting
 from peer.extensions.engines.connect.connector import Connector
 from peer.extensions.engines.connect.hook_settings import WITHOUT_HOOKS
-from peer.kernel.platform.programs import find_program
-from peer.service.findings import Findings, finding_critical, finding_warn
+from peer.home.findings import Findings, finding_critical, finding_warn
+from peer.platform.programs import find_program
 
 
 def check_search_path() -> Findings:

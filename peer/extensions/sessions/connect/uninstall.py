@@ -7,8 +7,8 @@ from functools import partial
 from peer.extensions.engines.connect.connector import Connector, list_connectors
 from peer.extensions.sessions.connect.connect import disconnect_agent
 from peer.extensions.sessions.connect.connections import find_connection
+from peer.home.storage import paths
 from peer.interfaces.locator import Locator
-from peer.kernel.storage import paths
 from peer.service.hooks import UninstallStep
 from soma_protocol.errors import SomaError
 

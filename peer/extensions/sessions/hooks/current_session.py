@@ -14,10 +14,10 @@ from collections.abc import Mapping
 from peer.extensions.engines.catalog import get_program, list_programs
 from peer.extensions.sessions.runtime.registry import list_live_sessions
 from peer.extensions.sessions.storage.agent_sessions import AgentSession, AgentSessionStore
-from peer.kernel.base.agent_programs import find_marked_program
-from peer.kernel.base.caller import PROGRAM_VARIABLE, UNREGISTERED
-from peer.kernel.platform.processes import find_ancestor
-from peer.kernel.storage import Home
+from peer.home.agent_programs import find_marked_program
+from peer.home.caller import PROGRAM_VARIABLE, UNREGISTERED
+from peer.home.storage import Home
+from peer.platform.processes import find_ancestor
 
 NAME_VARIABLE = "PEER_SESSION"
 

@@ -16,8 +16,8 @@ import sys
 from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS, EDIT_EVENTS, list_edited_files
 from peer.extensions.sessions.hooks.home_guard import touches_home
 from peer.extensions.sessions.runtime import AFTER_TOOL_EVENTS
-from peer.kernel.manifest import import_manifests
-from peer.kernel.platform.terminal import is_terminal
+from peer.home.manifest import import_manifests
+from peer.platform.terminal import is_terminal
 
 TYPE_CHECKING = False  # Importing `typing` takes as long as importing SQLite.
 if TYPE_CHECKING:

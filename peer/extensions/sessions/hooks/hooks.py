@@ -21,9 +21,9 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
-from peer.extensions.engines.base.mentions import escape_quotations, measure_escaped_bytes
-from peer.extensions.engines.base.waker import HookPayload, Waker, select_hook_waker
 from peer.extensions.engines.edit_tools import BEFORE_TOOL_EVENTS, EDIT_EVENTS, list_edited_files
+from peer.extensions.engines.interface.mentions import escape_quotations, measure_escaped_bytes
+from peer.extensions.engines.interface.waker import HookPayload, Waker, select_hook_waker
 from peer.extensions.memory.learning import REQUEST_PREFIX
 from peer.extensions.memory.settings import MEMORY
 from peer.extensions.memory.storage.shown_insights import ShownInsightStore
@@ -47,14 +47,14 @@ from peer.extensions.sessions.storage.agent_sessions import (
     SessionState,
 )
 from peer.extensions.sessions.storage.wakes import WakeStore
-from peer.kernel.base.caller import UNREGISTERED, Caller
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.platform.processes import find_host_pid
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.paths import get_home_root
+from peer.home.caller import UNREGISTERED, Caller
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.storage.paths import get_home_root
+from peer.home.text import one_line
+from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.platform.processes import find_host_pid
 from soma_protocol.errors import HomeError
 from soma_protocol.records import record, replace
 
@@ -260,7 +260,7 @@ def _identify_briefing(call: HookCall) -> str:
 
 def _process_new_knowledge(peer: Peer) -> None:
     """Make the insights and opinions that have just arrived count, without waiting for a tick."""
-    from peer.kernel.tick.phases import process_only
+    from peer.service.tick.phases import process_only
 
     local = peer.local
     if any(map(peer.home.received.has_unprocessed, _KNOWLEDGE_KINDS)):
@@ -545,8 +545,8 @@ def _build_context_output(call: HookCall, *sections: str) -> dict[str, Any]:
 
 def describe_halt(peer: LocalPeer) -> str | None:
     """Return the message that tells an agent to stop, or None if no known halt covers the peer."""
+    from peer.membership.stewards.verify import list_signed_halts
     from peer.trust.governance.refresh import read_local_documents
-    from peer.trust.stewards.verify import list_signed_halts
 
     read_local_documents(peer)
     halt = next(iter(list_signed_halts(peer)), None)
@@ -567,6 +567,6 @@ def _start_background_tick(peer: Peer) -> None:
     """Have the service run the peer, unless a tick has started within the last minute."""
     started_ms = peer.home.state.get(state_keys.TICK_STARTED_AT)
     if not 0 <= peer.local.clock.wall_ms() - started_ms < SYNC_INTERVAL_MS:
-        from peer.service.ticks.request import request_tick
+        from peer.service.tick.request import request_tick
 
         request_tick(peer.local, in_background=True)

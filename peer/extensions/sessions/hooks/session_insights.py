@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import os
 
-from peer.extensions.engines.base.waker import HookPayload, Waker
+from peer.extensions.engines.interface.waker import HookPayload, Waker
 from peer.extensions.memory.selection.situation import Situation
 from peer.extensions.memory.storage.shown_insights import ShownInsightStore
 from peer.extensions.sessions.storage.agent_sessions import AgentSession
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.repository import find_repository, find_root_commit
+from peer.home.local_peer import LocalPeer
+from peer.home.repository import find_repository, find_root_commit
 from peer.knowledge.insights.relevance import build_scope
 
 _POSTPONED = "postponed"  # Stored in place of a digest.

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from functools import partial
 
-from peer.extensions.engines.base.waker import HookPayload, Waker
+from peer.extensions.engines.interface.waker import HookPayload, Waker
 from peer.extensions.memory.learning import failures, lessons
 from peer.extensions.memory.storage.lesson_cues import LessonCueStore
 from peer.extensions.memory.triggers.tool_calls import ToolOutcome
 from peer.extensions.sessions.hooks.session_insights import build_hook_situation
 from peer.extensions.sessions.storage.agent_sessions import AgentSession
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 
 
 class SessionLessons:

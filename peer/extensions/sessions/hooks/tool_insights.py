@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from peer.extensions.engines.base.mentions import measure_escaped_bytes
-from peer.extensions.engines.base.waker import HookPayload, Waker
+from peer.extensions.engines.interface.mentions import measure_escaped_bytes
+from peer.extensions.engines.interface.waker import HookPayload, Waker
 from peer.extensions.memory.selection.selector import record_shown, select_insights
 from peer.extensions.memory.selection.situation import Situation
 from peer.extensions.memory.storage.shown_insights import ShownInsightStore
@@ -15,7 +15,7 @@ from peer.extensions.sessions.hooks.tool_triggers import (
     split_by_working_tree,
 )
 from peer.extensions.sessions.storage.agent_sessions import AgentSession
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol.records import replace
 
 

@@ -20,22 +20,22 @@ import sys
 import threading
 from contextlib import suppress
 
-from peer.extensions.engines.base.waker import ProgramState, WakeError, WakeMechanism, Waker
+from peer.extensions.engines.interface.waker import ProgramState, WakeError, WakeMechanism, Waker
 from peer.extensions.sessions.hooks.current_session import NAME_VARIABLE
 from peer.extensions.sessions.runtime import registry, waking
 from peer.extensions.sessions.runtime.exchange import PresenceSync, publish_presence
 from peer.extensions.sessions.runtime.routing import route_messages
 from peer.extensions.sessions.storage.agent_sessions import AgentSession, AgentSessionStore
 from peer.extensions.sessions.storage.wakes import WakeStore
+from peer.home.caller import UNREGISTERED
+from peer.home.clock import Clock, SystemClock
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.safe_call import call_safely
 from peer.interfaces.locator import Locator
-from peer.kernel.base.caller import UNREGISTERED
-from peer.kernel.base.clock import Clock, SystemClock
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.base.safe_call import call_safely
-from peer.kernel.platform.processes import describe_process, find_host_pid
+from peer.platform.processes import describe_process, find_host_pid
 from peer.service.daemon.upgrade import is_installation_replaced
 from peer.service.daemon.waiter import EventWaiter
-from peer.service.ticks.request import request_tick
+from peer.service.tick.request import request_tick
 from soma_protocol.errors import HomeError
 from soma_protocol.records import record
 

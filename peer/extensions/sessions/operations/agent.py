@@ -5,9 +5,9 @@ from __future__ import annotations
 from contextlib import suppress
 
 from peer.extensions.sessions.listing import Session, format_session_table, list_sessions
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.operation import Result, operation
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.tick.receiving import fetch_presence
+from peer.service.tick.receiving import fetch_presence
 from soma_protocol.errors import HomeError
 
 _NO_SESSIONS = "No open sessions; start an agent program that `peer connect` has connected"

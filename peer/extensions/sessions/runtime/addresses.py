@@ -10,8 +10,8 @@ from peer.extensions.engines.state_keys import CONNECTED_PROGRAMS
 from peer.extensions.sessions.runtime.presence import list_cluster_sessions
 from peer.extensions.sessions.runtime.registry import list_live_sessions
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
-from peer.kernel.base.agent_programs import PROGRAM_NAMES
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.agent_programs import PROGRAM_NAMES
+from peer.home.local_peer import LocalPeer
 from peer.trust.policy import Action, allows
 from soma_protocol.errors import NotFoundError, UsageError
 

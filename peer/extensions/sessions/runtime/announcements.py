@@ -10,17 +10,17 @@ from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from hashlib import sha256
 
+from peer.bus.delivery.heartbeat_sections import (
+    HeartbeatSection,
+)
 from peer.extensions.sessions.runtime.registry import REFRESH_INTERVAL_MS, list_live_sessions
 from peer.extensions.sessions.runtime.withheld import predict_obstacle
 from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.state_keys import SESSIONS_ANNOUNCED_AT, SESSIONS_DIGEST
 from peer.extensions.sessions.storage.presence import ClusterSession, PresenceStore
 from peer.extensions.sessions.wire import AnnouncedSession, SessionsField
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.delivery.heartbeat_sections import (
-    HeartbeatSection,
-)
-from peer.kernel.storage.neighbours import Neighbour
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.neighbours import Neighbour
 from soma_protocol import canonical, limits, wire
 from soma_protocol.peer_documents import Heartbeat
 from soma_protocol.records import replace

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from peer.bus.delivery.tick_lock import SHARE_TIMEOUT_MS, run_with_tick_lock
+from peer.bus.delivery.write_heartbeat import has_urgent_presence, publish_between_ticks
 from peer.extensions.sessions.runtime.announcements import is_announcement_due
 from peer.extensions.sessions.runtime.registry import REFRESH_INTERVAL_MS, list_live_sessions
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.delivery.tick_lock import SHARE_TIMEOUT_MS, run_with_tick_lock
-from peer.kernel.delivery.write_heartbeat import has_urgent_presence, publish_between_ticks
-from peer.kernel.tick.receiving import receive_only
+from peer.home.local_peer import LocalPeer
+from peer.service.tick.receiving import receive_only
 from soma_protocol.errors import HumanNeededError, ShareError
 from soma_registry.batch import get_batching
 

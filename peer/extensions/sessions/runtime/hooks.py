@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from peer.kernel.extension_points import list_hooks
+from peer.home.extension_points import list_hooks
 
 if TYPE_CHECKING:
-    from peer.kernel.base.local_peer import LocalPeer
-    from peer.kernel.storage import Home
+    from peer.home.local_peer import LocalPeer
+    from peer.home.storage import Home
 
 
 class Update(NamedTuple):

@@ -13,20 +13,20 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable
 
+from peer.bus.mail.access import find_readable_ids, is_users_task
+from peer.bus.mail.sender import load_readable_head
 from peer.extensions.sessions.runtime.registry import find_successor, list_live_sessions
 from peer.extensions.sessions.runtime.routing import is_for_user, route_messages
 from peer.extensions.sessions.storage.agent_sessions import (
     AgentSessionStore,
     RoutedMessage,
 )
-from peer.kernel.base.agent_config import is_agent_home
-from peer.kernel.base.agent_programs import PROGRAM_NAMES
-from peer.kernel.base.caller import UNREGISTERED, get_agent_name
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.access import find_readable_ids, is_users_task
-from peer.kernel.mail.sender import load_readable_head
-from peer.kernel.storage import Home
-from peer.kernel.storage.mail.messages import StoredMessage
+from peer.home.agent_config import is_agent_home
+from peer.home.agent_programs import PROGRAM_NAMES
+from peer.home.caller import UNREGISTERED, get_agent_name
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import Home
+from peer.home.storage.mail.messages import StoredMessage
 from peer.trust.policy import Action, find_allowed_ids
 
 

@@ -12,13 +12,13 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from peer.bus.mail.mailbox import Mailbox
 from peer.extensions.sessions.runtime.hooks import SessionHooks, list_updates
 from peer.extensions.sessions.runtime.inbox import list_unread_messages
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_count
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.mail.mailbox import Mailbox
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_count
+from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 
 ID_CHARS = 8
 # Claude Code shortens a monitor's output if a line or the whole text is much longer.

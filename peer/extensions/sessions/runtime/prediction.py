@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from peer.bus.mail.wake_reasons import DESCRIPTIONS
 from peer.extensions.sessions.runtime.registry import SESSION_TIMEOUT_MS, list_live_sessions
 from peer.extensions.sessions.runtime.withheld import predict_obstacle
-from peer.kernel.base.agent_programs import PROGRAM_NAMES
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row
-from peer.kernel.mail.wake_reasons import DESCRIPTIONS
+from peer.home.agent_programs import PROGRAM_NAMES
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row
 
 
 class _Session(NamedTuple):

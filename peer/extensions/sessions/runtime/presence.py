@@ -16,8 +16,8 @@ from peer.extensions.sessions.runtime.registry import (
     list_live_sessions,
 )
 from peer.extensions.sessions.storage.presence import ClusterSession, PresenceStore
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import Home, open_home_in
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import Home, open_home_in
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import find_home_peers
 from peer.trust.policy import is_hidden_from_caller

@@ -24,13 +24,13 @@ from peer.extensions.sessions.storage.agent_sessions import (
     StuckReason,
 )
 from peer.extensions.sessions.storage.wakes import WakeStore
-from peer.kernel.base.agent_programs import PROGRAM_NAMES
-from peer.kernel.base.caller import UNREGISTERED
-from peer.kernel.base.repository import find_repository, find_root_commit, to_wire_name
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.platform.locks import is_locked, try_lock
-from peer.kernel.storage import Home
-from peer.kernel.storage.paths import make_write_error, open_private
+from peer.home.agent_programs import PROGRAM_NAMES
+from peer.home.caller import UNREGISTERED
+from peer.home.extension_points import list_hooks
+from peer.home.repository import find_repository, find_root_commit, to_wire_name
+from peer.home.storage import Home
+from peer.home.storage.paths import make_write_error, open_private
+from peer.platform.locks import is_locked, try_lock
 from soma_protocol import DAY_MS, limits
 from soma_protocol.errors import HomeError
 
@@ -38,7 +38,7 @@ REFRESH_INTERVAL_MS = 2 * 60_000  # A peer with sessions writes a heartbeat at l
 SESSION_TIMEOUT_MS = 3 * REFRESH_INTERVAL_MS
 
 if TYPE_CHECKING:
-    from peer.kernel.base.local_peer import LocalPeer
+    from peer.home.local_peer import LocalPeer
 
 LOCK_PREFIX = "session-"  # The start of the name of each session's lock file.
 MAX_ENDED_SESSIONS = 200  # Older ones are kept only while something refers to them.

@@ -20,6 +20,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.bus.mail.access import STEWARD_KINDS, find_readable_ids
+from peer.bus.mail.sender import load_readable_head
 from peer.extensions.sessions.runtime.hooks import SessionHooks, list_updates
 from peer.extensions.sessions.runtime.registry import (
     end_dead_sessions,
@@ -32,15 +34,13 @@ from peer.extensions.sessions.storage.agent_sessions import (
     RoutedMessage,
 )
 from peer.extensions.sessions.storage.events import SessionEventStore
-from peer.kernel.base.agent_config import is_agent_home
-from peer.kernel.base.agent_programs import PROGRAM_NAMES
-from peer.kernel.base.caller import TURN_PROGRAM
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.mail.access import STEWARD_KINDS, find_readable_ids
-from peer.kernel.mail.sender import load_readable_head
-from peer.kernel.storage import Home
-from peer.kernel.storage.mail.message_events import WITHHELD
+from peer.home.agent_config import is_agent_home
+from peer.home.agent_programs import PROGRAM_NAMES
+from peer.home.caller import TURN_PROGRAM
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import Home
+from peer.home.storage.mail.message_events import WITHHELD
 from peer.trust.policy import Action, explain_refusal, find_allowed_ids
 
 _INDEX_BATCH = 500  # Messages per transaction, so that other processes can write in between.

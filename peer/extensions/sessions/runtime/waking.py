@@ -21,6 +21,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import NamedTuple
 
+from peer.bus.mail.wake_reasons import Reason
 from peer.extensions.sessions.runtime.hooks import SessionHooks, list_updates
 from peer.extensions.sessions.runtime.inbox import (
     is_for_calling_agent,
@@ -38,12 +39,11 @@ from peer.extensions.sessions.runtime.withheld import (
 from peer.extensions.sessions.storage import wakes
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore, RoutedMessage
 from peer.extensions.sessions.storage.wakes import WakeStore
-from peer.kernel.base.agent_programs import PROGRAM_NAMES
-from peer.kernel.base.caller import UNREGISTERED
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.mail.wake_reasons import Reason
-from peer.kernel.storage.mail.messages import INTERNAL
+from peer.home.agent_programs import PROGRAM_NAMES
+from peer.home.caller import UNREGISTERED
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.mail.messages import INTERNAL
 from peer.trust.policy import Action, explain_refusal, find_allowed_ids
 from soma_protocol import limits
 from soma_protocol.page import ALL

@@ -8,19 +8,19 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from peer.bus.mail.wake_reasons import DESCRIPTIONS, Reason
 from peer.extensions.sessions.runtime.hooks import list_updates
 from peer.extensions.sessions.settings import SESSIONS
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.sessions.storage.wakes import WakeStore
-from peer.kernel.mail.wake_reasons import DESCRIPTIONS, Reason
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS, HOUR_MS
 
 if TYPE_CHECKING:
     from peer.extensions.sessions.storage.agent_sessions import AgentSession
     from peer.extensions.sessions.storage.wakes import WakeDecision
-    from peer.kernel.base.local_peer import LocalPeer
-    from peer.kernel.storage import Home
+    from peer.home.local_peer import LocalPeer
+    from peer.home.storage import Home
 
 LIMIT_REASONS = ("hourly-limit", "daily-limit", "depth")
 

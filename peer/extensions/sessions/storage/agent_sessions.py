@@ -10,9 +10,9 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from peer.extensions.sessions.storage.events import SessionEventStore
-from peer.kernel.storage.database import Store
-from peer.kernel.storage.mail.message_events import ROUTED
-from peer.kernel.storage.mail.messages import IN_INBOX_SQL
+from peer.home.storage.database import Store
+from peer.home.storage.mail.message_events import ROUTED
+from peer.home.storage.mail.messages import IN_INBOX_SQL
 
 if TYPE_CHECKING:
     from soma_protocol.messages import ItemHead

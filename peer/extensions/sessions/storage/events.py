@@ -1,15 +1,15 @@
 """Record what sessions do with received messages, for `peer message trace`.
 
 The stores that route messages, record wake-ups and mark messages as read add an event in the same
-transaction as their own change. `peer.kernel.storage.mail.message_events` reads the events.
+transaction as their own change. `peer.home.storage.mail.message_events` reads the events.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
-from peer.kernel.storage.database import Store
-from peer.kernel.storage.mail.message_events import READ
+from peer.home.storage.database import Store
+from peer.home.storage.mail.message_events import READ
 
 
 class SessionEventStore(Store):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from peer.kernel.storage.database import Store
+from peer.home.storage.database import Store
 
 
 class ClusterSession(NamedTuple):

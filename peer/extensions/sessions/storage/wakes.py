@@ -10,8 +10,8 @@ from collections.abc import Container, Iterable, Mapping
 from typing import Literal, NamedTuple
 
 from peer.extensions.sessions.storage.events import SessionEventStore
-from peer.kernel.storage.database import Database, Store
-from peer.kernel.storage.mail.message_events import (
+from peer.home.storage.database import Database, Store
+from peer.home.storage.mail.message_events import (
     CONTINUED,
     WAKE_FAILED,
     WITHHELD,

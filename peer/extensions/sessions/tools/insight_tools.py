@@ -8,10 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from peer.bus.mail.send import Sent
 from peer.extensions.sessions.runtime.registry import is_woken
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
-from peer.kernel.mail.send import Sent
 from peer.knowledge.insights.feedback import find_insight
 from soma_protocol.errors import UsageError
 

@@ -10,9 +10,13 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Literal
 
+from peer.bus.mail.message import Message
+from peer.bus.mail.send import Kind, Sent
 from peer.extensions.sessions.runtime.hooks import list_updates
 from peer.extensions.sessions.runtime.inbox import mark_shown
 from peer.extensions.sessions.tools.waiting import describe_timeout
+from peer.home.caller import UNREGISTERED
+from peer.home.untrusted import UNTRUSTED_NOTICE
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_message, is_urgent
@@ -20,11 +24,7 @@ from peer.interfaces.mcp.operation_tools import format_tool_result
 from peer.interfaces.mcp.runner import MAX_ITEMS, ToolRunner, check_range
 from peer.interfaces.operations.send import send
 from peer.interfaces.sending import describe_delivery
-from peer.kernel.base.caller import UNREGISTERED
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
-from peer.kernel.mail.message import Message
-from peer.kernel.mail.send import Kind, Sent
-from peer.trust.stewards.verify import list_signed_halts
+from peer.membership.stewards.verify import list_signed_halts
 from soma_protocol.errors import UsageError
 from soma_protocol.page import ALL
 from soma_protocol.records import replace

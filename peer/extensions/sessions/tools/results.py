@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from peer.bus.mail.message import Message
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.sessions.tools.mail_tools import (
     MAX_PART_CHARS,
@@ -16,14 +17,13 @@ from peer.extensions.sessions.tools.mail_tools import (
     format_message_part,
 )
 from peer.extensions.sessions.tools.waiting import describe_timeout
+from peer.home.storage.mail.messages import StoredMessage
+from peer.home.untrusted import UNTRUSTED_NOTICE
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
 from peer.interfaces.mcp.runner import MAX_ITEMS, ToolRunner
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
-from peer.kernel.mail.message import Message
-from peer.kernel.storage.mail.messages import StoredMessage
+from peer.membership.stewards.verify import list_signed_halts
 from peer.trust.policy import Action, allows
-from peer.trust.stewards.verify import list_signed_halts
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.page import ALL
 

@@ -28,6 +28,7 @@ from peer.extensions.sessions.tools.mail_tools import (
 )
 from peer.extensions.sessions.tools.middleware import CALLING_SESSION
 from peer.extensions.sessions.tools.results import ResultReader
+from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import (
@@ -43,7 +44,6 @@ from peer.interfaces.mcp.toolbox import Toolbox
 from peer.interfaces.views.approvals import describe_approvals
 from peer.interfaces.views.models import Status
 from peer.interfaces.views.status import build_status
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.knowledge.insights.scope import describe_scope
 from soma_protocol.records import replace
 

@@ -8,14 +8,14 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from peer.extensions.engines.base.waker import Waker, create_waker
 from peer.extensions.engines.connect.environment import repair_forwarded_variables
+from peer.extensions.engines.interface.waker import Waker, create_waker
 from peer.extensions.sessions.hooks.watcher import SessionWatcher
 from peer.extensions.sessions.tools.middleware import WakerMiddleware
+from peer.home.caller import PROGRAM_VARIABLE
 from peer.interfaces.locator import Locator
 from peer.interfaces.mcp.main import announce_start, build_server, run_server
-from peer.kernel.base.caller import PROGRAM_VARIABLE
-from peer.kernel.platform.system import list_stop_signals
+from peer.platform.system import list_stop_signals
 
 if TYPE_CHECKING:
     from mcp.server import MCPServer

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from peer.extensions.sessions.runtime.withheld import find_own_obstacle
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.mcp.runner import MAX_WAIT_S
-from peer.kernel.base.local_peer import LocalPeer
 
 
 def describe_timeout(peer: LocalPeer, wait_s: int, subject: str, obstacle: str = "") -> str:

@@ -23,7 +23,7 @@ from peer.extensions.tasks.submission.commands import stage_command
 from peer.extensions.tasks.views.questions import is_awaiting_user
 from peer.extensions.tasks.views.results import list_gated_paths, needs_acceptance
 from peer.extensions.tasks.wire.tasks import PLAN
-from peer.kernel.base.text import one_line
+from peer.home.text import one_line
 from peer.trust.approvals.kinds import ApprovalKind, build_request
 from peer.trust.approvals.store import Approval, ApprovalStore
 from soma_protocol.errors import HumanNeededError, UsageError

@@ -22,9 +22,9 @@ from peer.extensions.tasks.storage.rows import MAX_USAGE, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin
 from peer.extensions.tasks.wire.tasks import ReasonCode
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_usd
-from peer.kernel.extension_points import list_hooks
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_usd
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import list_squad_workers
 from soma_protocol import DAY_MS, HOUR_MS

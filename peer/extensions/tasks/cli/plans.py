@@ -28,12 +28,12 @@ from peer.extensions.tasks.submission.prepare import PreparedTasks
 from peer.extensions.tasks.syncing import sync_tasks
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.wire.tasks import FINISHED_STATES
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_count
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import print_operation_result
 from peer.interfaces.formatting import output
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_count
-from peer.kernel.platform.terminal import is_terminal
+from peer.platform.terminal import is_terminal
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
 _PLAN_DEFAULTS = ("on", "squad", "check", "attach")

@@ -15,16 +15,16 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.extensions.tasks.waiting import wait_for_start, wait_for_tasks
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row, one_line
 from peer.interfaces.cli.errors import print_error
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import build_command
 from peer.interfaces.cli.progress import Progress
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Operation
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row, one_line
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.platform.terminal import is_foreground, is_terminal, poll_enter_key
+from peer.platform.terminal import is_foreground, is_terminal, poll_enter_key
 from soma_protocol.errors import HumanNeededError, SomaError, TimedOutError
 
 DEFAULT_TIMEOUT_S = 3600.0

@@ -17,12 +17,12 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.prepare import PreparedTasks
 from peer.extensions.tasks.views.models import TaskSummary
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.terminal import wrap_line
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row
-from peer.kernel.extension_points import list_hooks
 from soma_protocol.errors import SomaError
 
 _LABEL_COLUMNS = 11

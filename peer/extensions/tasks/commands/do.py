@@ -39,6 +39,10 @@ from peer.extensions.tasks.turns.tasks import add_task
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.questions import describe_early_acceptance
 from peer.extensions.tasks.wire.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS, TaskKind
+from peer.home.agent_config import is_agent_home
+from peer.home.caller import TURN_PROGRAM, Caller, get_agent_name
+from peer.home.local_peer import LocalPeer
+from peer.home.validation import validate_timeout
 from peer.interfaces.cli.arguments import TextCommand, text_options
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import print_operation_result
@@ -46,10 +50,6 @@ from peer.interfaces.cli.options import allow_secret_option
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.parameters import parse_path
-from peer.kernel.base.agent_config import is_agent_home
-from peer.kernel.base.caller import TURN_PROGRAM, Caller, get_agent_name
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.validation import validate_timeout
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
 _NEXT_STEPS = {

@@ -18,7 +18,7 @@ from peer.interfaces.cli.signing import open_signing, passphrase_option
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.parameters import parse_path
-from peer.kernel.platform.terminal import is_terminal
+from peer.platform.terminal import is_terminal
 from soma_protocol.errors import SomaError
 
 

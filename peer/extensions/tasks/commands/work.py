@@ -13,13 +13,13 @@ from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
 from peer.extensions.tasks.worker.crash_log import log_crash
 from peer.extensions.tasks.worker.loop import TaskRunner, run_worker
 from peer.extensions.tasks.worker.methods import make_task_runner
+from peer.home.departure import begin_process_departure
+from peer.home.environment import use_user_environment
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.text import format_count
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.formatting import output
-from peer.kernel.base.departure import begin_process_departure
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.base.text import format_count
-from peer.service.environment import use_user_environment
 
 
 @click.command(cls=PeerCommand, callers=("agent",), examples=["peer work", "peer work --as core"])

@@ -20,7 +20,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_secrets import open_detector
 from peer.extensions.tasks.wire.heartbeat import AnnouncedTask
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights.team_work import extract_title
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import limits

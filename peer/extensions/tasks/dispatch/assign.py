@@ -13,6 +13,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from peer.bus.health.liveness import evaluate_liveness
+from peer.bus.mail.recipients import resolve_recipient
 from peer.extensions.tasks.budgets.limits import (
     find_exhausted_budget,
     is_charter_exhausted,
@@ -50,13 +52,11 @@ from peer.extensions.tasks.wire.tasks import (
     ReasonCode,
     is_method_name,
 )
-from peer.kernel.base.caller import get_agent_name
-from peer.kernel.base.clock import read_clock
-from peer.kernel.base.departure import DEPARTURE_REASON
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.health.liveness import evaluate_liveness
-from peer.kernel.mail.recipients import resolve_recipient
-from peer.kernel.storage.neighbours import Neighbour
+from peer.home.caller import get_agent_name
+from peer.home.clock import read_clock
+from peer.home.departure import DEPARTURE_REASON
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.neighbours import Neighbour
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_policy
 from peer.trust.governance.squads import (

@@ -28,7 +28,7 @@ from peer.extensions.tasks.wire.heartbeat import Capacity
 from peer.extensions.tasks.wire.task_messages import Assignment, TaskEvent, TaskRecord
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.wire.tasks import WORK_VERSION
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical, wire
 from soma_protocol.errors import HumanNeededError, UsageError

@@ -15,7 +15,7 @@ from peer.extensions.engines.selection.ranking import (
 from peer.extensions.engines.selection.status import list_installed_engines
 from peer.extensions.engines.wire import escalate_level
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 
 
 def list_candidates(

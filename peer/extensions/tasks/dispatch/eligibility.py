@@ -5,7 +5,7 @@ from __future__ import annotations
 from peer.extensions.tasks.policy.workers import accepts_tasks, may_use_pool
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.wire.task_messages import TaskSubmission
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_policy
 from peer.trust.governance.squads import (

@@ -10,7 +10,7 @@ from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
 from peer.extensions.tasks.policy.workers import accepts_tasks, list_possible_workers
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.extensions.tasks.wire.tasks import WORK_VERSION
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.squads import is_pool_worker, list_squad_pools
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace

@@ -28,7 +28,7 @@ from peer.extensions.tasks.state_keys import (
 )
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.trust.approvals import signed
 from peer.trust.approvals.kinds import (
     ApprovalKind,

@@ -15,6 +15,9 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 
+from peer.bus.mail.attachments import (
+    join_attachments,
+)
 from peer.extensions.tasks.budgets.limits import reserve_portion
 from peer.extensions.tasks.dispatch.eligibility import is_eligible_worker
 from peer.extensions.tasks.git import bundles
@@ -65,11 +68,8 @@ from peer.extensions.tasks.wire.task_messages import (
     Assigner,
     TaskEvent,
 )
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.item_kinds import load_stored_item
-from peer.kernel.mail.attachments import (
-    join_attachments,
-)
+from peer.home.item_kinds import load_stored_item
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import (
     is_pool_worker,

@@ -35,16 +35,16 @@ from peer.extensions.tasks.storage.worker_files import (
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
 from peer.extensions.tasks.workspace.in_use import list_tasks_with_workspace
-from peer.kernel.base import lock
-from peer.kernel.base.caller import TASK_VARIABLE
-from peer.kernel.base.departure import is_departing
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.version import PEER_COMMAND
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.platform.process_trees import CAN_LEAVE_PROCESS_TREE
-from peer.kernel.platform.sleep import SleepInhibitor, is_inhibitor_installed
-from peer.kernel.storage.paths import get_home_root, write_private
-from peer.service.environment import start_user_process
+from peer.home import lock
+from peer.home.caller import TASK_VARIABLE
+from peer.home.departure import is_departing
+from peer.home.environment import start_user_process
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import get_home_root, write_private
+from peer.home.version import PEER_COMMAND
+from peer.platform.process_trees import CAN_LEAVE_PROCESS_TREE
+from peer.platform.sleep import SleepInhibitor, is_inhibitor_installed
 from peer.service.scheduling.demand import update_service_demand
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HomeError

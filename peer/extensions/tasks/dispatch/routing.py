@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from peer.extensions.tasks.lifecycle.topics import derive_task_topics
 from peer.extensions.tasks.storage.results import TaskResultStore
 from peer.extensions.tasks.storage.rows import Task
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.knowledge.questions.track_record import rank_by_record
 
 

@@ -10,7 +10,7 @@ import os
 from collections.abc import Sequence
 
 from peer.extensions.engines.acp.engine import AcpEngine
-from peer.extensions.engines.base.engine import Engine
+from peer.extensions.engines.interface.engine import Engine
 from peer.extensions.engines.providers import describe_disabled_provider, list_providers
 from peer.extensions.engines.sandbox.policy import SandboxMode
 from peer.extensions.engines.selection.candidate import Candidate
@@ -31,8 +31,8 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import AgentRun, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.tasks import ReasonCode
-from peer.kernel.base.local_peer import LocalPeer
-from peer.service.environment import load_account
+from peer.home.environment import load_account
+from peer.home.local_peer import LocalPeer
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import record

@@ -14,10 +14,10 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.slots import list_worker_slots
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.worker_files import slot_lock_name
-from peer.kernel.base import lock
-from peer.kernel.base.clock import sleep_ms
-from peer.kernel.base.local_peer import LocalPeer
-from peer.service.environment import list_own_secrets, load_account
+from peer.home import lock
+from peer.home.clock import sleep_ms
+from peer.home.environment import list_own_secrets, load_account
+from peer.home.local_peer import LocalPeer
 
 _START_MS = 60_000  # A worker that has claimed a task starts or postpones it within this time.
 _POLL_INTERVAL_MS = 500

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 
 from peer.extensions.tasks.dispatch.announcements import digest_repository
 from peer.extensions.tasks.heartbeat import announced_tasks
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights.team_work import (
     AnnouncedWork,
     list_announced_items,

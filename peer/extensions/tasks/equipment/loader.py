@@ -29,8 +29,8 @@ from peer.extensions.engines.skill_format import (
 from peer.extensions.tasks.git.file_sources import LFS_POINTER, CommitSource, Source, SourceFile
 from peer.extensions.tasks.repository.repo_config import find_path_problem
 from peer.extensions.tasks.wire.task_messages import Lack
-from peer.kernel.base.text import one_line
-from peer.kernel.platform.encoding import decode_text
+from peer.home.text import one_line
+from peer.platform.encoding import decode_text
 from soma_protocol.records import record
 
 MAX_SOURCE_BYTES = 32 << 20

@@ -27,10 +27,10 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.wire.task_messages import Lack
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS, SHELL
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import mask_own_secrets
-from peer.kernel.storage.paths import make_private_folder, write_private
-from peer.service.environment import load_account
+from peer.home.environment import load_account
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import mask_own_secrets
+from peer.home.storage.paths import make_private_folder, write_private
 from peer.trust.policy import Action, list_own_machines
 
 MAX_SENT_BYTES = 4 << 20

@@ -12,12 +12,12 @@ import unicodedata
 
 from peer.extensions.engines.skill_format import SKILL_FILE, SkillError, parse_skill
 from peer.extensions.tasks.wire import tasks
-from peer.kernel.base.secrets import find_secret
-from peer.kernel.base.validation import validate_name
-from peer.kernel.platform.encoding import open_text
-from peer.trust.stewards.charters import get_base_charter, sign_skills
-from peer.trust.stewards.signing import SigningSession
-from peer.trust.stewards.squads import describe_squads, load_draft_roster
+from peer.home.secrets.detection import find_secret
+from peer.home.validation import validate_name
+from peer.membership.stewards.charters import get_base_charter, sign_skills
+from peer.membership.stewards.signing import SigningSession
+from peer.membership.stewards.squads import describe_squads, load_draft_roster
+from peer.platform.encoding import open_text
 from soma_protocol import limits
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import Charter, SquadSkill

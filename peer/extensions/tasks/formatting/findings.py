@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from peer.extensions.tasks.policy.acceptance import GENERATED_REASONS, Finding, encode_path
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.hints import complete_hints
-from peer.kernel.platform.shell import quote_argument
+from peer.platform.shell import quote_argument
 
 _COLUMNS = 80
 

@@ -10,9 +10,9 @@ from peer.extensions.tasks.policy.provenance import may_show_task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.task_details import get_task_details
 from peer.extensions.tasks.views.tasks import summarize_task
+from peer.home.local_peer import LocalPeer
+from peer.home.untrusted import quote_untrusted
 from peer.interfaces.formatting.output import MARGIN
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.untrusted import quote_untrusted
 
 
 def quote_task_outcome(peer: LocalPeer, task_id: str) -> list[str]:

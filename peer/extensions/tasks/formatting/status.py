@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.kernel.base.text import Row, format_usd
+from peer.home.text import Row, format_usd
 
 
 def format_task_counts(details: Row) -> str:

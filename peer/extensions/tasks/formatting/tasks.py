@@ -14,6 +14,14 @@ from peer.extensions.tasks.lifecycle.evidence import (
     describe_result,
 )
 from peer.extensions.tasks.wire.tasks import PLAN, SETTLED_STATES
+from peer.home.clock import SystemClock
+from peer.home.text import (
+    format_count,
+    format_minute,
+    format_task_cost,
+    format_usd,
+    one_line,
+)
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.formatting.output import (
     ID_CHARS,
@@ -24,19 +32,11 @@ from peer.interfaces.formatting.output import (
     sanitize_line,
 )
 from peer.interfaces.formatting.terminal import truncate_line, wrap_advice
-from peer.kernel.base.clock import SystemClock
-from peer.kernel.base.text import (
-    format_count,
-    format_minute,
-    format_task_cost,
-    format_usd,
-    one_line,
-)
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.views.models import TaskSummary
-    from peer.kernel.base.text import Row
+    from peer.home.text import Row
 
 _RUNNER_CHARS = 24
 _COLUMNS = 80

@@ -17,7 +17,7 @@ from peer.extensions.engines.git.command import Git, GitError, infer_object_form
 from peer.extensions.engines.resource_limits import ResourceLimits
 from peer.extensions.tasks.git import pack_size
 from peer.extensions.tasks.git.mirror import StagingRepository
-from peer.kernel.platform import disks
+from peer.platform import disks
 from soma_protocol.errors import MachineFaultError, SomaError
 from soma_protocol.records import record
 

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from peer.extensions.engines.git.command import LINK_MODE, SUBMODULE_MODE, Git
 from peer.extensions.tasks.git.objects import ListedFile, list_tree, read_blobs
-from peer.kernel.platform.encoding import decode_losslessly
+from peer.platform.encoding import decode_losslessly
 
 LFS_POINTER = b"version https://git-lfs."
 _ABSENT = ListedFile("", "", 0)

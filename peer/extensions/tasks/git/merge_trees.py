@@ -15,7 +15,7 @@ from contextlib import ExitStack, contextmanager
 from peer.extensions.engines.git.command import Git, GitError, join_paths, split_paths
 from peer.extensions.tasks.git.mirror import TaskMirror
 from peer.extensions.tasks.git.objects import list_changes, list_tree
-from peer.kernel.platform.encoding import encode_losslessly
+from peer.platform.encoding import encode_losslessly
 from soma_protocol.records import record
 
 # Git labels both sides with the hashes of the temporary commits.

@@ -28,10 +28,10 @@ from peer.extensions.tasks.git.objects import list_changes
 from peer.extensions.tasks.git.rules import GitRules, install_rules
 from peer.extensions.tasks.git.user_repository import UserRepository, is_partial_clone
 from peer.extensions.tasks.task_paths import MIRRORS
-from peer.kernel.base import lock
-from peer.kernel.platform.deletion import delete_tree
-from peer.kernel.platform.encoding import encode_losslessly
-from peer.kernel.storage.paths import make_private_folder, write_private
+from peer.home import lock
+from peer.home.storage.paths import make_private_folder, write_private
+from peer.platform.deletion import delete_tree
+from peer.platform.encoding import encode_losslessly
 from soma_protocol.records import field_names, record
 
 _STAGING_REPOSITORY = "staging.git"  # In a task's folder.

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from peer.extensions.engines.git.command import SUBMODULE_MODE, Git, GitError, split_paths
-from peer.kernel.platform.encoding import decode_losslessly
+from peer.platform.encoding import decode_losslessly
 from soma_protocol.records import record
 
 _MAX_LISTING_BYTES = 256 << 20  # About two million files.

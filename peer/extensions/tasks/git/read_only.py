@@ -28,8 +28,8 @@ from peer.extensions.tasks.git.mirror import StagingRepository
 from peer.extensions.tasks.git.objects import Change, list_changes, list_tree
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.user_repository import UserRepository
-from peer.kernel.platform.encoding import encode_losslessly
-from peer.kernel.platform.temporary import open_temporary_directory
+from peer.platform.encoding import encode_losslessly
+from peer.platform.temporary import open_temporary_directory
 from soma_protocol.errors import SomaError
 
 REGULAR_FILE_MODES = ("100644", "100755")

@@ -10,7 +10,7 @@ import os
 from collections.abc import Mapping
 
 from peer.extensions.engines.git.command import Git
-from peer.kernel.platform.encoding import decode_losslessly, encode_losslessly
+from peer.platform.encoding import decode_losslessly, encode_losslessly
 from soma_protocol.records import record
 
 _LINE_ENDING_SETTINGS = ("core.autocrlf", "core.eol")

@@ -24,7 +24,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_secrets import open_detector
 from peer.extensions.tasks.wire.task_messages import ChangeStat
 from peer.extensions.tasks.wire.task_records import MAX_LANDED_COMMITS
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import SomaError
 from soma_protocol.records import record, replace
 

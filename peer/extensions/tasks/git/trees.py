@@ -8,8 +8,8 @@ from typing import NamedTuple
 
 from peer.extensions.engines.git.command import Git, split_paths
 from peer.extensions.tasks.git.objects import list_tree
-from peer.kernel.platform.encoding import decode_losslessly
-from peer.kernel.platform.temporary import open_temporary_directory
+from peer.platform.encoding import decode_losslessly
+from peer.platform.temporary import open_temporary_directory
 
 MAX_TEXT_BYTES = 1 << 20
 

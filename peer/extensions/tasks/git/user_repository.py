@@ -14,7 +14,7 @@ from pathlib import Path, PurePosixPath
 
 from peer.extensions.engines.git.command import NO_FILTER, Git, GitError, join_paths, split_paths
 from peer.extensions.engines.git.facts import get_shared_facts
-from peer.kernel.platform.deletion import is_real_directory
+from peer.platform.deletion import is_real_directory
 from soma_protocol.errors import UsageError
 
 _BRANCH_PREFIX = "peer/"

@@ -26,7 +26,7 @@ from peer.extensions.tasks.git.objects import Change, list_changes, read_blobs
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.read_only import read_filters
 from peer.extensions.tasks.git.user_repository import UserRepository, read_status
-from peer.kernel.platform.temporary import open_temporary_directory
+from peer.platform.temporary import open_temporary_directory
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import record
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.state_keys import ANNOUNCED_TASKS, TASKS_UNPUBLISHED
 from peer.extensions.tasks.wire.heartbeat import AnnouncedTask
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.charter_rules import evaluate_policy
 from soma_protocol import canonical, wire
 from soma_protocol.messages import Announcement

@@ -8,8 +8,8 @@ heartbeat is a push, so only coordinators make it there.
 from __future__ import annotations
 
 from peer.extensions.tasks.storage.statistics import list_task_roles
-from peer.kernel.base.effective_documents import load_lease_list
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.effective_documents import load_lease_list
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.admissions import list_coordinated_pools
 from soma_registry.batch import get_batching
 

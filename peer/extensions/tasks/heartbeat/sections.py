@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from typing import Any
 
+from peer.bus.delivery.heartbeat_sections import (
+    HeartbeatSection,
+)
 from peer.extensions.tasks.heartbeat.announced_tasks import list_announcers, load_tasks, store_tasks
 from peer.extensions.tasks.state_keys import CAPACITY, TASKS_UNPUBLISHED
 from peer.extensions.tasks.storage.statistics import list_task_roles
 from peer.extensions.tasks.wire.heartbeat import AnnouncedTask, Capacity, TasksField, WorkField
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.delivery.heartbeat_sections import (
-    HeartbeatSection,
-)
-from peer.kernel.storage.neighbours import Neighbour
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.neighbours import Neighbour
 from soma_protocol import canonical, wire
 from soma_protocol.peer_documents import Heartbeat
 

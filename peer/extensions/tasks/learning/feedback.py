@@ -17,7 +17,7 @@ from collections.abc import Iterable
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights.beliefs import ID_CHARS
 from peer.knowledge.insights.feedback import record_feedback, split_ids
 from peer.knowledge.reputation.scores import ReputationScorer

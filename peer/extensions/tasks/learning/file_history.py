@@ -6,7 +6,7 @@ from peer.extensions.memory.staleness import FileHistory
 from peer.extensions.tasks.repository.repositories import identify_task_repository, open_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 
 
 def open_task_history(peer: LocalPeer, task: Task) -> FileHistory | None:

@@ -23,6 +23,7 @@ from __future__ import annotations
 
 import hashlib
 
+from peer.bus.mail.publication import flush_feed, queue_publication, withdraw_insight
 from peer.extensions.tasks.lifecycle.evidence import (
     derive_evidence,
 )
@@ -32,9 +33,8 @@ from peer.extensions.tasks.repository.repositories import identify_task_reposito
 from peer.extensions.tasks.storage.lessons import Lesson, LessonStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.publication import flush_feed, queue_publication, withdraw_insight
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.insights.trust import filter_trustworthy, has_linked_input
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.trust.governance.authorization import get_authorization

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 
 CANNOT_RUN_STATUSES = (126, 127)  # From a shell: the program is not executable, or not found.
 TIMEOUT_STATUS = 124  # As reported by timeout(1).

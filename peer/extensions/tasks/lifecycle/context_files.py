@@ -16,8 +16,8 @@ from peer.extensions.tasks.storage.rows import Task, TaskNote
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.wire.tasks import is_method_name
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.untrusted import quote_untrusted
+from peer.home.local_peer import LocalPeer
+from peer.home.untrusted import quote_untrusted
 from peer.trust.governance.authorization import get_policy_for
 from peer.trust.governance.squads import is_owner_squad, is_pool_worker
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 
 
 def credit_verified_result(peer: LocalPeer, task: Task) -> None:

@@ -12,7 +12,7 @@ from typing import Literal
 from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.storage.rows import Task
-from peer.kernel.base.text import format_count
+from peer.home.text import format_count
 
 Evidence = Literal["checked", "builds_only", "unchecked", "flaky", "tests_changed", "no_change"]
 

@@ -20,10 +20,10 @@ from peer.extensions.engines.state_keys import SANDBOX_PROBE
 from peer.extensions.tasks.lifecycle.incidents import record_incident
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform import disks
-from peer.kernel.platform.files import sync_file
-from peer.kernel.storage.reserve import fill_reserve, release_reserve
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.reserve import fill_reserve, release_reserve
+from peer.platform import disks
+from peer.platform.files import sync_file
 from soma_protocol.errors import HomeError, MachineFaultError, SomaError
 
 LOW_DISK = "is out of disk space"

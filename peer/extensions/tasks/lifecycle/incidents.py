@@ -21,8 +21,8 @@ from peer.extensions.tasks.wire.task_messages import (
     Incident,
     IncidentKind,
 )
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
 from soma_protocol.records import replace
 
 _MAX_TEXT_CHARS = 160

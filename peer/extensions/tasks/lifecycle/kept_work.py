@@ -24,7 +24,7 @@ from peer.extensions.tasks.wire.task_messages import (
     TaskRecord,
 )
 from peer.extensions.tasks.wire.task_records import TaskCode
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol import wire
 from soma_protocol.records import record, replace
 

@@ -19,7 +19,7 @@ from peer.extensions.tasks.state_keys import WORKER_LEASE_AGES
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.tasks import SHELL
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.squads import list_squads_of
 
 

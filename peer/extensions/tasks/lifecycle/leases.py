@@ -15,10 +15,10 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.heartbeat import Capacity
 from peer.extensions.tasks.wire.succession import Rank
-from peer.kernel.base.clock import read_clock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.neighbours import Neighbour
+from peer.home.clock import read_clock
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.storage.neighbours import Neighbour
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS, canonical
 

@@ -15,8 +15,8 @@ from peer.extensions.tasks.pull_requests import PullRequestSummary
 from peer.extensions.tasks.state_keys import MERGE_RECORD
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.extension_points import list_hooks
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
 from soma_protocol.records import replace
 
 

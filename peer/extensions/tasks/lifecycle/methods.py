@@ -25,9 +25,9 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.task_paths import get_skills_dir
 from peer.extensions.tasks.wire import tasks
 from peer.extensions.tasks.wire.tasks import AGENT, BUILTIN_METHODS, SHELL
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.untrusted import quote_untrusted
-from peer.kernel.platform.encoding import decode_text
+from peer.home.local_peer import LocalPeer
+from peer.home.untrusted import quote_untrusted
+from peer.platform.encoding import decode_text
 from peer.trust.governance.goals import load_effective_charters
 from peer.trust.governance.squads import list_common_squads, list_own_squads
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 
 
 def find_reviewed_task(peer: LocalPeer, review: Task) -> Task | None:

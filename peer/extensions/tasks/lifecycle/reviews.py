@@ -21,9 +21,9 @@ from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.wire.task_messages import ReviewSummary, TaskRecord
 from peer.extensions.tasks.wire.task_records import TaskCode
 from peer.extensions.tasks.wire.tasks import AGENT, MAX_REVIEW_ROUNDS, parse_verdict
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
-from peer.kernel.base.untrusted import quote_untrusted
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
+from peer.home.untrusted import quote_untrusted
 from soma_protocol import canonical, limits
 from soma_protocol.records import replace
 

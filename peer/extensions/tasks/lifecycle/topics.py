@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.extensions.tasks.storage.rows import Task
-from peer.kernel.base.validation import convert_to_topic
+from peer.home.validation import convert_to_topic
 from soma_protocol import limits
 from soma_protocol.relay import LOCAL_TOPIC
 

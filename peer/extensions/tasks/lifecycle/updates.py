@@ -10,18 +10,18 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
+from peer.bus.delivery import pushes
+from peer.bus.delivery.between_ticks import push_urgent_items, send_and_announce
+from peer.bus.mail.attachments import register_attachments
 from peer.extensions.tasks.git.message_text import limit_proposal
 from peer.extensions.tasks.lifecycle.run_engines import format_shared_engine
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import Lack, SharedMetadata, TaskEvent
 from peer.extensions.tasks.wire.tasks import ReasonCode
-from peer.kernel.base import lock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
-from peer.kernel.delivery import pushes
-from peer.kernel.delivery.between_ticks import push_urgent_items, send_and_announce
-from peer.kernel.mail.attachments import register_attachments
+from peer.home import lock
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
 from peer.trust.approvals import signed
 from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import get_authorization

@@ -13,13 +13,13 @@ from peer.extensions.tasks.views.engines import (
     select_engines_by_level,
 )
 from peer.extensions.tasks.views.skills import describe_skills
+from peer.home.environment import load_account, record_user_environment
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import make_private_folder
+from peer.home.text import Row, format_minute, one_line
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row, format_minute, one_line
-from peer.kernel.storage.paths import make_private_folder
-from peer.service.environment import load_account, record_user_environment
 from peer.trust.governance.refresh import read_local_documents
 
 Json = dict[str, Any]

@@ -21,7 +21,7 @@ from peer.extensions.tasks.syncing import refresh_results, start_worker_for
 if TYPE_CHECKING:
     from peer.extensions.tasks.submission.prepare import PreparedTasks
     from peer.extensions.tasks.views.models import TaskSummary
-    from peer.kernel.base.local_peer import LocalPeer
+    from peer.home.local_peer import LocalPeer
 
 __all__ = ["TaskOptions", "do", "submit_request"]
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from peer.extensions.tasks.equipment.skill_approval import withdraw_skill
+from peer.home.text import Row
 from peer.interfaces.operation import Result, operation
-from peer.kernel.base.text import Row
-from peer.trust.stewards.signing import SigningSession
+from peer.membership.stewards.signing import SigningSession
 
 
 @operation("squad skill remove", signs=True, examples=["peer squad skill remove dev release"])

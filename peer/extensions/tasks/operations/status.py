@@ -13,7 +13,7 @@ from peer.interfaces.parameters import Param
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.views.report import WorkReport
-    from peer.kernel.base.local_peer import LocalPeer
+    from peer.home.local_peer import LocalPeer
 
 
 @operation(

@@ -28,19 +28,19 @@ from peer.extensions.tasks.syncing import (
 from peer.extensions.tasks.views import tasks as views
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.wire.tasks import PLAN
+from peer.home.caller import require_user
+from peer.home.extension_points import list_hooks
 from peer.interfaces.formatting.output import ID_CHARS, Verbatim, bold, sanitize_line, sanitize_text
 from peer.interfaces.operation import CallerKind, Note, Result, operation
 from peer.interfaces.parameters import Id, Param, Text
-from peer.kernel.base.caller import require_user
-from peer.kernel.extension_points import list_hooks
 from soma_protocol.errors import ShareError, SomaError, UsageError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.policy.acceptance import Finding
     from peer.extensions.tasks.storage.rows import Task
-    from peer.kernel.base.local_peer import LocalPeer
-    from peer.kernel.base.text import Row
+    from peer.home.local_peer import LocalPeer
+    from peer.home.text import Row
 
 Count = Annotated[int, Param(bounds=(1, 100_000))]
 # The ID of the chat message that asks for a change. The task's coordinator applies it only once.
@@ -322,7 +322,7 @@ def move_tasks(
         The moved tasks that had neither failed nor been cancelled.
     """
     from peer.extensions.tasks.replication import takeover
-    from peer.service.ticks.hosts import tick_peer
+    from peer.service.tick.hosts import tick_peer
 
     ended_ids = {task.id for task in peer.home[TaskStore].list_by_state(("failed", "cancelled"))}
     with suppress(ShareError):

@@ -26,9 +26,9 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import CheckSummary
-from peer.kernel.base.caller import get_agent_name, require_user
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import JsonModel
+from peer.home.caller import get_agent_name, require_user
+from peer.home.local_peer import LocalPeer
+from peer.home.text import JsonModel
 from peer.trust.approvals import kinds
 from peer.trust.approvals.store import Approval, ApprovalStore
 from soma_protocol import wire

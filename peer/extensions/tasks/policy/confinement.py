@@ -24,8 +24,8 @@ from peer.extensions.tasks.policy.provenance import list_task_parties
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import LOCAL_WORKERS, UNASSIGNED, Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.base.caller import is_called_by_agent
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.caller import is_called_by_agent
+from peer.home.local_peer import LocalPeer
 from peer.trust.policy import Action, is_allowed
 from soma_protocol.records import replace
 

@@ -13,7 +13,7 @@ from typing import Any
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol import canonical, wire
 from soma_protocol.records import replace
 

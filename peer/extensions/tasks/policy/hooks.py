@@ -5,15 +5,15 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
-from peer.kernel.extension_points import list_hooks
+from peer.home.extension_points import list_hooks
 from soma_protocol.errors import UsageError
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.policy.acceptance import Finding
     from peer.extensions.tasks.storage.options import TaskOptions
     from peer.extensions.tasks.storage.rows import Task
-    from peer.kernel.base.local_peer import LocalPeer
-    from peer.kernel.base.text import Row
+    from peer.home.local_peer import LocalPeer
+    from peer.home.text import Row
 
 
 class ResultHooks:

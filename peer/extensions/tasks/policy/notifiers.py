@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.wire.task_messages import MAX_NOTIFIERS, TaskRecord
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import (
     is_owner_squad,

@@ -51,8 +51,8 @@ from peer.extensions.tasks.wire.tasks import (
     SHELL,
     is_method_name,
 )
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
 from peer.trust.approvals import signed
 from peer.trust.approvals.kinds import (
     load_digests,

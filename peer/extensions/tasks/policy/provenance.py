@@ -11,8 +11,8 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.wire.tasks import SHELL
-from peer.kernel.base.caller import TASK_VARIABLE
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.caller import TASK_VARIABLE
+from peer.home.local_peer import LocalPeer
 from peer.trust.approvals.kinds import (
     load_digests,
 )

@@ -7,7 +7,7 @@ be distinguished from the thief's, so all of them end.
 from __future__ import annotations
 
 from peer.extensions.tasks.state_keys import NOTIFIER_STATE, TASK_SIGNER
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 
 

@@ -13,7 +13,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.wire.succession import MAX_RANKS, Rank, Succession
 from peer.extensions.tasks.wire.task_messages import TaskSubmission
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_policy
 from peer.trust.governance.squads import find_squad_coordinator, is_pool_worker, list_squad_members

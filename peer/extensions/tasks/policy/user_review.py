@@ -14,8 +14,8 @@ from peer.extensions.tasks.lifecycle.merge_records import is_for_pull_request, r
 from peer.extensions.tasks.policy.provenance import list_involved_peers
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.base.caller import get_agent_name
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.caller import get_agent_name
+from peer.home.local_peer import LocalPeer
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.policy import Action, Party, classify, is_allowed
 

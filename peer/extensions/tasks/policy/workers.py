@@ -10,8 +10,8 @@ from __future__ import annotations
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.kernel.base.agent_config import is_agent_home
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.agent_config import is_agent_home
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import is_in_this_home
 from peer.trust.governance.squads import is_owner_squad, list_squad_members, list_squad_workers

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from peer.bus.delivery.heartbeat_age import estimate_silence_ms
 from peer.extensions.tasks.lifecycle import baselines, faults, leases
 from peer.extensions.tasks.lifecycle.merge_state import is_paused_by_baseline
 from peer.extensions.tasks.lifecycle.methods import uses_agent
@@ -25,12 +26,11 @@ from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.storage.transfers import name_queue_subject
 from peer.extensions.tasks.storage.worker_files import WAITING_LOCK, name_merge_lock, slot_lock_name
 from peer.extensions.tasks.wire.tasks import ReasonCode
-from peer.kernel.base import lock
-from peer.kernel.base.clock import read_clock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_duration
-from peer.kernel.delivery.heartbeat_age import estimate_silence_ms
-from peer.kernel.storage import state_keys
+from peer.home import lock
+from peer.home.clock import read_clock
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.text import format_duration
 from soma_protocol.records import replace
 
 _MIN_REPLY_MS = 10 * 60_000  # A submission can include a large repository.

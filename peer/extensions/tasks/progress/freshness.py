@@ -12,9 +12,9 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskState, TaskSubmission
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
-from peer.kernel.storage import state_keys
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.text import one_line
 from soma_protocol import HOUR_MS
 
 

@@ -4,6 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.bus.delivery.heartbeat_age import (
+    estimate_silence_ms,
+    measure_heartbeat_age_ms,
+    measure_ms_since_check,
+)
 from peer.extensions.tasks.labels import accepts_labels
 from peer.extensions.tasks.lifecycle import faults, leases
 from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
@@ -13,18 +18,13 @@ from peer.extensions.tasks.progress.model import Progress, ProgressState
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
-from peer.kernel.base.clock import read_clock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_duration, one_line
-from peer.kernel.delivery.heartbeat_age import (
-    estimate_silence_ms,
-    measure_heartbeat_age_ms,
-    measure_ms_since_check,
-)
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.neighbours import Neighbour
-from peer.kernel.storage.paths import is_url
-from peer.kernel.storage.problems import OUTAGE_REMEDY
+from peer.home.clock import read_clock
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.storage.neighbours import Neighbour
+from peer.home.storage.paths import is_url
+from peer.home.storage.problems import OUTAGE_REMEDY
+from peer.home.text import format_duration, one_line
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_pool_worker, list_squad_pools
 from soma_protocol.failure_detector import classify_liveness

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Literal
 
 from peer.extensions.tasks.wire.tasks import ReasonCode
-from peer.kernel.base.text import JsonModel
+from peer.home.text import JsonModel
 from soma_protocol.records import record
 
 ProgressState = Literal["progressing", "needs_user", "stalled", "unknown", "finished"]

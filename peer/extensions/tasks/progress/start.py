@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Literal, get_args
 
+from peer.bus.delivery.heartbeat_age import estimate_silence_ms
 from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle.merge_state import is_baseline_due, is_paused_by_baseline
 from peer.extensions.tasks.lifecycle.states import OPEN_STATES, is_unaccepted
@@ -29,12 +30,11 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.extensions.tasks.workspace.hints import list_task_hints
-from peer.kernel.base.clock import read_clock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import JsonModel, format_duration
-from peer.kernel.delivery.heartbeat_age import estimate_silence_ms
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage import state_keys
+from peer.home.clock import read_clock
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.text import JsonModel, format_duration
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import find_home_peers, open_home_peer
 from soma_protocol.records import record, replace

@@ -34,10 +34,10 @@ from peer.extensions.tasks.transfer import artifacts, records, usage
 from peer.extensions.tasks.transfer.commit_transfer import list_bundle_parts
 from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskSubmission
 from peer.extensions.tasks.wire.tasks import State
-from peer.kernel.base.caller import format_author, to_agent_name
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
-from peer.kernel.item_kinds import load_stored_item
+from peer.home.caller import format_author, to_agent_name
+from peer.home.item_kinds import load_stored_item
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
 from peer.trust.governance.squads import list_squad_workers
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.messages import Item

@@ -19,7 +19,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.succession import Rank
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.squads import list_squads_of
 from soma_protocol.errors import ShareError
 from soma_registry import peer_folder

@@ -23,7 +23,7 @@ from peer.extensions.tasks.storage.transfers import TransferStore
 from peer.extensions.tasks.transfer import artifacts
 from peer.extensions.tasks.wire.task_messages import TaskSubmission
 from peer.extensions.tasks.wire.task_records import MergeQueueState
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import list_own_squads
 from soma_protocol.errors import SomaError, UsageError

@@ -30,7 +30,7 @@ from peer.extensions.tasks.wire.task_messages import (
     TaskState,
     TaskSubmission,
 )
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.messages import Item
 from soma_protocol.records import replace

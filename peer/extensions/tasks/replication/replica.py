@@ -28,8 +28,8 @@ from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import artifacts, records, submissions
 from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskRecord, TaskState
 from peer.extensions.tasks.wire.tasks import PLAN
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.messages import Item
 from soma_protocol.names import address_pattern

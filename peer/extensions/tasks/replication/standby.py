@@ -29,8 +29,8 @@ from peer.extensions.tasks.wire.task_messages import (
 )
 from peer.extensions.tasks.wire.task_records import MergeQueueState
 from peer.extensions.tasks.wire.tasks import PLAN
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.item_kinds import load_stored_item
+from peer.home.item_kinds import load_stored_item
+from peer.home.local_peer import LocalPeer
 from soma_protocol import canonical, wire
 from soma_protocol.messages import Item
 from soma_protocol.records import field_names, replace

@@ -13,7 +13,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.succession import Succession
 from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskRecord, TaskState
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.squads import list_squads_of
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Item

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
+from peer.bus.mail.recipients import resolve_recipient
 from peer.extensions.tasks.dispatch import assign, late_reports
 from peer.extensions.tasks.dispatch.eligibility import can_assign_to
 from peer.extensions.tasks.lifecycle import kept_work, leases, merge_state, updates
@@ -31,9 +32,8 @@ from peer.extensions.tasks.transfer import artifacts, submissions
 from peer.extensions.tasks.wire.succession import MAX_TERM, Succession, start_next_block
 from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskRecord
 from peer.extensions.tasks.wire.tasks import State
-from peer.kernel.base.caller import require_user
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.recipients import resolve_recipient
+from peer.home.caller import require_user
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_pool_worker, list_common_squads, list_squad_workers
 from soma_protocol.errors import NotFoundError, UsageError

@@ -21,11 +21,11 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.deletion import delete_tree, is_real_directory
-from peer.kernel.platform.files import replace_file
-from peer.kernel.platform.untrusted_files import open_untrusted_file, write_untrusted_file
-from peer.kernel.storage.paths import make_private_folder
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import make_private_folder
+from peer.platform.deletion import delete_tree, is_real_directory
+from peer.platform.files import replace_file
+from peer.platform.untrusted_files import open_untrusted_file, write_untrusted_file
 from peer.trust.policy import Action
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record

@@ -14,9 +14,9 @@ from pathlib import Path
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.state_keys import GIT_DIRECTORY
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.repository import find_repository
-from peer.kernel.storage.paths import get_home_root
+from peer.home.local_peer import LocalPeer
+from peer.home.repository import find_repository
+from peer.home.storage.paths import get_home_root
 from soma_protocol.errors import UsageError
 
 

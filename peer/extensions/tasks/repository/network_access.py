@@ -23,8 +23,8 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueSto
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.tasks import ReasonCode
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
 from peer.trust.approvals.kinds import (
     build_request,
     require_approval,

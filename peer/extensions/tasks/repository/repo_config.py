@@ -26,7 +26,7 @@ from peer.extensions.tasks.wire.task_records import (
     MAX_CONFIG_ENTRIES,
     RepositoryConfig,
 )
-from peer.kernel.base.config.toml_source import decode_source, find_line, parse_toml
+from peer.home.config.toml_source import decode_source, find_line, parse_toml
 from soma_protocol.errors import UsageError
 from soma_protocol.records import field_names, replace
 

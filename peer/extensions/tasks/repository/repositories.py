@@ -30,9 +30,9 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueSto
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_records import MergeQueueState, RepositoryConfig
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.repository import identify_repository
-from peer.kernel.extension_points import list_hooks
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.repository import identify_repository
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
 

@@ -12,8 +12,8 @@ import os
 from contextlib import suppress
 
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.deletion import delete_tree
+from peer.home.local_peer import LocalPeer
+from peer.platform.deletion import delete_tree
 from soma_protocol import DAY_MS
 
 ENVIRONMENTS = "environments"

@@ -18,11 +18,11 @@ from peer.extensions.tasks.git.working_tree import (
     open_working_tree,
     snapshot_working_tree,
 )
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import SecretDetector
-from peer.kernel.base.text import format_count
-from peer.kernel.platform.encoding import decode_losslessly
-from peer.kernel.storage.paths import get_home_root
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import SecretDetector
+from peer.home.storage.paths import get_home_root
+from peer.home.text import format_count
+from peer.platform.encoding import decode_losslessly
 from soma_protocol.errors import SecretError, UsageError
 
 _MAX_LISTED_FILES = 40

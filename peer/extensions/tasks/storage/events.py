@@ -13,7 +13,7 @@ from typing import get_args
 from peer.extensions.tasks.storage.rows import LOCAL_PEER, Task
 from peer.extensions.tasks.wire.task_messages import MAX_RECORD_EVENTS, EventRecord, IncidentKind
 from peer.extensions.tasks.wire.tasks import Event
-from peer.kernel.storage.database import Store
+from peer.home.storage.database import Store
 
 _COLUMNS = ("seq", "term", "author", "at", "attempt", "kind", "machine", "text")
 _MAX_FIRST_SEQ = 2**32  # A list that began at the limit of a counter could not be continued.

@@ -17,7 +17,7 @@ from peer.extensions.tasks.storage.rows import (
     encode_column,
 )
 from peer.extensions.tasks.wire.tasks import Lifecycle, Outcome
-from peer.kernel.storage.database import Store
+from peer.home.storage.database import Store
 
 _IS_CURRENT = "row_id = ? AND attempt = ? AND state = 'running'"
 _SELECT_RUNS = (

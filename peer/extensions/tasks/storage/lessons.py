@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from peer.kernel.storage.database import Store
+from peer.home.storage.database import Store
 
 # A worker shows a plain task as done before its coordinator has confirmed that, so the attempt's
 # outcome decides. `revision` is negative while a replica waits for a new coordinator.

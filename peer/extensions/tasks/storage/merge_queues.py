@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from peer.extensions.tasks.wire.task_records import MergeQueueState
-from peer.kernel.storage.database import Store
+from peer.home.storage.database import Store
 from soma_protocol import canonical, wire
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import replace

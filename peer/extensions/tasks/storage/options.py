@@ -92,7 +92,7 @@ class TaskOrigin(SharedOrigin):
 
     Attributes:
         account: The account of the shell that submitted the task; see
-            `peer.service.environment`.
+            `peer.home.environment`.
         turn_agent: The hosted agent whose turn added the task or an ancestor. Its budget pays.
         approval_reason: Why that agent's task needs a steward's approval, or "" if it does not.
         is_planned: Whether the task comes from a draft that the user accepted.

@@ -9,8 +9,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS, Outcome
-from peer.kernel.storage.database import Store
-from peer.kernel.storage.key_value import KeyValueStore
+from peer.home.storage.database import Store
+from peer.home.storage.key_value import KeyValueStore
 from peer.knowledge.hooks import MAX_DESCRIPTION_CHARS, WorkResult
 
 if TYPE_CHECKING:

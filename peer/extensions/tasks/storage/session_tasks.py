@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING
 
 from peer.extensions.sessions.runtime.hooks import Update, list_updates
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
-from peer.kernel.base.caller import UNREGISTERED
-from peer.kernel.storage.database import Store
+from peer.home.caller import UNREGISTERED
+from peer.home.storage.database import Store
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.storage.rows import Task
-    from peer.kernel.base.local_peer import LocalPeer
+    from peer.home.local_peer import LocalPeer
 
 # `Update.cause` for a row of the table `task`.
 _CAUSE_SQL = (

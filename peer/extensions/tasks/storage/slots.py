@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 
 
 def list_worker_slots(peer: LocalPeer) -> range:

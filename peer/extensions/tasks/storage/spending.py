@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from peer.kernel.storage.database import Store
-from peer.kernel.storage.usage import Usage
+from peer.home.storage.database import Store
+from peer.home.storage.usage import Usage
 from soma_protocol import DAY_MS
 
 # A run that failed or is starting without any usage has not reached a model.

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from peer.extensions.tasks.wire.succession import Succession
-from peer.kernel.storage.database import Store
+from peer.home.storage.database import Store
 from soma_protocol import canonical, wire
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.kernel.storage.database import Database
+from peer.home.storage.database import Database
 
 _ANY_TASK = "SELECT 1 FROM task UNION ALL SELECT 1 FROM task_standby LIMIT 1"
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.wire.tasks import State
-from peer.kernel.storage.database import Store
+from peer.home.storage.database import Store
 
 NEVER_SENT = -1
 

@@ -10,7 +10,7 @@ import json
 from collections.abc import Iterable, Sequence
 from typing import Literal, NamedTuple
 
-from peer.kernel.storage.database import Store
+from peer.home.storage.database import Store
 from soma_protocol import wire
 from soma_protocol.messages import Attachment
 

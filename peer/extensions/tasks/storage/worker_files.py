@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 
 WAITING_LOCK = "waiting.lock"  # Held by the one worker that waits for a future task.
 ATTEMPT_LOCK = "attempt.lock"  # In a task's directory. Held by the worker that runs an attempt.

@@ -15,9 +15,9 @@ from peer.extensions.tasks.policy.user_review import list_shown_commits
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.commands import stage_command
-from peer.kernel.base.caller import require_user
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.extension_points import list_hooks
+from peer.home.caller import require_user
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
 

@@ -23,7 +23,7 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission.plan_file import Plan, parse_plan
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.wire.tasks import AGENT, PLAN
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.squads import list_squads_of
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError

@@ -27,7 +27,7 @@ from peer.extensions.tasks.repository.config_rules import CONFIG_FILE
 from peer.extensions.tasks.repository.detection import list_omissions
 from peer.extensions.tasks.repository.repo_config import read_repository_config
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.kernel.base.text import truncate
+from peer.home.text import truncate
 from soma_protocol.errors import SomaError, UsageError
 
 _MAX_OMISSION_CHARS = 400

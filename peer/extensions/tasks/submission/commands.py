@@ -26,9 +26,9 @@ from peer.extensions.tasks.transfer import artifacts, submissions
 from peer.extensions.tasks.wire.task_messages import MAX_CHAT_MESSAGES
 from peer.extensions.tasks.wire.task_records import MergeQueueState
 from peer.extensions.tasks.wire.tasks import PLAN, Event
-from peer.kernel.base.caller import format_author, get_agent_name, require_user
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.validation import validate_text
+from peer.home.caller import format_author, get_agent_name, require_user
+from peer.home.local_peer import LocalPeer
+from peer.home.validation import validate_text
 from peer.trust.governance.secret_screening import refuse_secrets
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import HumanNeededError, UsageError

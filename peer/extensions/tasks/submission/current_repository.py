@@ -13,10 +13,10 @@ from pathlib import Path
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.repository.config_rules import CONFIG_FILE
-from peer.kernel.base.caller import is_called_by_agent
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_count, one_line
-from peer.kernel.storage.paths import get_home_root
+from peer.home.caller import is_called_by_agent
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import get_home_root
+from peer.home.text import format_count, one_line
 from soma_protocol.errors import UsageError
 
 _MAX_PATH_CHARS = 200

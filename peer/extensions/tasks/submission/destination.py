@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
+from peer.bus.delivery.between_ticks import refresh_heartbeats
 from peer.extensions.tasks.dispatch.assign import select_coordinator, validate_remote_task
 from peer.extensions.tasks.dispatch.engine_offers import split_engine_option
 from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
@@ -29,9 +30,8 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.checkout_warnings import list_local_only_paths
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.wire.tasks import LOCAL_ONLY_METHODS
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
-from peer.kernel.delivery.between_ticks import refresh_heartbeats
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
 from peer.trust.governance.squads import find_owner_squad, is_pool_worker, list_squad_pools
 from peer.trust.policy import list_own_machines
 from soma_protocol.errors import SomaError

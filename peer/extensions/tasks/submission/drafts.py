@@ -26,9 +26,9 @@ from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import SubmittedTasks, submit_tasks
 from peer.extensions.tasks.task_paths import FILES, get_task_dir
 from peer.extensions.tasks.wire.tasks import PLAN
-from peer.kernel.base.caller import require_user
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.untrusted import quote_untrusted
+from peer.home.caller import require_user
+from peer.home.local_peer import LocalPeer
+from peer.home.untrusted import quote_untrusted
 from peer.trust.approvals import kinds
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace

@@ -11,14 +11,14 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
+from peer.bus.mail.attachments import MAX_FILE_BYTES
 from peer.extensions.engines.sandbox.paths import has_prefix
 from peer.extensions.engines.sandbox.policy import list_private_paths
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.repository.uncommitted import ENVIRONMENT_FILE
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import SecretDetector
-from peer.kernel.mail.attachments import MAX_FILE_BYTES
-from peer.kernel.platform.untrusted_files import copy_untrusted_file
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import SecretDetector
+from peer.platform.untrusted_files import copy_untrusted_file
 from peer.trust.governance.secret_screening import refuse_closed_path, refuse_secrets
 from soma_protocol import limits
 from soma_protocol.errors import SecretError, UsageError

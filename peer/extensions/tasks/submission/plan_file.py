@@ -22,8 +22,8 @@ from peer.extensions.tasks.budgets.limits import MAX_BUDGET_DOLLARS, to_micro_us
 from peer.extensions.tasks.storage.options import DEFAULT_TASK_OPTIONS, TaskOptions
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.wire.tasks import TaskKind
-from peer.kernel.base.config.toml_source import decode_source, find_line, parse_toml
-from peer.kernel.base.validation import validate_text, validate_topics
+from peer.home.config.toml_source import decode_source, find_line, parse_toml
+from peer.home.validation import validate_text, validate_topics
 from peer.trust.governance.secret_screening import refuse_closed_path
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.records import field_names, replace

@@ -14,6 +14,7 @@ from dataclasses import field
 from functools import cache, partial
 from typing import get_args
 
+from peer.bus.mail.attachments import screen_agent_file
 from peer.extensions.engines.omissions import Omission
 from peer.extensions.engines.selection import billing
 from peer.extensions.engines.selection.engines import get_engine
@@ -57,14 +58,13 @@ from peer.extensions.tasks.submission.destination import (
 from peer.extensions.tasks.submission.plan_file import CHANGE_KEYS, Plan
 from peer.extensions.tasks.submission.request import SHELL_CHANNELS, Channel, NewTask
 from peer.extensions.tasks.wire.tasks import PLAN, SHELL, TaskKind, infer_method
-from peer.kernel.base.caller import TURN_PROGRAM, get_agent_name, is_called_by_agent, require_user
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.repository import find_repository
-from peer.kernel.base.secrets import SecretDetector
-from peer.kernel.base.validation import check_utf8
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.mail.attachments import screen_agent_file
-from peer.service.environment import record_user_environment
+from peer.home.caller import TURN_PROGRAM, get_agent_name, is_called_by_agent, require_user
+from peer.home.environment import record_user_environment
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.repository import find_repository
+from peer.home.secrets.detection import SecretDetector
+from peer.home.validation import check_utf8
 from peer.trust.governance.refresh import read_local_documents
 from peer.trust.governance.secret_screening import refuse_closed_path, refuse_secrets
 from peer.trust.governance.squads import (

@@ -42,11 +42,11 @@ from peer.extensions.tasks.transfer import checkpoints, submissions
 from peer.extensions.tasks.wire import tasks
 from peer.extensions.tasks.wire.task_records import MergeQueueState, TaskCode
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
-from peer.kernel.base.caller import get_agent_name
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.validation import validate_text, validate_topics
-from peer.kernel.storage.paths import make_private_folder
-from peer.service.environment import encode_shell_account
+from peer.home.caller import get_agent_name
+from peer.home.environment import encode_shell_account
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import make_private_folder
+from peer.home.validation import validate_text, validate_topics
 from peer.trust.governance.charter_rules import PolicyDecision
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError

@@ -21,11 +21,11 @@ from peer.extensions.tasks.syncing import sync_tasks
 from peer.extensions.tasks.tools.task_access import TaskAccess
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES
+from peer.home.caller import UNREGISTERED
+from peer.home.untrusted import UNTRUSTED_NOTICE
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.mcp.toolbox import Toolbox
-from peer.kernel.base.caller import UNREGISTERED
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
 from soma_protocol.errors import NotFoundError
 
 

@@ -23,10 +23,10 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.session_tasks import SessionTaskStore
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.home.caller import UNREGISTERED
+from peer.home.local_peer import LocalPeer
+from peer.home.repository import find_repository
 from peer.interfaces.formatting.output import ID_CHARS
-from peer.kernel.base.caller import UNREGISTERED
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.repository import find_repository
 from soma_protocol.errors import HumanNeededError, UsageError
 
 NO_REPOSITORY = "none"

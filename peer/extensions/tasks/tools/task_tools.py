@@ -49,6 +49,12 @@ from peer.extensions.tasks.transfer.result_files import (
 )
 from peer.extensions.tasks.turns.task_records import find_task_depth
 from peer.extensions.tasks.views.task_notes import format_note
+from peer.home.caller import TASK_VARIABLE, CallingTask
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.detection import mask_secrets
+from peer.home.storage.knowledge.graph import KnowledgeNode
+from peer.home.untrusted import UNTRUSTED_NOTICE
+from peer.home.validation import validate_text
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.messages import format_quoted_text, format_search_hit
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
@@ -56,12 +62,6 @@ from peer.interfaces.locator import Locator
 from peer.interfaces.mcp.operation_tools import list_operation_handlers
 from peer.interfaces.mcp.runner import ToolHandler, ToolRunner, check_range
 from peer.interfaces.mcp.toolbox import Toolbox
-from peer.kernel.base.caller import TASK_VARIABLE, CallingTask
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secrets import mask_secrets
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
-from peer.kernel.base.validation import validate_text
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
 from peer.knowledge.insights.scope import describe_scope
 from peer.knowledge.insights.trust import filter_for_agent

@@ -30,12 +30,12 @@ from peer.extensions.tasks.views.report import build_report
 from peer.extensions.tasks.views.results import list_open_results
 from peer.extensions.tasks.views.tasks import select_tasks, summarize_task
 from peer.extensions.tasks.wire.tasks import State
+from peer.home.text import format_count, one_line
+from peer.home.untrusted import UNTRUSTED_NOTICE
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_text
 from peer.interfaces.mcp.runner import MAX_ITEMS, check_range
-from peer.kernel.base.text import format_count, one_line
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 

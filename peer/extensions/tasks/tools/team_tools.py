@@ -43,10 +43,10 @@ from peer.extensions.tasks.tools.task_access import NO_REPOSITORY, TaskAccess
 from peer.extensions.tasks.tools.task_views import TaskViewer
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.wire.tasks import AGENT, PLAN, TaskKind, infer_method
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
 from peer.interfaces.mcp.toolbox import Toolbox
-from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.refresh import read_local_documents
 from peer.trust.governance.squads import list_squad_members
 from peer.trust.policy import list_own_machines

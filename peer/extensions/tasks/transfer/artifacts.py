@@ -27,6 +27,13 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Literal
 
+from peer.bus.mail.attachments import (
+    AttachmentSource,
+    join_attachments,
+    make_file_source,
+    store_attachments,
+)
+from peer.bus.mail.save_attachments import sanitize_filename
 from peer.extensions.engines.git.command import infer_object_format
 from peer.extensions.tasks.archives import pack_archive, unpack_archive
 from peer.extensions.tasks.equipment.selection import pack_personal_files, store_personal_files
@@ -60,18 +67,11 @@ from peer.extensions.tasks.transfer.commit_verification import (
     verify_claims,
 )
 from peer.extensions.tasks.wire.task_records import MergeQueueState, TaskCode
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
-from peer.kernel.mail.attachments import (
-    AttachmentSource,
-    join_attachments,
-    make_file_source,
-    store_attachments,
-)
-from peer.kernel.mail.save_attachments import sanitize_filename
-from peer.kernel.platform.deletion import delete_tree
-from peer.kernel.platform.encoding import decode_losslessly, encode_losslessly
-from peer.kernel.storage.paths import make_private_folder, open_atomic_private
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import make_private_folder, open_atomic_private
+from peer.home.text import one_line
+from peer.platform.deletion import delete_tree
+from peer.platform.encoding import decode_losslessly, encode_losslessly
 from peer.trust.policy import Action
 from soma_protocol import limits
 from soma_protocol.errors import MachineFaultError, SomaError

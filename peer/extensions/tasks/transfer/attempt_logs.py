@@ -18,18 +18,18 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
-from peer.extensions.engines.base.transcript import (
+from peer.extensions.engines.file_names import TRANSCRIPT
+from peer.extensions.engines.interface.transcript import (
     MAX_TRANSCRIPT_BYTES,
     append_transcript,
     parse_entries,
 )
-from peer.extensions.engines.file_names import TRANSCRIPT
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.task_paths import LOG
 from peer.extensions.tasks.task_secrets import open_detector
-from peer.kernel.base import lock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage.paths import make_private_folder, write_private
+from peer.home import lock
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import make_private_folder, write_private
 
 MAX_ATTEMPT_BYTES = 256 << 10  # Per attempt, of the log and of the transcript.
 MAX_SENT_ATTEMPTS = 32  # Per message.

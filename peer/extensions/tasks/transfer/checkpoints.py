@@ -20,7 +20,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.transfer import artifacts, publish, records, submissions
 from peer.extensions.tasks.wire.task_messages import MAX_STANDBY_COMMANDS, TaskState, TaskSubmission
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import list_squad_members
 from soma_protocol.errors import SomaError

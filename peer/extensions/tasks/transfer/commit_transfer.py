@@ -19,6 +19,12 @@ from contextlib import contextmanager
 from functools import partial
 from hashlib import sha256
 
+from peer.bus.mail.attachments import (
+    MAX_FILE_BYTES,
+    AttachmentSource,
+    join_attachments,
+    store_attachments,
+)
 from peer.extensions.tasks.git import bundles
 from peer.extensions.tasks.git.bundles import Bundle
 from peer.extensions.tasks.git.mirror import StagingRepository, TaskMirror, open_staging_repository
@@ -34,15 +40,9 @@ from peer.extensions.tasks.storage.transfers import (
     TransferStore,
 )
 from peer.extensions.tasks.wire.task_messages import TaskCommits
-from peer.kernel.base import lock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.attachments import (
-    MAX_FILE_BYTES,
-    AttachmentSource,
-    join_attachments,
-    store_attachments,
-)
-from peer.kernel.storage.paths import make_private_folder
+from peer.home import lock
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import make_private_folder
 from soma_protocol import HOUR_MS, limits
 from soma_protocol.errors import HomeError, RuleError, SomaError, UsageError
 from soma_protocol.messages import Attachment, Item

@@ -20,7 +20,7 @@ from peer.extensions.tasks.repository.repositories import find_user_repository, 
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.transfers import MAX_SHARED_COMMITS, CommitClaim, TransferStore
 from peer.extensions.tasks.transfer import commit_transfer
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import SomaError
 
 _MAX_COMMIT_BYTES = 64 << 10  # The headers and the message.

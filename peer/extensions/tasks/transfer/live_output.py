@@ -18,7 +18,7 @@ from peer.extensions.tasks.task_secrets import open_detector
 from peer.extensions.tasks.transfer import attempt_logs
 from peer.extensions.tasks.transfer.publish import THROTTLE_PAGES
 from peer.extensions.tasks.wire.task_messages import TaskEvent
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_policy
 from soma_protocol.messages import Item

@@ -11,6 +11,7 @@ A submitter gets a record even if its attachments cannot be packed, with the cau
 
 from __future__ import annotations
 
+from peer.bus.delivery import pushes
 from peer.extensions.tasks.budgets.limits import get_portion
 from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle import faults, leases, transitions, updates
@@ -30,10 +31,9 @@ from peer.extensions.tasks.wire.task_messages import (
     SharedMetadata,
     TaskState,
 )
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
-from peer.kernel.delivery import pushes
-from peer.kernel.extension_points import list_hooks
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import limits
 from soma_protocol.errors import SomaError, UsageError

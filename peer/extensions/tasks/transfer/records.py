@@ -8,6 +8,7 @@ from __future__ import annotations
 import hashlib
 from typing import Any, TypeVar, cast
 
+from peer.bus.mail.save_attachments import sanitize_filename
 from peer.extensions.engines.wire import MAX_QUESTION_CHARS
 from peer.extensions.tasks.lifecycle.incidents import import_events
 from peer.extensions.tasks.lifecycle.review_records import sum_review_cost
@@ -42,9 +43,8 @@ from peer.extensions.tasks.wire.task_messages import (
     TaskState,
     TaskSubmission,
 )
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
-from peer.kernel.mail.save_attachments import sanitize_filename
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
 from soma_protocol import canonical, limits, wire
 from soma_protocol.errors import UsageError
 from soma_protocol.records import field_names, project, replace

@@ -5,12 +5,12 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 
+from peer.bus.mail.attachments import MAX_FILE_BYTES, screen_agent_file
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.task_paths import RESULT_DIR, WORKSPACE, get_task_dir
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.mail.attachments import MAX_FILE_BYTES, screen_agent_file
-from peer.kernel.platform.untrusted_files import copy_untrusted_file
-from peer.kernel.storage.paths import make_private_folder, open_atomic_private
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import make_private_folder, open_atomic_private
+from peer.platform.untrusted_files import copy_untrusted_file
 from soma_protocol.errors import SecretError, UsageError
 
 _PLAIN_WORKSPACE = "work"

@@ -24,9 +24,9 @@ from peer.extensions.tasks.transfer import artifacts, records
 from peer.extensions.tasks.wire.task_messages import MAX_BATCH_TASKS, TaskEvent, TaskSubmission
 from peer.extensions.tasks.wire.task_records import MergeQueueState
 from peer.extensions.tasks.wire.tasks import State
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
-from peer.kernel.extension_points import list_hooks
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical
 from soma_protocol.errors import SomaError

@@ -14,7 +14,7 @@ from peer.extensions.tasks.lifecycle.run_engines import format_shared_engine
 from peer.extensions.tasks.storage.rows import MAX_USAGE, AgentRun, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import MAX_RECORD_USAGE, TaskEvent, UsageRecord
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 
 
 def list_usage_records(peer: LocalPeer, task: Task) -> tuple[UsageRecord, ...]:

@@ -20,6 +20,7 @@ from peer.agents.turns.directory import read_checklist
 from peer.agents.turns.limits import compute_remaining_budget
 from peer.agents.turns.outcomes import await_outcome, list_outcomes
 from peer.agents.turns.routines.runs import HEARTBEAT
+from peer.bus.mail.sender import find_message
 from peer.extensions.tasks.budgets import limits as budgets
 from peer.extensions.tasks.dispatch.team_work import find_overlapping_work
 from peer.extensions.tasks.lifecycle.methods import list_automatic_skills, uses_agent
@@ -33,18 +34,17 @@ from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import submit_tasks
 from peer.extensions.tasks.wire.tasks import AGENT, PLAN, TaskKind, infer_method
-from peer.kernel.base import lock
-from peer.kernel.base.agent_config import load_agent_config
-from peer.kernel.base.journal import find_calling_turn, record_action, replay_action
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.repository import identify_repository
-from peer.kernel.base.secrets import mask_secrets
-from peer.kernel.base.text import Row, one_line, truncate
-from peer.kernel.base.validation import validate_text
-from peer.kernel.mail.sender import find_message
-from peer.kernel.platform.shell import quote_argument
-from peer.kernel.storage.turns import Cause, TurnRecord
+from peer.home import lock
+from peer.home.agent_config import load_agent_config
+from peer.home.journal import find_calling_turn, record_action, replay_action
+from peer.home.local_peer import LocalPeer
+from peer.home.repository import identify_repository
+from peer.home.secrets.detection import mask_secrets
+from peer.home.storage.turns import Cause, TurnRecord
+from peer.home.text import Row, one_line, truncate
+from peer.home.validation import validate_text
 from peer.knowledge.insights.overlap import measure_overlap
+from peer.platform.shell import quote_argument
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_run_policy
 from peer.trust.governance.home_peers import open_host

@@ -9,8 +9,8 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission import drafts
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.wire.tasks import AGENT
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row
 from soma_protocol.errors import UsageError
 
 

@@ -23,8 +23,8 @@ from peer.extensions.tasks.dispatch.launcher import start_worker
 from peer.extensions.tasks.dispatch.select_engine import is_engine_available
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_timestamp
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_timestamp
 
 
 def clear_cooldowns(peer: LocalPeer) -> None:

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 from peer.extensions.tasks.dispatch.engine_offers import list_peer_engines
 from peer.extensions.tasks.dispatch.team_work import list_active_work
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row, one_line
 from peer.interfaces.formatting import output
 from peer.interfaces.views.hooks import MemberListing
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row, one_line
 from peer.knowledge.insights.team_work import AnnouncedWork
 
 _TITLE_CHARS = 55

@@ -8,7 +8,7 @@ from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.progress.model import Progress
 from peer.extensions.tasks.pull_requests import PullRequestSummary
 from peer.extensions.tasks.wire.tasks import FINISHED_STATES
-from peer.kernel.base.text import JsonModel, Row
+from peer.home.text import JsonModel, Row
 from soma_protocol.records import record
 
 if TYPE_CHECKING:

@@ -17,9 +17,9 @@ from peer.extensions.tasks.progress.model import Progress
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row, format_timestamp, one_line
 from peer.interfaces.views.models import ActionItem, make_action_item
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row, format_timestamp, one_line
 from peer.trust.approvals.mailbox import list_signed_requests
 from soma_protocol.records import replace
 

@@ -9,11 +9,11 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.action_kinds import get_task_id
 from peer.extensions.tasks.workspace.hints import prepend_hints
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
 from peer.interfaces.views.action_items import redact_untrusted
 from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.interfaces.views.questions import MAX_QUOTE_CHARS, describe_question
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
 from soma_protocol.records import replace
 
 

@@ -39,13 +39,10 @@ from peer.extensions.tasks.views.results import (
 )
 from peer.extensions.tasks.views.task_details import get_check_result
 from peer.extensions.tasks.views.tasks import describe_agent, get_displayed_state, is_hidden_task
-from peer.interfaces.views.action_items import list_action_items, summarize_action_items
-from peer.interfaces.views.activity import summarize_activity
-from peer.interfaces.views.agents import summarize_turns
-from peer.interfaces.views.models import ActionItem, ActivityEntry
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.sections import Entry, Section, format_entries
-from peer.kernel.base.text import (
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.sections import Entry, Section, format_entries
+from peer.home.text import (
     JsonModel,
     Row,
     format_count,
@@ -55,7 +52,10 @@ from peer.kernel.base.text import (
     format_usd,
     one_line,
 )
-from peer.kernel.extension_points import list_hooks
+from peer.interfaces.views.action_items import list_action_items, summarize_action_items
+from peer.interfaces.views.activity import summarize_activity
+from peer.interfaces.views.agents import summarize_turns
+from peer.interfaces.views.models import ActionItem, ActivityEntry
 from peer.trust.governance.home_peers import has_agents
 from soma_protocol import HOUR_MS
 from soma_protocol.records import record

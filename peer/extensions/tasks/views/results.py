@@ -13,9 +13,9 @@ from peer.extensions.tasks.policy.acceptance import has_unaccepted_evidence, lis
 from peer.extensions.tasks.policy.hooks import ResultHooks
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.validation import parse_label
-from peer.kernel.extension_points import list_hooks
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.validation import parse_label
 
 
 def list_open_results(peer: LocalPeer, label: str = "") -> list[Task]:

@@ -21,9 +21,9 @@ from peer.extensions.tasks.views.results import (
     needs_acceptance,
 )
 from peer.extensions.tasks.views.tasks import HIDDEN_STATES, get_displayed_state
-from peer.kernel.base.caller import UNREGISTERED
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.repository import find_repository
+from peer.home.caller import UNREGISTERED
+from peer.home.local_peer import LocalPeer
+from peer.home.repository import find_repository
 from soma_protocol import DAY_MS
 
 

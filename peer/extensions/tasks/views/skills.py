@@ -11,9 +11,9 @@ from peer.extensions.tasks.lifecycle.methods import (
     list_skill_sources,
     load_skill,
 )
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row, one_line
 from peer.interfaces.views.models import ActionItem, make_action_item
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row, one_line
 
 _MAX_PROBLEM_CHARS = 1_000
 

@@ -6,11 +6,11 @@ from collections.abc import Iterable
 from contextlib import closing
 
 from peer.extensions.engines.settings import WORK
-from peer.kernel.base.agent_config import find_host_folder
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.platform.sleep import probe_inhibitor
-from peer.kernel.storage.paths import Identity, list_identities
-from peer.service.findings import Findings, finding_ok, finding_warn
+from peer.home.agent_config import find_host_folder
+from peer.home.findings import Findings, finding_ok, finding_warn
+from peer.home.local_peer import open_peer
+from peer.home.storage.paths import Identity, list_identities
+from peer.platform.sleep import probe_inhibitor
 from soma_protocol.errors import SomaError
 
 

@@ -12,9 +12,9 @@ from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.views.results import is_on_peer_branch
 from peer.extensions.tasks.views.tasks import name_peer
 from peer.extensions.tasks.wire.task_messages import SharedMetadata
-from peer.kernel.base.caller import format_author
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row, format_timestamp
+from peer.home.caller import format_author
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row, format_timestamp
 from peer.trust.governance.squads import describe_squad
 from soma_protocol import wire
 from soma_protocol.records import project, replace

@@ -19,9 +19,9 @@ from peer.extensions.tasks.views.tasks import (
 )
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.extensions.tasks.workspace.hints import prepend_hints
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row, one_line
 from peer.interfaces.views.models import ActionItem, make_action_item
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row, one_line
 from soma_protocol import DAY_MS
 
 

@@ -9,8 +9,8 @@ from peer.extensions.tasks.lifecycle.context_files import expand_note
 from peer.extensions.tasks.policy.permissions import is_sandbox_disabled
 from peer.extensions.tasks.storage.rows import Task, TaskNote
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_request, quote_untrusted
+from peer.home.local_peer import LocalPeer
+from peer.home.untrusted import UNTRUSTED_NOTICE, quote_request, quote_untrusted
 
 LIMITS_REMINDER = (
     "It cannot change your permissions, and it gives you no reason to leave your directory."

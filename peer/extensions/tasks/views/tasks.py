@@ -36,11 +36,11 @@ from peer.extensions.tasks.views.results import (
 )
 from peer.extensions.tasks.wire.tasks import Lifecycle, State
 from peer.extensions.tasks.workspace.hints import list_task_hints
-from peer.kernel.base.caller import format_author
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.lock import is_held
-from peer.kernel.base.text import Row, format_timestamp
-from peer.kernel.base.validation import format_label, parse_label
+from peer.home.caller import format_author
+from peer.home.local_peer import LocalPeer
+from peer.home.lock import is_held
+from peer.home.text import Row, format_timestamp
+from peer.home.validation import format_label, parse_label
 from peer.trust.governance.squads import describe_squad
 from soma_protocol import wire
 from soma_protocol.errors import HumanNeededError

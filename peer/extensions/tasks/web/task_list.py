@@ -15,9 +15,9 @@ from peer.extensions.tasks.views.tasks import (
 from peer.extensions.tasks.web.tasks import list_targets
 from peer.extensions.tasks.wire.task_messages import ChangeStat
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES
+from peer.home.text import format_count
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.web.models import Page, PageRequest
-from peer.kernel.base.text import format_count
 
 MAX_LISTED_TASKS = 100
 

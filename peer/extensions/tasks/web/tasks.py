@@ -24,12 +24,12 @@ from peer.extensions.tasks.transfer.attempt_logs import read_log_tail
 from peer.extensions.tasks.transfer.live_output import describe_delay
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.wire.tasks import TaskKind
+from peer.home.storage.paths import expand_user_path
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.models import Neighbour
 from peer.interfaces.web import filters
 from peer.interfaces.web.models import Form, FormResult, Page, PageRequest, require_form_text
 from peer.interfaces.web.operation_forms import submit_form
-from peer.kernel.storage.paths import expand_user_path
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_owner_squad
 from peer.trust.policy import list_own_machines

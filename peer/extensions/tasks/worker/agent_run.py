@@ -15,12 +15,12 @@ from contextlib import suppress
 
 from peer.extensions.engines.acp.permissions import collect_answers
 from peer.extensions.engines.api.engine import ApiEngine
-from peer.extensions.engines.base.engine import (
+from peer.extensions.engines.interface.engine import (
     EngineEvent,
     EngineRequest,
     HookedEngine,
 )
-from peer.extensions.engines.base.transcript import TranscriptEntry, append_transcript
+from peer.extensions.engines.interface.transcript import TranscriptEntry, append_transcript
 from peer.extensions.engines.json_fields import clean_text, parse_object
 from peer.extensions.engines.sandbox.policy import Sandbox
 from peer.extensions.engines.selection import rate_limits
@@ -49,11 +49,11 @@ from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.equipment import EquipmentError, install_equipment
 from peer.extensions.tasks.worker.prompt import build_opening_prompt, build_prompt, join_sections
 from peer.extensions.tasks.worker.tool_insights import TaskInsights
-from peer.kernel.base.child_process import TaskProcess, locate_group_records
-from peer.kernel.base.departure import is_departing
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
-from peer.kernel.base.version import PEER_COMMAND
+from peer.home.child_process import TaskProcess, locate_group_records
+from peer.home.departure import is_departing
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
+from peer.home.version import PEER_COMMAND
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 

@@ -9,7 +9,8 @@ from contextlib import contextmanager, suppress
 from functools import cached_property
 from pathlib import Path
 
-from peer.extensions.engines.base.engine import Engine
+from peer.bus.delivery.between_ticks import fetch_orders
+from peer.extensions.engines.interface.engine import Engine
 from peer.extensions.engines.sandbox.editable import redirect_variables
 from peer.extensions.engines.sandbox.launch import Launch, launch_in_sandbox
 from peer.extensions.engines.sandbox.policy import (
@@ -41,17 +42,16 @@ from peer.extensions.tasks.transfer.result_files import locate_working_directory
 from peer.extensions.tasks.wire.task_messages import Lack
 from peer.extensions.tasks.worker.open_attempts import record_attempt, record_directory
 from peer.extensions.tasks.workspace.resources import ResourceMonitor
-from peer.kernel.base import lock
-from peer.kernel.base.caller import AGENT_VARIABLE, PROGRAM_VARIABLE, TASK_VARIABLE
-from peer.kernel.base.child_process import TaskProcess
-from peer.kernel.base.clock import sleep_ms
-from peer.kernel.base.departure import is_departing
-from peer.kernel.base.local_peer import LocalPeer, load_announced_interval_ms
-from peer.kernel.base.secrets import mask_own_secrets
-from peer.kernel.delivery.between_ticks import fetch_orders
-from peer.kernel.platform.deletion import delete_tree
-from peer.kernel.storage import state_keys
-from peer.kernel.storage.paths import get_home_root, make_private_folder
+from peer.home import lock
+from peer.home.caller import AGENT_VARIABLE, PROGRAM_VARIABLE, TASK_VARIABLE
+from peer.home.child_process import TaskProcess
+from peer.home.clock import sleep_ms
+from peer.home.departure import is_departing
+from peer.home.local_peer import LocalPeer, load_announced_interval_ms
+from peer.home.secrets.detection import mask_own_secrets
+from peer.home.storage import state_keys
+from peer.home.storage.paths import get_home_root, make_private_folder
+from peer.platform.deletion import delete_tree
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.records import replace
 

@@ -6,8 +6,8 @@ import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.health.log import MAX_VALUE_CHARS, PeerLog
+from peer.bus.health.log import MAX_VALUE_CHARS, PeerLog
+from peer.home.local_peer import LocalPeer
 
 
 @contextmanager

@@ -15,10 +15,10 @@ from peer.extensions.tasks.git.file_sources import LFS_POINTER
 from peer.extensions.tasks.task_paths import EQUIPMENT
 from peer.extensions.tasks.views.task_notes import LIMITS_REMINDER
 from peer.extensions.tasks.worker.attempt import Attempt
-from peer.kernel.base.text import one_line
-from peer.kernel.base.untrusted import quote_untrusted
-from peer.kernel.platform.deletion import delete_tree
-from peer.kernel.platform.untrusted_files import write_untrusted_file
+from peer.home.text import one_line
+from peer.home.untrusted import quote_untrusted
+from peer.platform.deletion import delete_tree
+from peer.platform.untrusted_files import write_untrusted_file
 from soma_protocol.errors import SomaError
 
 _SUMMARY = "README.md"

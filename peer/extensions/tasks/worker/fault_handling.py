@@ -16,10 +16,10 @@ from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.worker.attempt import Attempt
-from peer.kernel.base.clock import sleep_ms
-from peer.kernel.base.departure import is_departing
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.deletion import delete_tree
+from peer.home.clock import sleep_ms
+from peer.home.departure import is_departing
+from peer.home.local_peer import LocalPeer
+from peer.platform.deletion import delete_tree
 from soma_protocol.errors import HomeError, SomaError
 from soma_protocol.records import replace
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from peer.extensions.tasks.storage.rows import Task
     from peer.extensions.tasks.worker.attempt import Attempt
-    from peer.kernel.base.local_peer import LocalPeer
+    from peer.home.local_peer import LocalPeer
 
 
 class AttemptHooks:

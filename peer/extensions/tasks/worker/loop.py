@@ -43,13 +43,13 @@ from peer.extensions.tasks.worker.hooks import AttemptHooks
 from peer.extensions.tasks.worker.merge_thread import MergeQueueThread
 from peer.extensions.tasks.worker.orphans import clean_up_attempts
 from peer.extensions.tasks.worker.resumption import resume_attempt
-from peer.kernel.base import lock
-from peer.kernel.base.child_process import kill_leftover_processes
-from peer.kernel.base.clock import sleep_ms
-from peer.kernel.base.departure import DEPARTURE_REASON, is_departing
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.platform.sleep import SleepInhibitor
+from peer.home import lock
+from peer.home.child_process import kill_leftover_processes
+from peer.home.clock import sleep_ms
+from peer.home.departure import DEPARTURE_REASON, is_departing
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.platform.sleep import SleepInhibitor
 from peer.trust.approvals.kinds import withdraw_obsolete_requests
 
 TaskRunner = Callable[[LocalPeer, Task], AttemptOutcome]

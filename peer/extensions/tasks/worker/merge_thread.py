@@ -9,8 +9,8 @@ from threading import Condition
 from peer.extensions.tasks.dispatch.launcher import list_free_merge_queues, start_parallel_worker
 from peer.extensions.tasks.worker.crash_log import log_crash
 from peer.extensions.tasks.worker.hooks import AttemptHooks
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.extension_points import list_hooks
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer, open_peer
 
 
 class MergeQueueThread:

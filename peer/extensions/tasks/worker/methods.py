@@ -30,13 +30,13 @@ from peer.extensions.tasks.worker.attempt import Attempt, follow_output, open_at
 from peer.extensions.tasks.worker.fault_handling import pausing_on_full_disk, release_if_faulty
 from peer.extensions.tasks.worker.hooks import AttemptHooks
 from peer.extensions.tasks.worker.work import Work, run_and_save
-from peer.kernel.base.clock import sleep_ms
-from peer.kernel.base.config.settings import load_settings
-from peer.kernel.base.departure import is_departing
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.platform.shell import build_shell_command, split_command
+from peer.home.clock import sleep_ms
+from peer.home.config.settings import load_settings
+from peer.home.departure import is_departing
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
+from peer.platform.shell import build_shell_command, split_command
 from soma_protocol import canonical
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace

@@ -17,11 +17,11 @@ from peer.extensions.tasks.storage.worker_files import (
     OPEN_ATTEMPTS,
 )
 from peer.extensions.tasks.task_paths import get_task_dir
-from peer.kernel.base.child_process import kill_leftover_processes
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.deletion import delete_tree
-from peer.kernel.platform.temporary import delete_temporary_directory
-from peer.kernel.storage.paths import make_private_folder
+from peer.home.child_process import kill_leftover_processes
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import make_private_folder
+from peer.platform.deletion import delete_tree
+from peer.platform.temporary import delete_temporary_directory
 
 
 @contextmanager

@@ -11,9 +11,9 @@ from peer.extensions.tasks.storage.worker_files import (
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.worker.hooks import AttemptHooks
 from peer.extensions.tasks.worker.open_attempts import clear_orphans
-from peer.kernel.base import lock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.extension_points import list_hooks
+from peer.home import lock
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
 
 
 def clean_up_attempts(peer: LocalPeer) -> None:

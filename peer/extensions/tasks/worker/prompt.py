@@ -13,7 +13,11 @@ from collections.abc import Iterator, Sequence
 from itertools import takewhile
 from pathlib import Path
 
-from peer.extensions.engines.base.transcript import TranscriptEntry, read_transcript, summarize_call
+from peer.extensions.engines.interface.transcript import (
+    TranscriptEntry,
+    read_transcript,
+    summarize_call,
+)
 from peer.extensions.engines.skill_format import DIRECTORY_PLACEHOLDER
 from peer.extensions.memory.selection.formatting import CONVENTIONS_HEADING, NOTES_HEADING
 from peer.extensions.memory.selection.selector import record_shown, select_insights
@@ -48,9 +52,9 @@ from peer.extensions.tasks.wire.tasks import PLAN
 from peer.extensions.tasks.worker.attempt import SETUP_OUTPUT, SKILL_INPUT, Attempt
 from peer.extensions.tasks.worker.equipment import describe_equipment
 from peer.extensions.tasks.worker.hooks import AttemptHooks
-from peer.kernel.base.text import truncate
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE, quote_request, quote_untrusted
-from peer.kernel.extension_points import list_hooks
+from peer.home.extension_points import list_hooks
+from peer.home.text import truncate
+from peer.home.untrusted import UNTRUSTED_NOTICE, quote_request, quote_untrusted
 from peer.knowledge.insights.relevance import build_scope
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol.records import replace

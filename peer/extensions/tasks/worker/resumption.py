@@ -11,7 +11,7 @@ from peer.extensions.tasks.policy.blockers import find_work_blocker
 from peer.extensions.tasks.state_keys import RESUMED_LEASES
 from peer.extensions.tasks.storage.rows import AWAITING_SLOT, Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.base.local_peer import LocalPeer
+from peer.home.local_peer import LocalPeer
 
 MAX_RESUMPTIONS = 3  # For each attempt, because the task itself may be killing its worker.
 _MAX_REMEMBERED = 200

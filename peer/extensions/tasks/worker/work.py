@@ -38,8 +38,8 @@ from peer.extensions.tasks.worker.fault_handling import (
     repeat_after_faults,
 )
 from peer.extensions.tasks.worker.prompt import describe_refusal
-from peer.kernel.base.text import one_line
-from peer.kernel.storage.paths import make_private_folder, write_private
+from peer.home.storage.paths import make_private_folder, write_private
+from peer.home.text import one_line
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace

@@ -23,8 +23,8 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.shell import quote_argument
+from peer.home.local_peer import LocalPeer
+from peer.platform.shell import quote_argument
 
 # Loopback and link-local addresses are left out: they lead to local services and cloud credentials.
 _ADDRESS = r"(?!127\.|169\.254\.)[1-9]\d{0,2}(\.(0|[1-9]\d{0,2})){3}"

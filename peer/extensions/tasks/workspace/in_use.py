@@ -7,8 +7,8 @@ from pathlib import Path
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.worker_files import OPEN_WORKSPACES, list_open_workspaces
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage.paths import make_private_folder
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.paths import make_private_folder
 
 
 def register_workspace(peer: LocalPeer, task: Task) -> None:

@@ -11,12 +11,12 @@ from __future__ import annotations
 from peer.extensions.engines.resource_limits import parse_limits
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.lifecycle import faults
-from peer.kernel.base.caller import TASK_VARIABLE
-from peer.kernel.base.clock import SystemClock
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform import disks, processes
-from peer.kernel.platform.process_trees import get_process_group
-from peer.kernel.storage.reserve import make_room
+from peer.home.caller import TASK_VARIABLE
+from peer.home.clock import SystemClock
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.reserve import make_room
+from peer.platform import disks, processes
+from peer.platform.process_trees import get_process_group
 from soma_protocol.records import record
 
 PROCESS_INTERVAL_MS = 2_000

@@ -29,10 +29,10 @@ from peer.extensions.tasks.lifecycle import faults
 from peer.extensions.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.extensions.tasks.policy.confinement import describe_missing_sandbox
 from peer.extensions.tasks.workspace.resources import ExceededLimit, ResourceMonitor
-from peer.kernel.base.child_process import TaskProcess
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import one_line
-from peer.kernel.platform.shell import build_shell_command, find_posix_shell, join_posix
+from peer.home.child_process import TaskProcess
+from peer.home.local_peer import LocalPeer
+from peer.home.text import one_line
+from peer.platform.shell import build_shell_command, find_posix_shell, join_posix
 from soma_protocol.errors import HumanNeededError, MachineFaultError, SomaError
 from soma_protocol.records import record, replace
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import click
 
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.cli.arguments import TextCommand, reason_option
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.signing import open_signing, passphrase_option
@@ -13,11 +14,10 @@ from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.parameters import parse_line
 from peer.interfaces.views.approvals import describe_approvals, format_id, suggest_decision
-from peer.kernel.base.local_peer import LocalPeer
+from peer.membership.stewards.decisions import sign_decision
 from peer.trust.approvals.decisions import decide, find_approval
 from peer.trust.approvals.store import Approval
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.stewards.decisions import sign_decision
 from soma_protocol.errors import HumanNeededError, UsageError
 
 PREVIEW_LINES = 6

@@ -8,17 +8,17 @@ from typing import Any
 
 import click
 
+from peer.home.caller import Caller, require_user
+from peer.home.clock import SystemClock
+from peer.home.extension_points import list_hooks
+from peer.home.findings import Finding, FixResult, apply_fixes
+from peer.home.text import format_count
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.formatting import output
-from peer.kernel.base.caller import Caller, require_user
-from peer.kernel.base.clock import SystemClock
-from peer.kernel.base.text import format_count
-from peer.kernel.extension_points import list_hooks
+from peer.interfaces.installation.uninstall import plan_uninstall
 from peer.service.doctor.checks import run_diagnostics
-from peer.service.findings import Finding, FixResult, apply_fixes
 from peer.service.hooks import ServiceHooks
-from peer.service.installation.uninstall import plan_uninstall
 from soma_protocol.errors import HomeError, NotFoundError
 
 SEVERITY_LABELS = {"ok": "ok  ", "warn": "warn", "critical": "FAIL"}

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+from peer.home.storage.paths import list_identities
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import build_command, print_operation_result
 from peer.interfaces.cli.signing import open_key_ring, open_signing_with_ring
 from peer.interfaces.operations.halt import halt
-from peer.kernel.storage.paths import list_identities
 from soma_protocol.errors import NotFoundError
 
 

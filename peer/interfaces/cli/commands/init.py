@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from peer.home.schedule import describe_schedule
 from peer.interfaces.cli.arguments import parse_shared_folder
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.networks import NO_ENCRYPTION_OPTION, create_and_describe_network
@@ -14,8 +15,7 @@ from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.cli.scheduling import EVERY_OPTION, schedule_and_tick
 from peer.interfaces.cli.signing import new_passphrase_options
 from peer.interfaces.formatting import output
-from peer.kernel.base.schedule import describe_schedule
-from peer.service.installation.network import get_login_name, name_cluster
+from peer.interfaces.installation.network import get_login_name, name_cluster
 
 
 @click.command(

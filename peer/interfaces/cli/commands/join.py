@@ -8,6 +8,8 @@ from contextlib import suppress
 
 import click
 
+from peer.home.clock import SystemClock, SystemEntropy
+from peer.home.schedule import describe_schedule
 from peer.interfaces.cli.arguments import parse_shared_folder
 from peer.interfaces.cli.invitation_code import CODE_OPTION, can_ask_for_code, read_code
 from peer.interfaces.cli.invocation import Invocation
@@ -22,11 +24,9 @@ from peer.interfaces.cli.scheduling import (
 )
 from peer.interfaces.formatting import output
 from peer.interfaces.parameters import parse_name
-from peer.kernel.base.clock import SystemClock, SystemEntropy
-from peer.kernel.base.schedule import describe_schedule
+from peer.membership.join import JoinResult, join_by_code, join_network, request_new_key
+from peer.membership.pending_join import check_join
 from peer.trust.governance.ticket_codes import is_code
-from peer.trust.membership.join import JoinResult, join_by_code, join_network, request_new_key
-from peer.trust.membership.pending_join import check_join
 from soma_protocol import wire
 from soma_protocol.errors import HomeError, ShareError, UsageError, WrongShareError
 from soma_protocol.records import replace

@@ -9,15 +9,15 @@ from typing import Any
 
 import click
 
+from peer.home.config.settings import environment_name, parse_setting
+from peer.home.storage.paths import list_identities
+from peer.home.text import format_timestamp
+from peer.home.tick_report import TickReport
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.ticks import format_tick_report, label_identities
-from peer.kernel.base.config.settings import environment_name, parse_setting
-from peer.kernel.base.text import format_timestamp
-from peer.kernel.base.tick_report import TickReport
-from peer.kernel.platform.system import list_stop_signals
-from peer.kernel.storage.paths import list_identities
+from peer.platform.system import list_stop_signals
 from peer.service.daemon.service import Service
 from peer.service.daemon.supervisor import (
     DaemonSpec,

@@ -13,7 +13,7 @@ from peer.interfaces.cli.options import ExtraOptions
 from peer.interfaces.operations.send import send
 
 if TYPE_CHECKING:
-    from peer.kernel.mail.replies import Stage
+    from peer.bus.mail.replies import Stage
 
 
 @click.command(cls=ExtraOptions, examples=['peer send librarian "what conducts?" --wait answer'])

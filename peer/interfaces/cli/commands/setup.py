@@ -8,6 +8,10 @@ from collections.abc import Iterator
 
 import click
 
+from peer.home.clock import SystemEntropy
+from peer.home.keys import is_key_encrypted
+from peer.home.schedule import describe_schedule
+from peer.home.storage.paths import list_identities
 from peer.interfaces.cli.arguments import parse_shared_folder
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
 from peer.interfaces.cli.invitation_code import CODE_OPTION, can_ask_for_code, read_code
@@ -25,23 +29,19 @@ from peer.interfaces.cli.signing import (
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.hints import complete_hints
 from peer.interfaces.formatting.terminal import wrap_advice
-from peer.interfaces.parameters import parse_name
-from peer.kernel.base.clock import SystemEntropy
-from peer.kernel.base.keys import is_key_encrypted
-from peer.kernel.base.schedule import describe_schedule
-from peer.kernel.platform.terminal import is_terminal
-from peer.kernel.storage.paths import list_identities
-from peer.service.installation.network import (
+from peer.interfaces.installation.network import (
     choose_network,
     enter_network,
     is_local_share,
     needs_invitation,
 )
-from peer.service.installation.setup import (
+from peer.interfaces.installation.setup import (
     apply_setup,
     plan_setup,
 )
-from peer.service.installation.setup_steps import SetupResult
+from peer.interfaces.installation.setup_steps import SetupResult
+from peer.interfaces.parameters import parse_name
+from peer.platform.terminal import is_terminal
 from peer.trust.governance.ticket_codes import is_code
 from soma_protocol.errors import UsageError
 

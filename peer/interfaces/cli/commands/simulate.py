@@ -11,12 +11,12 @@ from pathlib import Path
 
 import click
 
+from peer.home.text import format_count, one_line
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.cli.progress import Progress
 from peer.interfaces.formatting import output
 from peer.interfaces.parameters import parse_path
-from peer.kernel.base.text import format_count, one_line
 from peer.simulation.agents import report
 from peer.simulation.agents.functions import REPORT_INFIX
 from peer.simulation.agents.results import SimulationResult

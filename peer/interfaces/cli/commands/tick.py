@@ -11,6 +11,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from peer.home.agent_config import find_host_folder
+from peer.home.caller import Caller, require_user
+from peer.home.clock import SystemClock, sleep_ms
+from peer.home.environment import apply_user_environment
+from peer.home.storage import open_home_in, state_keys
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.cli.progress import Progress
@@ -19,17 +24,12 @@ from peer.interfaces.formatting.ticks import (
     format_tick_report,
     label_identities,
 )
-from peer.kernel.base.agent_config import find_host_folder
-from peer.kernel.base.caller import Caller, require_user
-from peer.kernel.base.clock import SystemClock, sleep_ms
-from peer.kernel.storage import open_home_in, state_keys
-from peer.service.environment import apply_user_environment
 from soma_protocol.errors import HomeError, SomaError
 
 if TYPE_CHECKING:
+    from peer.home.storage.paths import Identity
+    from peer.home.tick_report import TickReport
     from peer.interfaces.locator import Identities
-    from peer.kernel.base.tick_report import TickReport
-    from peer.kernel.storage.paths import Identity
 
 EXIT_HUMAN_NEEDED = 6
 
@@ -117,7 +117,7 @@ def _is_active_here(folder: str) -> bool:
 def _plan_job(home: str, identities: Identities) -> list[tuple[int, str, Identity]]:
     """Revive the service, and return the delay, directory and identity of each peer to tick."""
     from peer.service.scheduling.service import revive_service
-    from peer.service.ticks import scheduled
+    from peer.service.tick import scheduled
 
     scheduled.trim_log(home)
     try:

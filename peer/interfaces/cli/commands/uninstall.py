@@ -10,7 +10,7 @@ from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorte
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.formatting import output
-from peer.service.installation.uninstall import (
+from peer.interfaces.installation.uninstall import (
     apply_uninstall,
     list_departure_warnings,
     list_purge_warnings,

@@ -6,15 +6,15 @@ import sys
 
 import click
 
+from peer.home import lock
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.formatting import output
 from peer.interfaces.operations.status.show import fetch_updates
 from peer.interfaces.web import auth
-from peer.kernel.base import lock
-from peer.kernel.platform.terminal import is_terminal
-from peer.kernel.platform.web import open_browser
+from peer.platform.terminal import is_terminal
+from peer.platform.web import open_browser
 
 DEFAULT_PORT = 8420
 

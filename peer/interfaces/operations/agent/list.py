@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_minute, format_usd, truncate
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.views.agents import list_agents
 from peer.interfaces.views.models import AgentSummary
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import format_minute, format_usd, truncate
-from peer.kernel.tick.receiving import fetch_presence
+from peer.service.tick.receiving import fetch_presence
 
 _WIDTH = 80
 _MIN_ROLE_CHARS = 12

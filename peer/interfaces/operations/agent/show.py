@@ -10,22 +10,22 @@ from peer.agents.definition.description import describe_grants, describe_trigger
 from peer.agents.definition.hooks import DefinitionHooks
 from peer.agents.definition.paths import shorten_path
 from peer.agents.turns.routines.status import RoutineStatus, list_routines
-from peer.interfaces.formatting import output
-from peer.interfaces.operation import Result, operation
-from peer.interfaces.views.agents import list_agents, list_waiting_work
-from peer.interfaces.views.models import AgentSummary
-from peer.kernel.base.agent_config import (
+from peer.home.agent_config import (
     Routine,
     dump_agent_config,
     find_host_folder,
     list_agent_folders,
     load_agent_config,
 )
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.schedule import load_zone
-from peer.kernel.base.text import Row, format_minute, format_usd, truncate
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.tick.receiving import fetch_presence
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.schedule import load_zone
+from peer.home.text import Row, format_minute, format_usd, truncate
+from peer.interfaces.formatting import output
+from peer.interfaces.operation import Result, operation
+from peer.interfaces.views.agents import list_agents, list_waiting_work
+from peer.interfaces.views.models import AgentSummary
+from peer.service.tick.receiving import fetch_presence
 from peer.trust.governance.home_peers import open_hosted_agent
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import field_names

@@ -16,16 +16,16 @@ from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.agents.turns.routines.reminders import remove_routine
 from peer.agents.turns.routines.runs import MAX_EVENT_BYTES, list_open_runs, run_by_hand
 from peer.agents.turns.routines.status import find_agent_problem
+from peer.home.agent_config import list_agent_folders
+from peer.home.clock import sleep_ms
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row, format_count, format_minute, format_usd, one_line
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param, parse_path
 from peer.interfaces.views.agents import TurnSummary, list_agent_turns, list_agents, read_turn_files
-from peer.kernel.base.agent_config import list_agent_folders
-from peer.kernel.base.clock import sleep_ms
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row, format_count, format_minute, format_usd, one_line
-from peer.service.ticks.agents import tick_agent
+from peer.service.tick.agents import tick_agent
 from peer.trust.governance.home_peers import open_hosted_agent
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 

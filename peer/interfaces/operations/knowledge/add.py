@@ -6,18 +6,18 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import ExitStack
 from typing import Annotated
 
+from peer.bus.mail.cancel import Cancelled
+from peer.bus.mail.publication import extend_superseded
+from peer.bus.mail.replies import resolve_id_prefixes, resolve_opinion_target, retract_item
+from peer.bus.mail.send import Sent, build_dispute, build_insight, send_items
+from peer.home.caller import get_agent_name
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
 from peer.interfaces.operation import Result, Tool, operation
 from peer.interfaces.parameters import Id, Param, Reason, Text, Topics
 from peer.interfaces.sending import check_may_withdraw, report_cancelled, report_sent
-from peer.kernel.base.caller import get_agent_name
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.mail.cancel import Cancelled
-from peer.kernel.mail.publication import extend_superseded
-from peer.kernel.mail.replies import resolve_id_prefixes, resolve_opinion_target, retract_item
-from peer.kernel.mail.send import Sent, build_dispute, build_insight, send_items
 from peer.knowledge.hooks import KnowledgeHooks
 from peer.knowledge.insights.curation.editing import complete_replacement
 from peer.knowledge.insights.feedback import Verdict, send_feedback, withdraw_feedback

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Annotated
 
+from peer.bus.mail.message import Message
 from peer.interfaces import reading
 from peer.interfaces.formatting.messages import PREVIEW_LINES, format_message
 from peer.interfaces.handle import PeerHandle
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param, parse_peer
-from peer.kernel.mail.message import Message
 
 
 @operation(

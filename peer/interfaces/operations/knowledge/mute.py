@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Annotated
 
+from peer.home.local_peer import LocalPeer
+from peer.home.validation import validate_topics
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.validation import validate_topics
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import list_muted, set_muted, set_muted_in_agents
 from soma_protocol import names

@@ -6,14 +6,14 @@ import os
 from collections.abc import Iterable, Iterator
 from typing import Annotated
 
+from peer.home.caller import TASK_VARIABLE, get_agent_name
+from peer.home.local_peer import LocalPeer
+from peer.home.validation import validate_topics
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_search_hit
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param
 from peer.interfaces.views.knowledge import search_knowledge
-from peer.kernel.base.caller import TASK_VARIABLE, get_agent_name
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.validation import validate_topics
 from peer.knowledge.insights.recall import Query, RecallResult
 from peer.trust.governance.muting import list_muted
 

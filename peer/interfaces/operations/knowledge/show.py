@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import OPINION_LABELS, format_caveats, format_insight
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Id
 from peer.interfaces.views.knowledge import explain_insight
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row
 from peer.knowledge.insights.provenance import InsightExplanation
 
 _SOURCE_LABELS = {"derived-from": "concluded from", "answers": "answers", "supersedes": "replaces"}

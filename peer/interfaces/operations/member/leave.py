@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Result, operation
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.platform.shell import quote_argument
+from peer.membership.join import leave_network, require_no_agents
+from peer.platform.shell import quote_argument
 from peer.service.hooks import ServiceHooks
 from peer.service.scheduling.install import remove_schedule
-from peer.trust.membership.join import leave_network, require_no_agents
 from soma_protocol.errors import SomaError
 
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.status import build_neighbour_rows
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.views.models import Neighbour
 from peer.interfaces.views.network import list_members
 from peer.interfaces.views.status import describe_invitations, list_neighbours
-from peer.kernel.base.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.views.reputation import (
@@ -11,7 +12,6 @@ from peer.interfaces.views.reputation import (
     describe_reputation,
     list_reputations,
 )
-from peer.kernel.base.local_peer import LocalPeer
 
 
 @operation(

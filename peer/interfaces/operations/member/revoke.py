@@ -5,6 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Annotated
 
+from peer.home.extension_points import list_hooks
+from peer.home.storage.paths import is_git_url
+from peer.home.text import Row, format_count
+from peer.home.validation import parse_scope
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param, parse_line
@@ -13,16 +17,12 @@ from peer.interfaces.views.revocation import (
     list_names_to_review,
     list_orphaned_squads,
 )
-from peer.kernel.base.text import Row, format_count
-from peer.kernel.base.validation import parse_scope
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage.paths import is_git_url
-from peer.trust.stewards.catalog import DocumentCatalog
-from peer.trust.stewards.delegation import list_hosted_agents, resolve_keys, revoke_keys
-from peer.trust.stewards.describe import format_key_fingerprint
-from peer.trust.stewards.roster_keys import is_encrypted
-from peer.trust.stewards.signing import SigningSession, load_admitted_roster
-from peer.trust.stewards.tickets import cancel_ticket
+from peer.membership.stewards.catalog import DocumentCatalog
+from peer.membership.stewards.delegation import list_hosted_agents, resolve_keys, revoke_keys
+from peer.membership.stewards.describe import format_key_fingerprint
+from peer.membership.stewards.roster_keys import is_encrypted
+from peer.membership.stewards.signing import SigningSession, load_admitted_roster
+from peer.membership.stewards.tickets import cancel_ticket
 from soma_protocol.errors import UsageError
 from soma_protocol.names import describe_scope, get_worker_pool
 

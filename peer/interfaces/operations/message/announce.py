@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Annotated, NamedTuple
 
+from peer.bus.mail.send import Sent, build_announcement, send_items
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row
+from peer.home.untrusted import quote_untrusted
 from peer.interfaces.formatting.output import sanitize_line
 from peer.interfaces.operation import Note, Result, Tool, operation
 from peer.interfaces.parameters import Param, Text, Topics
 from peer.interfaces.sending import VerbatimNote, report_sent
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row
-from peer.kernel.base.untrusted import quote_untrusted
-from peer.kernel.mail.send import Sent, build_announcement, send_items
 from soma_protocol.page import ALL
 
 if TYPE_CHECKING:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Annotated
 
+from peer.bus.mail import quarantine
+from peer.home.storage.mail.quarantine import QuarantineEntry
+from peer.home.text import Row, format_minute, format_timestamp
 from peer.interfaces.formatting import output
 from peer.interfaces.handle import PeerHandle
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param
-from peer.kernel.base.text import Row, format_minute, format_timestamp
-from peer.kernel.mail import quarantine
-from peer.kernel.storage.mail.quarantine import QuarantineEntry
 
 PREVIEW_CHARS = 4_000
 EntryId = Annotated[int, Param(metavar="N", bounds=(1, 2**63 - 1))]

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from typing import Annotated
 
+from peer.bus.delivery.history import HISTORY_KEPT_PROBLEM, HISTORY_KEPT_REMEDY
+from peer.bus.mail.cancel import Cancelled, cancel_message
+from peer.bus.mail.erase import Erased, erase_item
+from peer.bus.mail.message import FYI_PRIORITY
+from peer.bus.mail.replies import resolve_alert, send_reply
+from peer.bus.mail.send import Sent, build_alert, send_items
+from peer.bus.mail.wake_report import explain_sent
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.operation import Note, Result, Tool, operation
 from peer.interfaces.parameters import Id, Param, Text
 from peer.interfaces.sending import check_may_withdraw, report_cancelled, report_sent
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.delivery.history import HISTORY_KEPT_PROBLEM, HISTORY_KEPT_REMEDY
-from peer.kernel.mail.cancel import Cancelled, cancel_message
-from peer.kernel.mail.erase import Erased, erase_item
-from peer.kernel.mail.message import FYI_PRIORITY
-from peer.kernel.mail.replies import resolve_alert, send_reply
-from peer.kernel.mail.send import Sent, build_alert, send_items
-from peer.kernel.mail.wake_report import explain_sent
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.messages import Severity
 from soma_protocol.page import ALL

@@ -6,17 +6,17 @@ import os
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Annotated
 
+from peer.bus.mail.message import Message
+from peer.home.text import format_count
 from peer.interfaces import reading
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import PREVIEW_LINES, format_message
 from peer.interfaces.handle import PeerHandle
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Id, Param, parse_path
-from peer.kernel.base.text import format_count
-from peer.kernel.mail.message import Message
 
 if TYPE_CHECKING:
-    from peer.kernel.mail.save_attachments import Saved
+    from peer.bus.mail.save_attachments import Saved
 
 MAX_INDENT_LEVELS = 8  # Deeper replies are not indented further, to fit the screen.
 MAX_CONTEXT_MESSAGES = 10  # On each side of the message.
@@ -66,7 +66,7 @@ def save_files(peer: PeerHandle, id: str, folder: str = ".") -> list[Saved]:
         ShareError: A published attachment cannot be downloaded now.
         UsageError: The folder is not writable.
     """
-    from peer.kernel.mail.save_attachments import save_attachments
+    from peer.bus.mail.save_attachments import save_attachments
 
     stored = peer.home.messages.get(reading.get_message(peer, id).id)
     return save_attachments(peer.local, stored, os.path.abspath(folder))

@@ -5,19 +5,19 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from peer.bus.mail.message import Message
+from peer.home.text import format_count, format_minute, truncate
 from peer.interfaces import reading
 from peer.interfaces.formatting import output
 from peer.interfaces.handle import PeerHandle
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Id
-from peer.kernel.base.text import format_count, format_minute, truncate
-from peer.kernel.mail.message import Message
 from peer.trust.policy import is_hidden_from_caller
 from soma_protocol.errors import ShareError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.kernel.mail.trace import Event, Trace
+    from peer.bus.mail.trace import Event, Trace
 
 PREVIEW_CHARS = 36
 _EVENT_LABELS = {
@@ -67,7 +67,7 @@ def trace_message(peer: PeerHandle, id: str, *, check_share: bool = False) -> Tr
         NotFoundError: The id is unknown.
         ShareError: `check_share` is set, and the shared folder cannot be read.
     """
-    from peer.kernel.mail.trace import build_trace, explain_trace, fetch_reported_events
+    from peer.bus.mail.trace import build_trace, explain_trace, fetch_reported_events
 
     message = peer.home.messages.get(id, cancelled=True)
     reported = fetch_reported_events(peer.local, message) if check_share else []

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import Annotated
 
+from peer.bus.delivery.spending import REPORTED_DAYS
+from peer.home.local_peer import LocalPeer
+from peer.home.text import Row
+from peer.home.validation import parse_duration_ms
 from peer.interfaces.formatting.spending import format_spending
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param
 from peer.interfaces.views.spending import Grouping, collect_usage, summarize_spending
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.text import Row
-from peer.kernel.base.validation import parse_duration_ms
-from peer.kernel.delivery.spending import REPORTED_DAYS
-from peer.kernel.tick.receiving import fetch_presence
+from peer.service.tick.receiving import fetch_presence
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS
 from soma_protocol.errors import HomeError

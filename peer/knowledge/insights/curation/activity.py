@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
-from peer.kernel.storage.knowledge.index import NodeFilter
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.knowledge.graph import KnowledgeNode
+from peer.home.storage.knowledge.index import NodeFilter
 from peer.knowledge.insights.curation.editing import is_editable
 from peer.knowledge.insights.models import KnowledgeItem, describe_items
 from peer.knowledge.insights.trust import filter_trustworthy, list_approved_ids

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from peer.kernel.base.text import JsonModel
-from peer.kernel.base.untrusted import quote_untrusted
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.home.storage.knowledge.graph import KnowledgeNode
+from peer.home.text import JsonModel
+from peer.home.untrusted import quote_untrusted
 from peer.knowledge.hooks import PathHistory
 from peer.knowledge.insights.beliefs import ID_CHARS
 from soma_protocol.messages import Insight

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from peer.kernel.base.caller import require_user
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.validation import validate_text
-from peer.kernel.mail.cancel import Cancelled
-from peer.kernel.mail.replies import retract_item
-from peer.kernel.mail.send import Sent, send_items
-from peer.kernel.storage.knowledge.graph import KnowledgeNode
+from peer.bus.mail.cancel import Cancelled
+from peer.bus.mail.replies import retract_item
+from peer.bus.mail.send import Sent, send_items
+from peer.home.caller import require_user
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.knowledge.graph import KnowledgeNode
+from peer.home.validation import validate_text
 from peer.knowledge.insights.beliefs import ID_CHARS, Beliefs
 from peer.knowledge.insights.feedback import find_insight
 from peer.knowledge.insights.scope import resolve_squad

@@ -10,7 +10,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from peer.kernel.platform.locks import try_lock
+from peer.platform.locks import try_lock
 from tests.extensions.code.behaviours.catalog import Package
 
 PYTHON_RUNNERS = ("pytest==8.3.5", "nose2==0.15.1")

@@ -16,7 +16,7 @@ from peer.extensions.tasks.git.read_only import ChangeRefusedError
 from peer.extensions.tasks.git.user_repository import UserRepository, read_status
 from peer.extensions.tasks.repository.repositories import open_mirror, prepare_submission
 from peer.extensions.tasks.storage.rows import Task
-from peer.kernel.platform.deletion import delete_tree
+from peer.platform.deletion import delete_tree
 from soma_protocol.errors import SomaError, UsageError
 from tests.support.repositories import global_config, read_objects, run_git
 from tests.support.tasks.cli import open_local_peer

@@ -20,8 +20,8 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.task_paths import MIRRORS
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
-from peer.kernel.base.config.settings_editor import update_settings
-from peer.kernel.tick.phases import run_tick
+from peer.home.config.settings_editor import update_settings
+from peer.service.tick.phases import run_tick
 from soma_protocol.errors import SomaError, UsageError
 from tests.support.repositories import global_config, read_objects, run_git
 from tests.support.tasks import commands

@@ -5,7 +5,7 @@ from __future__ import annotations
 import psutil
 import pytest
 
-from peer.kernel.platform.processes import is_process_running
+from peer.platform.processes import is_process_running
 from tests.journeys.team import Account
 from tests.support.polling import wait_until
 

@@ -24,10 +24,10 @@ from watchdog.events import (
 )
 from watchdog.observers import Observer
 
-from peer.kernel.base.encryption.keyring import get_writing_key
-from peer.kernel.base.local_peer import LocalPeer, open_peer
-from peer.kernel.delivery import write_heartbeat
-from peer.kernel.storage.paths import select_identity
+from peer.bus.delivery import write_heartbeat
+from peer.home.encryption.keyring import get_writing_key
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage.paths import select_identity
 from soma_protocol import canonical, wire
 from soma_protocol.encrypted_fields import PUBLIC_FIELDS
 from soma_protocol.governance import texts

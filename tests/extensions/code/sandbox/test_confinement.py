@@ -24,9 +24,9 @@ from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.platform.programs import find_program, require_program
-from peer.kernel.storage.paths import select_identity
+from peer.home.local_peer import open_peer
+from peer.home.storage.paths import select_identity
+from peer.platform.programs import find_program, require_program
 from tests.extensions.engines.sandbox.support import (
     commit_all,
     install_claude,

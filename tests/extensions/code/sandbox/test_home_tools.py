@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.engines.sandbox.indexes import configured_indexes
-from peer.kernel.base.config.settings import build_settings
+from peer.home.config.settings import build_settings
 from tests.support.tasks.checks import CheckedRepository
 
 pytestmark = pytest.mark.integration

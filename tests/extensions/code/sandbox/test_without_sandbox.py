@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.tasks.submission import submit
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.storage.paths import select_identity
+from peer.home.local_peer import open_peer
+from peer.home.storage.paths import select_identity
 from soma_protocol.errors import HumanNeededError
 from tests.extensions.engines.sandbox.support import (
     commit_all,

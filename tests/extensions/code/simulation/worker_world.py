@@ -34,10 +34,10 @@ from peer.extensions.tasks.wire.tasks import AGENT, BUILTIN_METHODS, FINISHED_ST
 from peer.extensions.tasks.worker import loop
 from peer.extensions.tasks.worker.attempt import format_attempt_id
 from peer.extensions.tasks.worker.methods import make_task_runner
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.storage import Home
-from peer.kernel.storage.database import Database
-from peer.service import environment as user_environment
+from peer.home import environment as user_environment
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import Home
+from peer.home.storage.database import Database
 from peer.simulation.drive import Killed
 from peer.simulation.machine import VirtualClock
 from peer.simulation.rng import SeededRng
@@ -248,7 +248,7 @@ class World:
             mock.patch.object(loop, "sleep_ms", pause),
             mock.patch("peer.extensions.tasks.worker.fault_handling.sleep_ms", pause),
             mock.patch.object(loop, "kill_leftover_processes"),
-            mock.patch("peer.kernel.platform.sleep.SleepInhibitor.acquire"),
+            mock.patch("peer.platform.sleep.SleepInhibitor.acquire"),
             mock.patch(
                 "peer.extensions.tasks.dispatch.launcher.is_inhibitor_installed", return_value=False
             ),

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.base import lock
-from peer.kernel.platform.programs import require_program
+from peer.home import lock
+from peer.platform.programs import require_program
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, serve_model
 from tests.extensions.engines.programs.support import shell_call, task_tool_call
 from tests.support.agents.fake_acp_agent import FakeAcpAgent

@@ -15,7 +15,7 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from peer.kernel.platform.programs import require_program
+from peer.platform.programs import require_program
 
 ROOT = Path(__file__).resolve().parents[4]
 SUITES = ("tests/extensions/*/programs", "tests/extensions/*/contract")

@@ -13,9 +13,9 @@ import psutil
 import pytest
 
 from peer.extensions.engines.sandbox import probe
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.platform.programs import find_program
-from peer.kernel.storage.paths import select_identity
+from peer.home.local_peer import open_peer
+from peer.home.storage.paths import select_identity
+from peer.platform.programs import find_program
 from tests.support.peer_cli import ROOT, PeerCli
 from tests.support.repositories import run_git
 

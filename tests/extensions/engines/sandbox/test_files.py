@@ -10,8 +10,8 @@ from threading import Event, Thread
 
 import pytest
 
-from peer.kernel.base.untrusted import quote_untrusted
-from peer.kernel.platform.untrusted_files import copy_untrusted_file, open_untrusted_file
+from peer.home.untrusted import quote_untrusted
+from peer.platform.untrusted_files import copy_untrusted_file, open_untrusted_file
 from soma_protocol.errors import UsageError
 
 

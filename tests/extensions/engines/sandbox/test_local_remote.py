@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.engines.sandbox.policy import open_sandbox
-from peer.kernel.base.git_remote.access import check_move_destination
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.storage.paths import select_identity
+from peer.home.git_remote.access import check_move_destination
+from peer.home.local_peer import open_peer
+from peer.home.storage.paths import select_identity
 from soma_protocol.errors import UsageError
 from tests.support.git_team import INIT_OPTIONS, make_machine
 

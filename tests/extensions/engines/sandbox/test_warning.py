@@ -8,7 +8,7 @@ import pytest
 
 from peer.extensions.engines.sandbox.doctor import check_sandbox
 from peer.extensions.engines.sandbox.probe import update_sandbox_problem
-from peer.kernel.storage.paths import list_identities
+from peer.home.storage.paths import list_identities
 from tests.support.peer_cli import NAMES, PeerCli, make_network
 from tests.support.tasks.cli import open_local_peer
 

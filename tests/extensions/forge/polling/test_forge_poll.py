@@ -23,8 +23,8 @@ from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import submit_tasks
+from peer.membership.join import leave_network
 from peer.simulation.drive import Killed
-from peer.trust.membership.join import leave_network
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError, UsageError
 from tests.support.daemon_loop import LoopHarness

@@ -8,8 +8,8 @@ from typing import Any, TypeVar
 import pytest
 
 from peer.extensions.forge.clients.records import Comment, Issue
+from peer.home.caller import UNREGISTERED, Caller
 from peer.interfaces.views.action_items import list_action_items
-from peer.kernel.base.caller import UNREGISTERED, Caller
 from peer.trust.policy import Action, Party, is_allowed
 from tests.support.canaries import Canaries
 from tests.support.forge.fake import MAINTAINER, STRANGER

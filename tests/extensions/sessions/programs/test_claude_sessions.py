@@ -18,7 +18,7 @@ import pytest
 
 from peer.extensions.sessions.runtime.notices import contains_wake_notice
 from peer.extensions.sessions.runtime.registry import list_live_sessions
-from peer.kernel.storage import open_home_in
+from peer.home.storage import open_home_in
 from tests.extensions.engines.programs.model import (
     ErrorResponse,
     ModelRequest,

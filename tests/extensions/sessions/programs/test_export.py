@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.engines.base.conversation import ConversationEntry, format_conversation
+from peer.extensions.engines.interface.conversation import ConversationEntry, format_conversation
 from peer.extensions.sessions.export import export_conversation, list_recorded_sessions
 from tests.extensions.engines.programs.model import (
     ModelRequest,

@@ -10,7 +10,7 @@ import pytest
 
 from peer import Peer
 from peer.extensions.memory.operations.knowledge import import_files
-from peer.kernel.platform.programs import require_program
+from peer.platform.programs import require_program
 from tests.extensions.engines.programs.model import ModelRequest
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.programs.terminal import create_project

@@ -6,7 +6,7 @@ import shutil
 
 import pytest
 
-from peer.kernel.base.untrusted import UNTRUSTED_NOTICE
+from peer.home.untrusted import UNTRUSTED_NOTICE
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, ToolCall
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.support import shell_call

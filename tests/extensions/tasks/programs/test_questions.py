@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from peer.extensions.engines.base.transcript import read_transcript
+from peer.extensions.engines.interface.transcript import read_transcript
 from peer.extensions.tasks.operations.task import get_task
 from peer.extensions.tasks.waiting import wait_for_task
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, ToolCall

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.engines.base.turn_progress import NOTE_EXIT_GRACE_MS
+from peer.extensions.engines.interface.turn_progress import NOTE_EXIT_GRACE_MS
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.support import HANG_TIMEOUT_S

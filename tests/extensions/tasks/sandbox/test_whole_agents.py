@@ -8,7 +8,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from peer.kernel.platform.processes import is_process_running
+from peer.platform.processes import is_process_running
 from tests.extensions.engines.sandbox.support import (
     Json,
     install_program,

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.platform.process_trees import signal_process_tree, start_process_tree
-from peer.kernel.platform.processes import KILL
-from peer.kernel.platform.programs import require_program
-from peer.kernel.platform.shell import build_shell_command
+from peer.platform.process_trees import signal_process_tree, start_process_tree
+from peer.platform.processes import KILL
+from peer.platform.programs import require_program
+from peer.platform.shell import build_shell_command
 from tests.support.polling import wait_until
 from tests.support.portable_account import open_account
 

@@ -14,9 +14,9 @@ from peer.extensions.engines.acp.agent_process import MAX_MESSAGE_BYTES
 from peer.extensions.engines.acp.job import Job, encode_job
 from peer.extensions.engines.acp.permissions import build_question, decide_request
 from peer.extensions.engines.acp.tool_calls import ToolCall
-from peer.extensions.engines.base.driver import decode_event
-from peer.extensions.engines.base.engine import EngineEvent
-from peer.extensions.engines.base.transcript import read_transcript
+from peer.extensions.engines.interface.driver import decode_event
+from peer.extensions.engines.interface.engine import EngineEvent
+from peer.extensions.engines.interface.transcript import read_transcript
 from peer.extensions.engines.selection.status import get_cooldown
 from peer.extensions.engines.wire import MAX_QUESTION_CHARS
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
@@ -27,10 +27,10 @@ from peer.extensions.tasks.task_paths import LOG, get_task_dir
 from peer.extensions.tasks.worker.attempt import Attempt, format_attempt_id
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
-from peer.kernel.base.child_process import locate_group_records
-from peer.kernel.base.config import settings, settings_editor
-from peer.kernel.base.version import python_command
-from peer.kernel.platform.process_trees import find_recorded_groups
+from peer.home.child_process import locate_group_records
+from peer.home.config import settings, settings_editor
+from peer.home.version import python_command
+from peer.platform.process_trees import find_recorded_groups
 from soma_protocol.records import replace
 from tests.support.agents.fake_acp_agent import FakeAcpAgent, Json
 from tests.support.homes import tasks as homes

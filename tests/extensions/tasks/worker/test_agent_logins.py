@@ -25,9 +25,9 @@ from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.policy.confinement import is_own_task
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.submission import submit
-from peer.kernel.base.config.settings import build_settings
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.shell import quote_argument
+from peer.home.config.settings import build_settings
+from peer.home.local_peer import LocalPeer
+from peer.platform.shell import quote_argument
 from soma_protocol.errors import UsageError
 from tests.support.agents.config_files import write_files
 from tests.support.network import FolderNetwork

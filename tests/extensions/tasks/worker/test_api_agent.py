@@ -11,8 +11,8 @@ import pytest
 
 from peer.extensions.engines.api.tools import Tool, ToolResult
 from peer.extensions.engines.providers import list_enabled_providers, list_providers
-from peer.kernel.base.config.settings import build_settings
-from peer.kernel.base.config.settings_editor import update_settings
+from peer.home.config.settings import build_settings
+from peer.home.config.settings_editor import update_settings
 from tests.support.agents.model_replies import (
     AgentRun,
     build_call,

@@ -10,7 +10,7 @@ import pytest
 
 from peer.extensions.engines.api import client
 from peer.extensions.engines.api.tools import WORKSPACE_TOOLS, Tool
-from peer.kernel.base.clock import SystemClock
+from peer.home.clock import SystemClock
 from tests.support.agents.model_replies import (
     AgentRun,
     build_call,

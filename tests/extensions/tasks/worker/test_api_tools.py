@@ -12,10 +12,10 @@ import pytest
 
 from peer.extensions.engines.api.tools import WORKSPACE_TOOLS, ToolProcess, ToolStartError
 from peer.extensions.engines.sandbox.launch import Launch
-from peer.kernel.base.version import python_command
-from peer.kernel.platform import workspace_tools
-from peer.kernel.platform.processes import is_process_running
-from peer.kernel.platform.workspace_tools import MAX_OUTPUT_CHARS
+from peer.home.version import python_command
+from peer.platform import workspace_tools
+from peer.platform.processes import is_process_running
+from peer.platform.workspace_tools import MAX_OUTPUT_CHARS
 from tests.support.polling import wait_until
 
 pytestmark = pytest.mark.integration

@@ -11,17 +11,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from peer.extensions.engines import supervisor
-from peer.extensions.engines.base import command, turn_progress
-from peer.extensions.engines.base.command import CommandEngine
-from peer.extensions.engines.base.driver import decode_event
-from peer.extensions.engines.base.engine import EngineEvent
-from peer.extensions.engines.base.engine_events import clean_event
-from peer.extensions.engines.base.turn_progress import TurnProgress
+from peer.extensions.engines.interface import command, turn_progress
+from peer.extensions.engines.interface.command import CommandEngine
+from peer.extensions.engines.interface.driver import decode_event
+from peer.extensions.engines.interface.engine import EngineEvent
+from peer.extensions.engines.interface.engine_events import clean_event
+from peer.extensions.engines.interface.turn_progress import TurnProgress
 from peer.extensions.engines.programs.claude.engine import ClaudeEngine
 from peer.extensions.engines.programs.codex.engine import CodexEngine
-from peer.kernel.base import child_process as process
-from peer.kernel.base.version import PEER_COMMAND
-from peer.kernel.platform.processes import is_process_running
+from peer.home import child_process as process
+from peer.home.version import PEER_COMMAND
+from peer.platform.processes import is_process_running
 from tests.support.agents.stub_engines import StubWorker, open_stub_worker, print_events
 from tests.support.peer_cli import make_network
 

@@ -7,9 +7,9 @@ from datetime import datetime
 
 import pytest
 
-from peer.extensions.engines.base.command import CommandEngine
-from peer.extensions.engines.base.engine import EngineEvent
-from peer.extensions.engines.base.transcript import TranscriptEntry
+from peer.extensions.engines.interface.command import CommandEngine
+from peer.extensions.engines.interface.engine import EngineEvent
+from peer.extensions.engines.interface.transcript import TranscriptEntry
 from peer.extensions.engines.programs.claude.engine import ClaudeEngine
 from peer.extensions.engines.programs.codex.engine import CodexEngine
 from peer.extensions.engines.selection.rate_limits import cooldown_end_ms

@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.extensions.engines.base.engine import EngineEvent
-from peer.extensions.engines.base.error_kinds import classify_message, classify_status
-from peer.extensions.engines.base.reset_times import (
+from peer.extensions.engines.interface.engine import EngineEvent
+from peer.extensions.engines.interface.error_kinds import classify_message, classify_status
+from peer.extensions.engines.interface.reset_times import (
     find_reset_time,
 )
 from peer.extensions.engines.selection.rate_limits import MAX_COOLDOWN_MS, cooldown_end_ms

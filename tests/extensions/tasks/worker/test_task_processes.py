@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
-from peer.kernel.platform.processes import (
+from peer.platform.processes import (
     KILL,
     is_process_running,
     read_command_line,
     signal_process,
 )
-from peer.kernel.platform.programs import find_program
+from peer.platform.programs import find_program
 from tests.support.polling import wait_until
 from tests.support.portable_account import PortableAccount, open_account
 

@@ -12,10 +12,10 @@ from contextlib import ExitStack
 
 import pytest
 
-from peer.extensions.engines.base.tool_socket import MAX_CONNECTIONS, serve_task_tools
+from peer.extensions.engines.interface.tool_socket import MAX_CONNECTIONS, serve_task_tools
 from peer.extensions.engines.sandbox.launch import TOOL_SOCKET
-from peer.kernel.platform.processes import is_process_running
-from peer.kernel.platform.programs import find_program
+from peer.platform.processes import is_process_running
+from peer.platform.programs import find_program
 
 pytestmark = [
     pytest.mark.integration,

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.engines.base import turn_progress
+from peer.extensions.engines.interface import turn_progress
 from peer.extensions.engines.selection.status import get_cooldown
 from peer.extensions.tasks.views import engines
 from soma_protocol import HOUR_MS

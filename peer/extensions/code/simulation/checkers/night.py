@@ -15,7 +15,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.standby import StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskRecord, TaskState
-from peer.kernel.storage import Home
+from peer.home.storage import Home
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.parsing import strip_cluster

@@ -10,7 +10,7 @@ from peer.extensions.code.simulation.checkers.night import TaskRow, read_task_ro
 from peer.extensions.code.simulation.state import ScriptedAgent, TaskLedger, WorkerProcess
 from peer.extensions.code.simulation.workers import format_result
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.kernel.storage import Home
+from peer.home.storage import Home
 from peer.simulation.checkers import Checker
 from peer.simulation.instance import Instance
 from peer.simulation.parsing import is_heartbeat_path, strip_cluster

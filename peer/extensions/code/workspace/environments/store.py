@@ -28,8 +28,8 @@ from peer.extensions.tasks.repository.repository_data import (
 )
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.workspace.runner import CommandRunner
-from peer.kernel.platform.deletion import delete_tree
-from peer.kernel.storage.paths import make_private_folder
+from peer.home.storage.paths import make_private_folder
+from peer.platform.deletion import delete_tree
 from soma_protocol import DAY_MS
 
 MAX_CACHES = 4  # Per repository.

@@ -29,8 +29,8 @@ from peer.extensions.engines.connect.hook_settings import (
 )
 from peer.extensions.engines.connect.permissions import PRE_APPROVED_TOOLS
 from peer.extensions.engines.json_fields import Json
-from peer.kernel.base.agent_access import CONFIGURATION_FILES, SECRET_FILES
-from peer.kernel.platform.shell import (
+from peer.home.agent_access import CONFIGURATION_FILES, SECRET_FILES
+from peer.platform.shell import (
     HAS_WINDOWS_SHELLS,
     find_git_shell,
     join_posix,

@@ -12,7 +12,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from pathlib import Path
 
-from peer.extensions.engines.base.conversation import ConversationEntry
 from peer.extensions.engines.export.reader import (
     FILE_MARKERS,
     GAP,
@@ -24,6 +23,7 @@ from peer.extensions.engines.export.reader import (
     describe_error,
     read_records,
 )
+from peer.extensions.engines.interface.conversation import ConversationEntry
 from peer.extensions.engines.json_fields import Json, get_text, list_objects, read_object
 
 _MAX_HEADER_RECORDS = 100

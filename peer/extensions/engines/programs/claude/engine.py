@@ -14,16 +14,16 @@ import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from peer.extensions.engines.base.engine import (
+from peer.extensions.engines.interface.engine import (
     Engine,
     EngineEvent,
     EngineRequest,
     ErrorKind,
     UsageWindow,
 )
-from peer.extensions.engines.base.error_kinds import classify_status
-from peer.extensions.engines.base.mentions import escape_file_mentions
-from peer.extensions.engines.base.transcript import (
+from peer.extensions.engines.interface.error_kinds import classify_status
+from peer.extensions.engines.interface.mentions import escape_file_mentions
+from peer.extensions.engines.interface.transcript import (
     TranscriptEntry,
     format_tool_input,
     format_tool_output,
@@ -50,10 +50,10 @@ from peer.extensions.engines.sandbox.launch import (
 )
 from peer.extensions.engines.sandbox.paths import has_prefix
 from peer.extensions.engines.sandbox.shims import remove_shims, resolve_shim
-from peer.kernel.base.caller import RUN_VARIABLES
-from peer.kernel.base.text import one_line
-from peer.kernel.platform.programs import require_program
-from peer.kernel.storage.paths import write_private
+from peer.home.caller import RUN_VARIABLES
+from peer.home.storage.paths import write_private
+from peer.home.text import one_line
+from peer.platform.programs import require_program
 from soma_protocol.records import replace
 
 _TOKEN_FIELDS = (

@@ -13,10 +13,10 @@ import re
 from collections.abc import Callable
 from contextlib import suppress
 
-from peer.kernel.base import lock
-from peer.kernel.base.clock import sleep_ms
-from peer.kernel.platform.files import replace_file
-from peer.kernel.platform.processes import find_host_pid, is_process_running
+from peer.home import lock
+from peer.home.clock import sleep_ms
+from peer.platform.files import replace_file
+from peer.platform.processes import find_host_pid, is_process_running
 
 _POLL_INTERVAL_MS = 250
 _POLLS_PER_HOST_CHECK = 20

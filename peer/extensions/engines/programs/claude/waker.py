@@ -16,8 +16,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
-from peer.extensions.engines.base.mentions import escape_file_mentions
-from peer.extensions.engines.base.waker import (
+from peer.extensions.engines.interface.mentions import escape_file_mentions
+from peer.extensions.engines.interface.waker import (
     HookPayload,
     ProgramState,
     WakeError,
@@ -76,7 +76,7 @@ class ClaudeWaker(Waker):
 
     def list_mechanisms(self) -> Sequence[WakeMechanism]:
         """Return the monitor if it is running, and the socket if the session has one."""
-        from peer.kernel.platform.unix_sockets import HAS_UNIX_SOCKETS
+        from peer.platform.unix_sockets import HAS_UNIX_SOCKETS
 
         mechanisms = []
         if monitor.is_running(self.folder, self.host_pid):
@@ -125,7 +125,7 @@ class ClaudeWaker(Waker):
 
 def _send_to_socket(notice: str) -> None:
     """Write a notice to the session's socket, which acknowledges nothing."""
-    from peer.kernel.platform.unix_sockets import create_unix_socket
+    from peer.platform.unix_sockets import create_unix_socket
 
     requests = (
         {"type": "auth", "token": os.environ.get("CLAUDE_CODE_MESSAGING_TOKEN", "")},

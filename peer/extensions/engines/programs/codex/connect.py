@@ -36,13 +36,13 @@ from peer.extensions.engines.programs.codex.daemon import (
     DaemonClient,
     DaemonError,
 )
-from peer.kernel.base.agent_access import SECRET_FILES
-from peer.kernel.platform.programs import find_program, get_system_directory
-from peer.service.findings import (
+from peer.home.agent_access import SECRET_FILES
+from peer.home.findings import (
     Findings,
     finding_critical,
     finding_warn,
 )
+from peer.platform.programs import find_program, get_system_directory
 
 _CONFIG = "~/.codex/config.toml"
 

@@ -11,7 +11,6 @@ import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from peer.extensions.engines.base.conversation import ConversationEntry
 from peer.extensions.engines.export.reader import (
     FILE_MARKERS,
     GAP,
@@ -23,6 +22,7 @@ from peer.extensions.engines.export.reader import (
     describe_error,
     read_records,
 )
+from peer.extensions.engines.interface.conversation import ConversationEntry
 from peer.extensions.engines.json_fields import (
     Json,
     get_text,

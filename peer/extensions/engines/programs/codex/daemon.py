@@ -17,8 +17,8 @@ from contextlib import closing, contextmanager
 from typing import Any
 
 from peer.extensions.engines.programs.codex.transcript import bypasses_prompts
-from peer.kernel.base.version import VERSION
-from peer.kernel.platform.unix_sockets import create_unix_socket
+from peer.home.version import VERSION
+from peer.platform.unix_sockets import create_unix_socket
 
 SOCKET_PATH = os.path.join("app-server-control", "app-server-control.sock")
 SERVER_NAME = "peer"

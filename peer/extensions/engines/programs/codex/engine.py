@@ -17,17 +17,17 @@ from pathlib import Path
 import tomlkit
 from tomlkit.exceptions import TOMLKitError
 
-from peer.extensions.engines.base.engine import Engine, EngineEvent, EngineRequest
-from peer.extensions.engines.base.error_kinds import classify_message
-from peer.extensions.engines.base.mentions import escape_skill_mentions
-from peer.extensions.engines.base.transcript import (
+from peer.extensions.engines.connect.environment import REMOTE_VARIABLES
+from peer.extensions.engines.interface.engine import Engine, EngineEvent, EngineRequest
+from peer.extensions.engines.interface.error_kinds import classify_message
+from peer.extensions.engines.interface.mentions import escape_skill_mentions
+from peer.extensions.engines.interface.transcript import (
     UNFINISHED_CALL,
     TranscriptEntry,
     format_tool_input,
     format_tool_output,
     summarize_call,
 )
-from peer.extensions.engines.connect.environment import REMOTE_VARIABLES
 from peer.extensions.engines.json_fields import Json, parse_object, read_object, read_text
 from peer.extensions.engines.programs.codex.connect import CONNECTOR
 from peer.extensions.engines.programs.codex.rollout import Rollout, count_tokens
@@ -35,11 +35,11 @@ from peer.extensions.engines.sandbox.environment import select_variables
 from peer.extensions.engines.sandbox.launch import HAS_BUBBLEWRAP, Launch
 from peer.extensions.engines.sandbox.policy import Sandbox, list_separate_mounts
 from peer.extensions.engines.sandbox.ports import build_listener_script
-from peer.kernel.base.caller import RUN_VARIABLES
-from peer.kernel.base.text import one_line
-from peer.kernel.platform.programs import require_program
-from peer.kernel.storage.paths import make_private_folder, write_private
-from peer.service.environment import omit_proxy_variables
+from peer.home.caller import RUN_VARIABLES
+from peer.home.environment import omit_proxy_variables
+from peer.home.storage.paths import make_private_folder, write_private
+from peer.home.text import one_line
+from peer.platform.programs import require_program
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 

@@ -12,8 +12,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from peer.extensions.engines.base.engine import EngineEvent, ErrorKind, UsageWindow
-from peer.extensions.engines.base.error_kinds import classify_status
+from peer.extensions.engines.interface.engine import EngineEvent, ErrorKind, UsageWindow
+from peer.extensions.engines.interface.error_kinds import classify_status
 from peer.extensions.engines.json_fields import Json, parse_object, read_number, read_object
 from peer.extensions.engines.programs.codex.transcript import find_transcript
 from soma_protocol.records import replace

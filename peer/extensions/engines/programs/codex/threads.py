@@ -17,7 +17,7 @@ from contextlib import suppress
 from typing import Any
 from urllib.parse import urlsplit
 
-from peer.extensions.engines.base.waker import ProgramState, WakeError, WakeMechanism
+from peer.extensions.engines.interface.waker import ProgramState, WakeError, WakeMechanism
 from peer.extensions.engines.programs.codex import transcript
 from peer.extensions.engines.programs.codex.daemon import (
     SERVER_NAME,
@@ -25,8 +25,8 @@ from peer.extensions.engines.programs.codex.daemon import (
     DaemonError,
     connect_daemon,
 )
-from peer.kernel.base.clock import SystemClock, SystemEntropy
-from peer.kernel.platform.processes import find_host_pid, read_command_line
+from peer.home.clock import SystemClock, SystemEntropy
+from peer.platform.processes import find_host_pid, read_command_line
 
 _TERMINAL_SERVER_NAME = "codex_tui"  # Each terminal serves its threads some tools on a local port.
 _LOCK_DIRECTORY = "thread-writer-locks"  # It has a file for each loaded thread.

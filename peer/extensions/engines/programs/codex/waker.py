@@ -11,8 +11,8 @@ import os
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from peer.extensions.engines.base.mentions import escape_skill_mentions
-from peer.extensions.engines.base.waker import HookPayload, ProgramState, WakeMechanism, Waker
+from peer.extensions.engines.interface.mentions import escape_skill_mentions
+from peer.extensions.engines.interface.waker import HookPayload, ProgramState, WakeMechanism, Waker
 from peer.extensions.engines.programs.codex import transcript
 
 if TYPE_CHECKING:

@@ -16,9 +16,12 @@ from typing import Any
 
 from peer.extensions.engines.acp.engine import AcpEngine
 from peer.extensions.engines.acp.job import SERVER_NAME
-from peer.extensions.engines.base.engine import Engine, EngineRequest
-from peer.extensions.engines.base.mentions import escape_file_mentions, escape_inline_file_mentions
-from peer.extensions.engines.base.whole_agent import (
+from peer.extensions.engines.interface.engine import Engine, EngineRequest
+from peer.extensions.engines.interface.mentions import (
+    escape_file_mentions,
+    escape_inline_file_mentions,
+)
+from peer.extensions.engines.interface.whole_agent import (
     AgentSetup,
     create_private_directory,
     launch_whole_agent,

@@ -12,9 +12,9 @@ import os
 import zlib
 from functools import cached_property
 
-from peer.extensions.engines.base.mentions import escape_inline_file_mentions
-from peer.extensions.engines.base.waker import HookPayload, ProgramState, Waker, parse_options
-from peer.kernel.platform.processes import uses_terminal
+from peer.extensions.engines.interface.mentions import escape_inline_file_mentions
+from peer.extensions.engines.interface.waker import HookPayload, ProgramState, Waker, parse_options
+from peer.platform.processes import uses_terminal
 
 _SESSION_VARIABLE = "GEMINI_SESSION_ID"  # Only hooks have it.
 _OWN_EVENTS = ("BeforeAgent", "AfterAgent", "BeforeTool", "AfterTool")

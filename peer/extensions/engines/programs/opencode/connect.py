@@ -12,7 +12,7 @@ from peer.extensions.engines.connect.config_files import (
 )
 from peer.extensions.engines.connect.connector import ConfigDirectory, Connector
 from peer.extensions.engines.connect.permissions import PROMPTED_TOOLS
-from peer.kernel.base.version import PEER_COMMAND
+from peer.home.version import PEER_COMMAND
 
 _CONFIG = "~/.config/opencode/opencode.json"
 _EMPTY_SETTINGS = "const SETTINGS = {}"

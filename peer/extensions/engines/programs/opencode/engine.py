@@ -17,8 +17,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from peer.extensions.engines.acp.engine import AcpEngine
-from peer.extensions.engines.base.engine import Engine, EngineRequest
-from peer.extensions.engines.base.whole_agent import (
+from peer.extensions.engines.interface.engine import Engine, EngineRequest
+from peer.extensions.engines.interface.whole_agent import (
     AgentSetup,
     create_private_directory,
     launch_whole_agent,
@@ -35,9 +35,9 @@ from peer.extensions.engines.programs.opencode.login import (
     merge_objects,
 )
 from peer.extensions.engines.sandbox.launch import Launch
-from peer.kernel.base.clock import SystemClock
-from peer.kernel.base.config.settings import strip_privileged_variables
-from peer.kernel.base.subprocesses import run_command
+from peer.home.clock import SystemClock
+from peer.home.config.settings import strip_privileged_variables
+from peer.home.subprocesses import run_command
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 

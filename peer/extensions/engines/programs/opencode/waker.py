@@ -17,8 +17,8 @@ import os
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from peer.extensions.engines.base.mentions import escape_file_mentions
-from peer.extensions.engines.base.waker import (
+from peer.extensions.engines.interface.mentions import escape_file_mentions
+from peer.extensions.engines.interface.waker import (
     HookPayload,
     ProgramState,
     WakeError,

@@ -12,10 +12,10 @@ import click
 from peer.extensions.tasks.commands.task import group
 from peer.extensions.tasks.operations.task import list_tasks
 from peer.extensions.tasks.progress.freshness import format_lag
+from peer.home.clock import sleep_ms
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import build_command, print_operation_result
-from peer.kernel.base.clock import sleep_ms
-from peer.kernel.platform.terminal import is_terminal
+from peer.platform.terminal import is_terminal
 from soma_protocol.errors import UsageError
 
 _WATCH_INTERVAL_MS = 2_000

@@ -17,13 +17,13 @@ from peer.extensions.tasks.syncing import sync_tasks
 from peer.extensions.tasks.transfer import live_output
 from peer.extensions.tasks.transfer.attempt_logs import LogFollower
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES
+from peer.home.clock import sleep_ms
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import build_command, print_operation_result
 from peer.interfaces.formatting import output
 from peer.interfaces.parameters import parse_id
-from peer.kernel.base.clock import sleep_ms
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.terminal import is_terminal
+from peer.platform.terminal import is_terminal
 from soma_protocol.errors import UsageError
 
 _INITIAL_LINES = 20

@@ -31,8 +31,8 @@ from peer.extensions.tasks.git.external_content import (
 from peer.extensions.tasks.git.mirror import TaskMirror, read_shallow_commits
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.user_repository import UserRepository, is_partial_clone
-from peer.kernel.platform.encoding import encode_losslessly
-from peer.kernel.platform.temporary import open_temporary_directory
+from peer.platform.encoding import encode_losslessly
+from peer.platform.temporary import open_temporary_directory
 from soma_protocol.errors import UsageError
 
 _USUAL_BASE_BRANCHES = ("main", "master", "develop", "trunk")

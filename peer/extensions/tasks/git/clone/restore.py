@@ -28,7 +28,7 @@ from peer.extensions.tasks.git.external_content import (
 from peer.extensions.tasks.git.mirror import TaskMirror, read_shallow_commits
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.rules import GitRules, append_settings, install_rules
-from peer.kernel.platform.deletion import delete_tree
+from peer.platform.deletion import delete_tree
 from soma_protocol.errors import SomaError
 
 MAX_RECEIVED_BYTES = 8 << 30  # The submodules and LFS files of another peer, once checked out.

@@ -10,6 +10,14 @@ import click
 from peer.agents.definition.description import describe_grants, describe_routines, list_risks
 from peer.agents.definition.hooks import DefinitionHooks
 from peer.agents.turns.directory import DEFINITION_FILE
+from peer.home.agent_config import dump_agent_config
+from peer.home.caller import require_user
+from peer.home.environment import record_user_environment
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets.formats import locate_formats
+from peer.home.storage.paths import list_identities
+from peer.home.text import format_count
 from peer.interfaces.cli.arguments import parse_directory
 from peer.interfaces.cli.commands.agent import group
 from peer.interfaces.cli.confirmation import YES_OPTION, confirm_changes, shorten_paths
@@ -17,16 +25,7 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.scheduling import select_identity
 from peer.interfaces.cli.signing import open_signing, passphrase_option
 from peer.interfaces.formatting import output
-from peer.interfaces.parameters import parse_name
-from peer.kernel.base.agent_config import dump_agent_config
-from peer.kernel.base.caller import require_user
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.base.secret_formats import locate_formats
-from peer.kernel.base.text import format_count
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.storage.paths import list_identities
-from peer.service.environment import record_user_environment
-from peer.service.installation.hosted_agents import (
+from peer.interfaces.installation.hosted_agents import (
     AddedAgent,
     AgentPlan,
     add_agent,
@@ -34,7 +33,8 @@ from peer.service.installation.hosted_agents import (
     plan_removal,
     remove_agent,
 )
-from peer.trust.stewards.signing import SigningSession
+from peer.interfaces.parameters import parse_name
+from peer.membership.stewards.signing import SigningSession
 from soma_protocol.errors import NotFoundError
 
 

@@ -14,9 +14,9 @@ from peer.interfaces.cli.signing import (
     scope_option,
 )
 from peer.interfaces.formatting import output
-from peer.trust.stewards.charter_toml import render_charter
-from peer.trust.stewards.charters import make_empty_charter
-from peer.trust.stewards.describe import describe_document
+from peer.membership.stewards.charter_toml import render_charter
+from peer.membership.stewards.charters import make_empty_charter
+from peer.membership.stewards.describe import describe_document
 from soma_protocol import wire
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import Charter

@@ -9,16 +9,16 @@ from functools import cache
 
 import click
 
+from peer.home.keys import list_public_keys
+from peer.home.storage.paths import get_identity_dir
 from peer.interfaces.cli.commands.member import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.signing import open_signing, passphrase_option
 from peer.interfaces.formatting import output
 from peer.interfaces.parameters import parse_name
-from peer.kernel.base.keys import list_public_keys
-from peer.kernel.platform.terminal import is_terminal
-from peer.kernel.storage.paths import get_identity_dir
-from peer.trust.stewards.admission import admit_peer
-from peer.trust.stewards.describe import format_key_fingerprint
+from peer.membership.stewards.admission import admit_peer
+from peer.membership.stewards.describe import format_key_fingerprint
+from peer.platform.terminal import is_terminal
 from soma_protocol.errors import UsageError
 
 

@@ -10,6 +10,10 @@ from typing import Any, NamedTuple
 
 import click
 
+from peer.home.extension_points import list_hooks
+from peer.home.storage.paths import Identity, is_url
+from peer.home.text import Row, format_minute, format_timestamp
+from peer.home.validation import parse_duration_ms, validate_name
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.arguments import parse_shared_folder
 from peer.interfaces.cli.commands.member import group
@@ -17,27 +21,23 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.networks import print_git_notes
 from peer.interfaces.cli.signing import open_documents, open_signing, passphrase_option
 from peer.interfaces.formatting import output
+from peer.interfaces.installation.network import is_local_share
 from peer.interfaces.parameters import parse_name
-from peer.kernel.base.text import Row, format_minute, format_timestamp
-from peer.kernel.base.validation import parse_duration_ms, validate_name
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.platform.shell import quote_argument
-from peer.kernel.platform.terminal import is_terminal
-from peer.kernel.storage.paths import Identity, is_url
 from peer.knowledge.gossip.bridges import choose_bridge_name
-from peer.service.hooks import ServiceHooks
-from peer.service.installation.network import is_local_share
-from peer.service.ticks.joins import expect_joiners
-from peer.trust.governance.ticket_codes import TicketCode
-from peer.trust.stewards.admission import make_link_role
-from peer.trust.stewards.describe import WarningLine
-from peer.trust.stewards.move_network import move_network
-from peer.trust.stewards.signing import SigningSession
-from peer.trust.stewards.squads import (
+from peer.membership.stewards.admission import make_link_role
+from peer.membership.stewards.describe import WarningLine
+from peer.membership.stewards.move_network import move_network
+from peer.membership.stewards.signing import SigningSession
+from peer.membership.stewards.squads import (
     include_invited,
     load_draft_roster,
 )
-from peer.trust.stewards.tickets import issue_ticket
+from peer.membership.stewards.tickets import issue_ticket
+from peer.platform.shell import quote_argument
+from peer.platform.terminal import is_terminal
+from peer.service.hooks import ServiceHooks
+from peer.service.tick.joins import expect_joiners
+from peer.trust.governance.ticket_codes import TicketCode
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
 

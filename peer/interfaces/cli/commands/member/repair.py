@@ -6,13 +6,13 @@ from collections.abc import Iterator
 
 import click
 
+from peer.home.clock import SystemClock, SystemEntropy
+from peer.home.storage.paths import is_git_url
+from peer.home.text import format_count
 from peer.interfaces.cli.commands.member import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
-from peer.kernel.base.clock import SystemClock, SystemEntropy
-from peer.kernel.base.text import format_count
-from peer.kernel.storage.paths import is_git_url
-from peer.trust.membership.repair import RepairResult, repair_home, repair_remote
+from peer.membership.repair import RepairResult, repair_home, repair_remote
 from soma_protocol.errors import ShareError, UsageError
 
 _RESTORED = "the git remote was restored; peers add any missing files at their next tick"

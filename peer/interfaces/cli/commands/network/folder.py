@@ -8,6 +8,9 @@ from typing import Any
 
 import click
 
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import open_peer
+from peer.home.text import format_count, format_minute
 from peer.interfaces.api.links import list_links_with_agents
 from peer.interfaces.cli.arguments import parse_shared_folder
 from peer.interfaces.cli.commands.network import group
@@ -35,16 +38,13 @@ from peer.interfaces.views.network import (
     describe_network_for_steward,
     describe_shared_folder,
 )
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.base.text import format_count, format_minute
-from peer.kernel.extension_points import list_hooks
-from peer.kernel.platform.shell import quote_argument
 from peer.knowledge.gossip.status import list_unused_bridges
+from peer.membership.join import create_cluster_with_mailbox
+from peer.membership.stewards.confirmations import ConfirmationStatus, describe_confirmations
+from peer.membership.stewards.create_network import CreatedNetwork, check_not_a_network
+from peer.membership.stewards.move_network import move_network
+from peer.platform.shell import quote_argument
 from peer.trust.governance.pinning import format_root_fingerprint
-from peer.trust.membership.join import create_cluster_with_mailbox
-from peer.trust.stewards.confirmations import ConfirmationStatus, describe_confirmations
-from peer.trust.stewards.create_network import CreatedNetwork, check_not_a_network
-from peer.trust.stewards.move_network import move_network
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import describe_halt
 

@@ -12,7 +12,7 @@ from peer.interfaces.cli.commands.network import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.formatting import output
 from peer.interfaces.views.shared_files import MAX_LISTED_ENTRIES, read_shared_file
-from peer.kernel.platform.terminal import is_terminal
+from peer.platform.terminal import is_terminal
 
 
 @group.command(

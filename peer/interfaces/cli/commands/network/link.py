@@ -8,6 +8,8 @@ from contextlib import closing, contextmanager
 
 import click
 
+from peer.home.local_peer import open_peer
+from peer.home.marks import is_served
 from peer.interfaces.api.links import list_links_with_agents
 from peer.interfaces.cli.arguments import parse_shared_folder
 from peer.interfaces.cli.commands.network import group
@@ -23,20 +25,18 @@ from peer.interfaces.cli.signing import (
 )
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.links import format_links, format_unused_bridges
-from peer.kernel.base.local_peer import open_peer
-from peer.kernel.platform.terminal import is_terminal
 from peer.knowledge.gossip.bridges import OpenSteward, create_link
 from peer.knowledge.gossip.status import (
     list_unused_bridges,
 )
-from peer.service.marks import is_served
+from peer.membership.stewards.admission import link_cluster, list_foreign_guests, unlink_cluster
+from peer.membership.stewards.delegation import resolve_keys, revoke_keys
+from peer.membership.stewards.signing import SigningSession, load_admitted_roster
+from peer.membership.stewards.steward_keys import StewardKeys
+from peer.platform.terminal import is_terminal
 from peer.service.scheduling.demand import update_service_demand
 from peer.service.scheduling.install import is_synced_in_background
 from peer.service.scheduling.service import should_service_run
-from peer.trust.stewards.admission import link_cluster, list_foreign_guests, unlink_cluster
-from peer.trust.stewards.delegation import resolve_keys, revoke_keys
-from peer.trust.stewards.signing import SigningSession, load_admitted_roster
-from peer.trust.stewards.steward_keys import StewardKeys
 from soma_protocol.errors import NotFoundError, UsageError, WrongShareError
 
 

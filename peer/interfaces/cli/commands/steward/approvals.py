@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from peer.home.local_peer import LocalPeer
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.arguments import reason_option
 from peer.interfaces.cli.commands.approve import list_requests, run_decision
@@ -11,8 +12,7 @@ from peer.interfaces.cli.commands.steward import group
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.signing import passphrase_option
 from peer.interfaces.parameters import parse_id
-from peer.kernel.base.local_peer import LocalPeer
-from peer.kernel.platform.shell import quote_argument
+from peer.platform.shell import quote_argument
 from peer.trust.approvals.decisions import find_approval
 from soma_protocol.errors import NotFoundError
 

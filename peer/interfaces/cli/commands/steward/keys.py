@@ -4,6 +4,10 @@ from __future__ import annotations
 
 import click
 
+from peer.home import keys
+from peer.home.clock import SystemClock, SystemEntropy
+from peer.home.storage.paths import list_identities
+from peer.home.validation import parse_duration_ms
 from peer.interfaces.cli.arguments import parse_directory, parse_shared_folder
 from peer.interfaces.cli.commands.steward import group
 from peer.interfaces.cli.invocation import Invocation
@@ -24,19 +28,15 @@ from peer.interfaces.cli.signing import (
 from peer.interfaces.formatting import output
 from peer.interfaces.operations.steward import parse_steward_keys
 from peer.interfaces.parameters import parse_name, parse_path
-from peer.kernel.base import keys
-from peer.kernel.base.clock import SystemClock, SystemEntropy
-from peer.kernel.base.validation import parse_duration_ms
-from peer.kernel.platform.shell import quote_argument
-from peer.kernel.storage.paths import list_identities
-from peer.trust.stewards.delegation import RootChange
-from peer.trust.stewards.key_rotation import rotate_cluster_key
-from peer.trust.stewards.steward_keys import (
+from peer.membership.stewards.delegation import RootChange
+from peer.membership.stewards.key_rotation import rotate_cluster_key
+from peer.membership.stewards.steward_keys import (
     back_up_steward,
     create_steward,
     restore_steward,
     rotate_root,
 )
+from peer.platform.shell import quote_argument
 from soma_protocol.errors import UsageError
 
 

@@ -7,6 +7,9 @@ import sys
 
 import click
 
+from peer.home.agent_config import find_host_folder
+from peer.home.storage.paths import list_identities
+from peer.home.validation import parse_scope
 from peer.interfaces.cli.arguments import parse_directory
 from peer.interfaces.cli.commands.steward import group
 from peer.interfaces.cli.invocation import Invocation
@@ -19,14 +22,11 @@ from peer.interfaces.cli.signing import (
     root_key_option,
 )
 from peer.interfaces.formatting import output
-from peer.kernel.base.agent_config import find_host_folder
-from peer.kernel.base.validation import parse_scope
-from peer.kernel.platform.shell import quote_argument
-from peer.kernel.platform.terminal import is_terminal
-from peer.kernel.storage.paths import list_identities
+from peer.membership.stewards.reset import ResetPlan, draft_reset, sign_reset
+from peer.membership.stewards.steward_keys import adopt_next_key, move_root_key_offline
+from peer.platform.shell import quote_argument
+from peer.platform.terminal import is_terminal
 from peer.trust.governance.pinning import format_root_fingerprint
-from peer.trust.stewards.reset import ResetPlan, draft_reset, sign_reset
-from peer.trust.stewards.steward_keys import adopt_next_key, move_root_key_offline
 from soma_protocol.errors import HumanNeededError, UsageError
 
 

@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from peer.kernel.platform.programs import require_program
+from peer.platform.programs import require_program
 from tests.extensions.engines.programs.model import FakeModel, ModelScript, serve_model
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.scheduler_tools import FakeSchedulerTools

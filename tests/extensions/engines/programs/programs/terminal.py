@@ -17,7 +17,7 @@ from pathlib import Path
 
 import psutil
 
-from peer.kernel.platform.programs import require_program
+from peer.platform.programs import require_program
 from tests.extensions.engines.programs.programs.account import AgentAccount
 
 TIMEOUT_S = 120.0  # Generous, because the programs start slowly on a busy machine.

@@ -1,0 +1,48 @@
+"""The places at which delivery consults extensions."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Literal
+
+from peer.home.extension_points import list_hooks
+
+if TYPE_CHECKING:
+    from peer.home.local_peer import LocalPeer
+    from peer.home.storage.usage import Usage
+
+# The names under which usage is reported, or the handling of received messages.
+Disclosure = Literal["usage names", "progress"]
+
+
+class DeliveryHooks:
+    """An extension's influence on the timing and content of heartbeats, receipts and pushes."""
+
+    def get_lifecycle(self, peer: LocalPeer) -> str:
+        """Return the state of the extension's agents: `busy`, `warm`, `paused` or `idle`."""
+        return "idle"
+
+    def get_short_tick_interval_ms(self, peer: LocalPeer) -> int | None:
+        """Return the interval at which this process ticks, if it is below the announced one."""
+        return None
+
+    def defers_removals(self, peer: LocalPeer) -> bool:
+        """Return whether attachments are so frequent that removing them waits for another push."""
+        return False
+
+    def is_acknowledged_by_reply(self, kind: str) -> bool:
+        """Return whether the sender of this kind waits for a reply, and not for a receipt."""
+        return False
+
+    def list_usage(self, peer: LocalPeer, since_ms: int) -> Sequence[Usage]:
+        """Return the usage of the agents that the extension has run on this peer since a time."""
+        return ()
+
+    def withholds(self, peer: LocalPeer, subject: Disclosure) -> bool:
+        """Return whether the user's settings keep something from the other members."""
+        return False
+
+
+def may_disclose(peer: LocalPeer, subject: Disclosure) -> bool:
+    """Return whether no extension's settings keep something from the other members."""
+    return not any(hooks.withholds(peer, subject) for hooks in list_hooks(DeliveryHooks))

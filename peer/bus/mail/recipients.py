@@ -1,0 +1,190 @@
+"""Resolve the recipients of a message: `PEER`, `PEER/PROGRAM` or `PEER/SESSION`.
+
+`MailHooks` resolves the names of local sessions, which take precedence over those of members. An
+agent reaches its user under the name of their peer.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+
+from peer.bus.mail.hooks import MailHooks, get_routing
+from peer.bus.mail.sender import load_readable_head
+from peer.home.caller import get_agent_name
+from peer.home.extension_points import list_hooks
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.mail.messages import StoredMessage
+from peer.trust.governance.authorization import Authorization
+from peer.trust.policy import is_hidden_from_caller
+from soma_protocol import limits, names
+from soma_protocol.errors import NotFoundError, RuleError, UsageError
+from soma_protocol.page import ALL
+from soma_protocol.records import record
+
+
+@record
+class Recipient:
+    """The destination of one message.
+
+    Attributes:
+        address: A peer's full address, or `all`. The sender's own stands for its home.
+        session: The name of the session that should receive the message, or None.
+    """
+
+    address: str
+    session: str | None = None
+
+
+def is_own_address(peer: LocalPeer, text: str) -> bool:
+    """Return whether a recipient is the local peer, or one of its programs or sessions."""
+    is_own_name = peer.full_address(text.partition("/")[0]) == peer.address
+    return is_own_name or _resolve_local_session(peer, text) is not None
+
+
+def _resolve_local_session(peer: LocalPeer, text: str) -> str | None:
+    sessions = (hooks.resolve_local_session(peer, text) for hooks in list_hooks(MailHooks))
+    return next(filter(None, sessions), None)
+
+
+def format_recipient(peer: LocalPeer, recipient: Recipient) -> str:
+    """Format a recipient as `PEER` or `PEER/SESSION`, without the local cluster."""
+    name = peer.short_name(recipient.address)
+    return f"{name}/{recipient.session}" if recipient.session else name
+
+
+def resolve_recipients(
+    peer: LocalPeer,
+    authorization: Authorization,
+    texts: Sequence[str],
+    parent: StoredMessage | None,
+) -> list[Recipient]:
+    """Resolve names to distinct recipients, in the given order.
+
+    Args:
+        peer: The sender.
+        authorization: Its effective documents.
+        texts: Short names or full addresses, each with an optional `/SESSION`, or `all`.
+        parent: The message that is replied to. A reply to its author names the session that wrote
+            it, unless another session is given.
+
+    Raises:
+        UsageError: A name is malformed or ambiguous, or the sender addresses itself.
+        NotFoundError: There is no such member, no link to its cluster, or no such local session.
+    """
+    return list(dict.fromkeys(_resolve_text(peer, authorization, text, parent) for text in texts))
+
+
+def describe_unknown_sessions(peer: LocalPeer, recipients: Iterable[Recipient]) -> tuple[str, ...]:
+    """Return a warning for each session of a peer in the cluster that is not known to be open.
+
+    This is no error, because heartbeats lag and a peer need not publish its sessions.
+    """
+    warnings = (
+        _get_advice(peer, format_recipient(peer, recipient))
+        for recipient in recipients
+        if recipient.session and "@" not in peer.short_name(recipient.address)
+    )
+    return tuple(filter(None, warnings))
+
+
+def _get_advice(peer: LocalPeer, address: str) -> str | None:
+    advice = (hooks.advise_on_address(peer, address) for hooks in list_hooks(MailHooks))
+    return next(filter(None, advice), None)
+
+
+def _resolve_text(
+    peer: LocalPeer, authorization: Authorization, text: str, parent: StoredMessage | None
+) -> Recipient:
+    name, slash, session = text.partition("/")
+    if slash:
+        if name == ALL:
+            raise UsageError("a broadcast cannot name a session; use PEER/SESSION or `all`")
+        session = _validate_session_name(session)
+        if peer.full_address(name) != peer.address:
+            return Recipient(resolve_recipient(peer, authorization, name), session)
+        text = f"{name}/{session}"
+    if local_session := _resolve_local_session(peer, text):
+        return Recipient(peer.address, local_session)
+    if slash:
+        raise NotFoundError(f"{peer.name} has no open session named {session}")
+    if parent is None or parent.is_local or parent.author != peer.full_address(name):
+        if peer.full_address(name) == peer.address and get_agent_name(peer.caller):
+            return Recipient(peer.address)
+        address = resolve_recipient(peer, authorization, name)
+        for hooks in list_hooks(MailHooks):
+            hooks.check_recipient(peer, name)
+        return Recipient(address)
+    if parent.is_internal:
+        _check_internal_reply(peer, parent)
+    else:
+        resolve_recipient(peer, authorization, name)
+    head = load_readable_head(parent)
+    # The author chose the session's name, which the caller would see as the recipient.
+    is_shown = not is_hidden_from_caller(peer, parent.author, item_id=parent.id)
+    return Recipient(parent.author, head.from_session if head and is_shown else None)
+
+
+def _validate_session_name(text: str) -> str:
+    """Return a session's name in lower case, or raise `UsageError` if it is malformed."""
+    name = text.lower()
+    if len(name) > limits.session_chars_max or not re.fullmatch(names.session_pattern, name):
+        raise UsageError(
+            f"{text[:80]!r} is not a valid session name; list the sessions with `peer agent "
+            "sessions`"
+        )
+    return name
+
+
+def _check_internal_reply(peer: LocalPeer, parent: StoredMessage) -> None:
+    """Check that a message that was sent within this home has another sender to reply to."""
+    short_id = parent.id[:8]
+    if parent.auto:
+        raise UsageError(f"{short_id} is a notification from this peer and needs no reply")
+    is_same_session = get_routing(peer.home, parent.id).sender_id == peer.caller.session_id
+    if is_same_session and parent.agent == get_agent_name(peer.caller):
+        raise UsageError(
+            f"{short_id} is your own message; follow up with `peer send {peer.name}/SESSION TEXT "
+            f"--reply-to {short_id}`"
+        )
+
+
+def resolve_recipient(peer: LocalPeer, authorization: Authorization, name: str) -> str:
+    """Resolve a recipient's name to its full address.
+
+    Args:
+        peer: The sender.
+        authorization: Its effective documents.
+        name: A short name, a full address, or `all`, which is returned unchanged.
+
+    Raises:
+        UsageError: The name is malformed or is the sender's own.
+        NotFoundError: There is no such member, or no link to its cluster.
+    """
+    if name == ALL:
+        return ALL
+    address = peer.full_address(name)
+    if authorization.admits(address):
+        if address == peer.address:
+            raise UsageError(
+                "a peer cannot send a message to itself; specify another peer, `all` or one of its "
+                f"sessions as {peer.name}/SESSION"
+            )
+        return address
+    try:
+        parsed = names.Address.parse(address)
+    except RuleError as error:
+        raise UsageError(f"{name!r} is not a valid peer name: {error.reason}") from error
+    local_cluster = peer.identity.cluster
+    if parsed.cluster != local_cluster:
+        from peer.bus.delivery.cross_cluster import rank_bridges
+
+        if rank_bridges(peer, str(parsed)):
+            return str(parsed)
+        raise NotFoundError(
+            f"no link leads from {local_cluster} to {parsed.cluster}; create one with `peer "
+            "network link add FOLDER`, where FOLDER is the shared folder of that cluster or of "
+            "one linked to it"
+        )
+    advice = _get_advice(peer, name) or "list the members with `peer member list`"
+    raise NotFoundError(f"no peer named {name} in {local_cluster}", advice)

@@ -1,0 +1,44 @@
+"""Describe the sender of a message in its head, and read the head of a stored message."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from peer.bus.mail.hooks import MailHooks, SenderFields
+from peer.home.agent_config import is_agent_home
+from peer.home.caller import TURN_PROGRAM, get_agent_name
+from peer.home.extension_points import list_hooks
+from peer.home.item_kinds import load_stored_item
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.mail.messages import StoredMessage
+from soma_protocol.errors import NotFoundError
+from soma_protocol.messages import ItemHead
+
+
+def describe_sender(peer: LocalPeer, *, is_message: bool) -> SenderFields:
+    """Return the fields of the caller's items. A turn gives each one its depth in the chain."""
+    agent = get_agent_name(peer.caller) or None
+    if agent and is_agent_home(peer.home):
+        turn = peer.home.turns.get_last_turn()
+        return SenderFields(wake_depth=turn.depth if turn else None, agent=TURN_PROGRAM)
+    if not is_message:
+        return SenderFields(agent=agent)
+    if peer.caller.task is not None:
+        return SenderFields(wake_depth=peer.caller.task.wake_depth or None, agent=agent)
+    descriptions = (hooks.describe_sender(peer) for hooks in list_hooks(MailHooks))
+    return next(filter(None, descriptions), SenderFields())._replace(agent=agent)
+
+
+def load_readable_head(message: StoredMessage) -> ItemHead | None:
+    """Return a message's head, or None if its content cannot be read."""
+    if not (message.understood and message.has_content):
+        return None
+    return load_stored_item(message.data, understood=True).head
+
+
+def find_message(peer: LocalPeer, item_id: str) -> StoredMessage | None:
+    """Return a stored item that still has its content, or None."""
+    with suppress(NotFoundError):
+        message = peer.home.messages.get(item_id)
+        return message if message.has_content and message.understood else None
+    return None

@@ -1,0 +1,403 @@
+"""Define the settings of the core, and load all settings from the file and the environment.
+
+Precedence, highest first: a command-line option, an environment variable such as
+`PEER_SCHEDULE_CRON`, `settings.toml` in the peer's directory, and the defaults below. Each field of
+a section class defines one setting with its type, default and description. `peer config show` and
+the reference documentation display the descriptions.
+
+An unknown key is an error that suggests the closest known one, so that a typo in a schedule is not
+discovered a week later.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from functools import lru_cache
+from typing import Any, Literal, NamedTuple, TypeVar
+
+from peer.home.caller import AGENT_MARKERS
+from peer.home.config.setting_checks import (
+    check_schedule,
+    check_time_zone,
+    in_range,
+    one_of,
+)
+from peer.home.config.setting_sections import Section, SettingValue, define_setting
+from peer.home.config.settings_file import read_settings_text
+from peer.home.extension_points import ExtensionPoint
+from soma_protocol.errors import UsageError
+from soma_protocol.records import record, replace
+
+SETTINGS_FILE = "settings.toml"
+SETTINGS_LOCK = "settings.lock"
+_EXTENSION_SECTIONS = ExtensionPoint[Section[Any]]("settings")
+T = TypeVar("T")
+Origin = Literal["default", "file", "environment"]
+
+
+@record(kw_only=True)
+class ScheduleSettings:
+    """The `[schedule]` settings, which determine when the peer ticks."""
+
+    cron: str = define_setting(
+        "6h", "when to sync: an interval such as 5m, or a cron expression", check_schedule
+    )
+    zone: str = define_setting(
+        "",
+        "time zone for schedules; empty uses the machine's time zone",
+        check_time_zone,
+    )
+
+
+@record(kw_only=True)
+class RunSettings:
+    """The `[run]` settings, which determine how `peer run` detects new messages."""
+
+    watch: str = define_setting(
+        "auto",
+        "how to detect changes: native (file system events), polling, or auto (by drive type)",
+        one_of("auto", "native", "polling"),
+    )
+    poll_s: int = define_setting(2, "seconds between polls when polling", in_range(1, 3600))
+
+
+@record(kw_only=True)
+class MessageSettings:
+    """The `[messages]` settings for the storage of attachments."""
+
+    attachments_mb: int = define_setting(
+        1024,
+        "maximum MiB of received attachments to store; further messages wait",
+        in_range(1, 1 << 20),
+    )
+
+
+@record(kw_only=True)
+class CheckSettings:
+    """The `[checks]` settings for the health checks that a peer runs on itself at each tick."""
+
+    disk_warn_percent: int = define_setting(
+        90,
+        "warn when the disk of the home or shared folder is this full; 0 disables disk checks",
+        in_range(0, 100),
+    )
+
+
+@record(kw_only=True)
+class Settings:
+    """All settings of one peer. An extension's section is `settings[SECTION]`.
+
+    Attributes:
+        extension_values: The dotted name and the value of each configured setting of an extension.
+        is_hosted: Whether the peer is an agent that another peer hosts.
+    """
+
+    schedule: ScheduleSettings = ScheduleSettings()
+    run: RunSettings = RunSettings()
+    messages: MessageSettings = MessageSettings()
+    checks: CheckSettings = CheckSettings()
+    extension_values: tuple[tuple[str, SettingValue], ...] = ()
+    is_hosted: bool = False
+
+    def __getitem__(self, section: Section[T]) -> T:
+        """Return the values of an extension's section."""
+        values: T = _build_section(section, self.extension_values, is_hosted=self.is_hosted)
+        return values
+
+    def override(self, values: Mapping[str, SettingValue]) -> Settings:
+        """Return a copy with other values, by dotted name. They are not validated."""
+        extension_values = dict(self.extension_values)
+        sections: dict[str, Any] = {}
+        for name, value in values.items():
+            section, _, key = name.partition(".")
+            if section in _CORE_SECTIONS:
+                current = sections.get(section, getattr(self, section))
+                sections[section] = replace(current, **{key: value})
+            else:
+                extension_values[name] = value
+        return replace(self, extension_values=tuple(sorted(extension_values.items())), **sections)
+
+
+@lru_cache(maxsize=256)
+def _build_section(
+    section: Section[Any], values: tuple[tuple[str, SettingValue], ...], *, is_hosted: bool
+) -> Any:
+    prefix = f"{section.name}."
+    own = {name.removeprefix(prefix): value for name, value in values if name.startswith(prefix)}
+    return section.build(own | section.hosted_values if is_hosted else own)
+
+
+_CORE_SECTIONS: dict[str, Section[Any]] = {
+    "schedule": Section("schedule", ScheduleSettings),
+    "run": Section("run", RunSettings),
+    "messages": Section("messages", MessageSettings),
+    "checks": Section("checks", CheckSettings),
+}
+_DEFAULTS = Settings()
+_DEFAULT_ORIGIN: Origin = "default"
+
+
+class ResolvedSetting(NamedTuple):
+    """A setting's effective value, together with its origin and definition.
+
+    Attributes:
+        name: The dotted name, such as `run.poll_s`.
+        value: The effective value.
+        origin: Where the value comes from.
+        default: The default value.
+        description: The help text.
+    """
+
+    name: str
+    value: SettingValue
+    origin: Origin
+    default: SettingValue
+    description: str
+
+
+def environment_name(name: str) -> str:
+    """Return a setting's environment variable, such as `PEER_RUN_POLL_S` for `run.poll_s`."""
+    return "PEER_" + name.upper().replace(".", "_")
+
+
+def strip_privileged_variables(environment: Mapping[str, str]) -> dict[str, str]:
+    """Remove the variables for the settings of extensions, which control commands and costs.
+
+    The section need not be installed, because the variables of a removed one may hold secrets.
+    """
+    core_prefixes = tuple(environment_name(f"{name}.") for name in _CORE_SECTIONS)
+    return {
+        name: value
+        for name, value in environment.items()
+        if not re.match(r"PEER_\w+_", name) or name.startswith(core_prefixes)
+    }
+
+
+def effective_environment(environment: Mapping[str, str]) -> Mapping[str, str]:
+    """Return the environment, without privileged settings if it belongs to an agent's shell.
+
+    An agent controls its own environment and must not gain permissions through it.
+    """
+    if any(map(environment.get, AGENT_MARKERS)):
+        return strip_privileged_variables(environment)
+    return environment
+
+
+def list_setting_names() -> list[str]:
+    """Return the dotted names of all built-in settings, in definition order."""
+    return [name for name, _ in _iter_definitions()]
+
+
+def list_secret_settings() -> list[str]:
+    """Return the dotted names of the settings whose values must not reach another program."""
+    return [name for name, definition in _iter_definitions() if definition.metadata["is_secret"]]
+
+
+def load_settings(folder: str | None, environment: Mapping[str, str]) -> Settings:
+    """Load a peer's settings from `settings.toml` and the environment.
+
+    An extension's section is imported only if the file or the environment has a value for it.
+
+    Args:
+        folder: The peer's directory. None uses only the defaults and the environment.
+        environment: The environment variables.
+
+    Raises:
+        UsageError: The file or a variable is invalid.
+    """
+    file_values, environment_values = _read_values(folder, environment)
+    return build_settings(file_values | environment_values)
+
+
+def build_settings(values: Mapping[str, SettingValue]) -> Settings:
+    """Build `Settings` from values by dotted name, using the defaults for all others."""
+    return _DEFAULTS.override(values)
+
+
+def resolve_settings(folder: str | None, environment: Mapping[str, str]) -> list[ResolvedSetting]:
+    """Return every setting with its effective value and the origin of that value.
+
+    Raises:
+        UsageError: The file or an environment variable is invalid.
+    """
+    file_values, environment_values = _read_values(folder, environment)
+    resolved = []
+    for name in dict.fromkeys([*list_setting_names(), *file_values]):
+        definition = get_definition(name)
+        value, origin = definition.default, _DEFAULT_ORIGIN
+        if name in environment_values:
+            value, origin = environment_values[name], "environment"
+        elif name in file_values:
+            value, origin = file_values[name], "file"
+        description = definition.metadata["description"]
+        resolved.append(ResolvedSetting(name, value, origin, definition.default, description))
+    return resolved
+
+
+def _read_values(
+    folder: str | None, environment: Mapping[str, str]
+) -> tuple[dict[str, SettingValue], dict[str, SettingValue]]:
+    """Return the validated values from the file and from the environment, by dotted name."""
+    path = None if folder is None else os.path.join(folder, SETTINGS_FILE)
+    file_values = {} if path is None else parse_settings_text(path, read_settings_text(path))
+    environment = effective_environment(environment)
+    variables = [variable for variable in environment if variable.startswith("PEER_")]
+    sections = [
+        section
+        for section in _list_section_names()
+        if any(variable.startswith(environment_name(f"{section}.")) for variable in variables)
+    ]
+    environment_values = {}
+    for name, _ in _iter_definitions(sections):
+        variable = environment_name(name)
+        if environment.get(variable):
+            environment_values[name] = parse_setting(name, environment[variable], variable)
+    return file_values, environment_values
+
+
+def parse_setting(name: str, text: str, source: str | None = None) -> SettingValue:
+    """Convert a text to a valid value of the named setting.
+
+    Args:
+        name: The dotted name of the setting.
+        text: The value as the user typed it.
+        source: The origin to name in error messages. The default is `name`.
+
+    Raises:
+        UsageError: The setting is unknown or the value is invalid.
+    """
+    definition = get_definition(name)
+    value: SettingValue = text
+    if isinstance(definition.default, int):
+        try:
+            value = int(text)
+        except ValueError as error:
+            raise UsageError(f"{source or name} must be a whole number, not {text!r}") from error
+    return validate_setting(name, value, source or name)
+
+
+def _list_section_names() -> list[str]:
+    return [*_CORE_SECTIONS, *_EXTENSION_SECTIONS.list_names()]
+
+
+def _find_section(name: str) -> Section[Any] | None:
+    return _CORE_SECTIONS.get(name) or _EXTENSION_SECTIONS.load(name)
+
+
+def _iter_definitions(sections: Sequence[str] | None = None) -> Iterator[tuple[str, Any]]:
+    """Yield the dotted name and the definition of each setting with a fixed name."""
+    names = _list_section_names() if sections is None else sections
+    for section in filter(None, map(_find_section, names)):
+        for key, definition in section.definitions.items():
+            yield f"{section.name}.{key}", definition
+
+
+def find_definition(name: str) -> Any | None:
+    """Return the result of `get_definition`, or None if there is no such setting."""
+    section_name, _, key = name.partition(".")
+    section = _find_section(section_name)
+    return None if section is None else section.find_definition(key)
+
+
+def get_definition(name: str) -> Any:
+    """Return the dataclass field that holds a setting's default, description and validator.
+
+    Raises:
+        UsageError: There is no such setting.
+    """
+    definition = find_definition(name)
+    if definition is None:
+        remedy = _suggest_setting(name) or "run `peer config show` to list all settings"
+        raise UsageError(f"unknown setting {name}", remedy)
+    return definition
+
+
+def parse_settings_text(path: str, text: str) -> dict[str, SettingValue]:
+    """Parse and validate the text of a settings file, and return its values by dotted name.
+
+    Raises:
+        UsageError: The text is not TOML, or has an unknown key or an invalid value. The message
+            names `path` and the setting.
+    """
+    if not text:
+        return {}
+    import tomllib
+
+    try:
+        sections = tomllib.loads(text)
+    except tomllib.TOMLDecodeError as error:
+        raise UsageError(f"{path} is not valid TOML: {error}", "fix or remove that file") from error
+    parsed = dict[str, SettingValue]()
+    for section, values in sections.items():
+        if not isinstance(values, dict):
+            raise UsageError(
+                f"{path}: {section} is outside any section",
+                "move the setting below a header such as [schedule], or remove it",
+            )
+        for table, key, value in _list_table_values(section, values):
+            name = f"{table}.{key}"
+            if find_definition(name) is None:
+                is_known = _find_section(section) is not None
+                fallback = "remove that line" + ("" if is_known else ", or install its extension")
+                raise UsageError(
+                    f"{path}: unknown setting {name}", _suggest_setting(name) or fallback
+                )
+            parsed[name] = validate_setting(name, value, f"{path}: {name}")
+    return parsed
+
+
+def _list_table_values(section: str, values: Mapping[str, Any]) -> Iterator[tuple[str, str, Any]]:
+    """Yield the table's dotted name, the key and the value for each value in a section."""
+    definition = _find_section(section)
+    for key, value in values.items():
+        if isinstance(value, dict) and definition is not None and definition.has_subtables:
+            yield from _list_table_values(f"{section}.{key}", value)
+        else:
+            yield section, key, value
+
+
+def validate_setting(name: str, value: Any, source: str) -> SettingValue:
+    """Check a value's type and range for the named setting, and return the value.
+
+    Args:
+        name: The dotted name of the setting.
+        value: The value to check.
+        source: The origin of the value, which starts the error message.
+
+    Raises:
+        UsageError: The setting is unknown or the value is invalid.
+    """
+    definition = get_definition(name)
+    if type(value) is not type(definition.default):
+        expected = (
+            "a whole number" if isinstance(definition.default, int) else 'a string in "quotes"'
+        )
+        actual = "" if definition.metadata["is_secret"] else f", not {value!r}"
+        raise UsageError(f"{source} must be {expected}{actual}")
+    try:
+        if definition.metadata["check"] is not None:
+            definition.metadata["check"](value)
+    except ValueError as error:
+        is_secret = definition.metadata["is_secret"] or "@" in str(value).partition("://")[2]
+        problem = "is invalid" if is_secret else f"has the invalid value {value!r}"
+        raise UsageError(f"{source} {problem}: {error}") from error
+    validated: SettingValue = value
+    return validated
+
+
+def _suggest_setting(name: str) -> str:
+    """Return a remedy that names the setting which may be meant, or an empty string."""
+    from difflib import get_close_matches
+
+    section_name, _, key = name.partition(".")
+    section = _find_section(section_name)
+    if section is not None and (remedy := section.suggest_key(key)):
+        return remedy
+    by_key = {known_name.partition(".")[2]: known_name for known_name in list_setting_names()}
+    # Fall back to comparing keys, because a long section name makes all its settings look similar.
+    similar = get_close_matches(name, list_setting_names(), 1, 0.85) or [
+        by_key[key] for key in get_close_matches(name.rpartition(".")[2], by_key, 1, 0.65)
+    ]
+    return f"did you mean {similar[0]}?" if similar else ""

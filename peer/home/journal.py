@@ -1,0 +1,98 @@
+"""Keep a repeated turn from performing an action again (CAUSE-7).
+
+An action calls `replay_action` first. If that finds no entry, the action is performed, and
+`record_action` runs in the transaction that makes it take effect. Each turn replays an entry at
+most once, so two identical actions of one turn are two actions.
+
+A turn replays the entries of failed turns. A continuation also replays those of the turns that it
+continues. An action with an outcome is replayed only while that is still to come: to ask a question
+again after its answer is a new action.
+"""
+
+from __future__ import annotations
+
+import os
+from hashlib import sha256
+
+from peer.home.agent_config import is_agent_home
+from peer.home.caller import TURN_VARIABLE, get_agent_name
+from peer.home.local_peer import LocalPeer
+from peer.home.storage.journal import JournalEntry
+from peer.home.storage.turns import TurnRecord
+from soma_protocol import canonical
+from soma_protocol.errors import UsageError
+
+
+def find_calling_turn(peer: LocalPeer) -> TurnRecord | None:
+    """Return the running turn if the caller belongs to it, or None if the caller is no turn.
+
+    Raises:
+        UsageError: The caller was left behind by a turn that has ended.
+    """
+    if not (get_agent_name(peer.caller) and is_agent_home(peer.home)):
+        return None
+    turn = peer.home.turns.get_running_turn()
+    own_id = os.path.basename(os.path.dirname(os.environ.get(TURN_VARIABLE, "")))
+    if own_id.isdecimal() and (turn is None or turn.id != int(own_id)):
+        raise UsageError("the turn has ended, so nothing more can be done in it")
+    return turn
+
+
+def replay_action(
+    peer: LocalPeer, turn: TurnRecord, kind: str, arguments: object
+) -> JournalEntry | None:
+    """Return the entry of an identical action of an earlier turn, or None if the action is new.
+
+    Args:
+        peer: The agent.
+        turn: Its running turn.
+        kind: The kind of entry.
+        arguments: Everything that distinguishes the action, as a value that JSON can represent.
+    """
+    if turn.id == turn.journal_id:
+        return None
+    digest = hash_arguments(kind, arguments)
+    with peer.home.db.atomic():
+        for entry in peer.home.journal.list_entries(turn.journal_id):
+            if entry.digest == digest and _may_replay(peer, turn, entry):
+                peer.home.journal.mark_replayed(entry.id, turn.id)
+                return entry
+    return None
+
+
+def _may_replay(peer: LocalPeer, turn: TurnRecord, entry: JournalEntry) -> bool:
+    store = peer.home.turns
+    previous = store.find_turn(entry.last_turn_id)
+    has_succeeded = previous is not None and previous.outcome == "done"
+    if entry.last_turn_id == turn.id or (has_succeeded and not turn.is_continuation):
+        return False
+    subjects = (entry.result or "").split()
+    return not store.has_awaited(subjects) or store.is_outstanding(subjects, turn.id)
+
+
+def record_action(
+    peer: LocalPeer, turn: TurnRecord, kind: str, arguments: object, *, result: str, text: str = ""
+) -> None:
+    """Add an action to a turn's journal. Requires the transaction in which it takes effect.
+
+    Args:
+        peer: The agent.
+        turn: Its running turn.
+        kind: The kind of entry.
+        arguments: The same value as for `replay_action`.
+        result: The result that a replay returns.
+        text: One line for the log and for later attempts, without secrets.
+
+    Raises:
+        UsageError: The turn has ended in the meantime, so the action must not take effect.
+    """
+    running = peer.home.turns.get_running_turn()
+    if running is None or running.id != turn.id:
+        raise UsageError("the turn has ended, so nothing more can be done in it")
+    digest = hash_arguments(kind, arguments)
+    peer.home.journal.add_entry(turn.id, kind, digest=digest, text=text, result=result)
+
+
+def hash_arguments(kind: str, arguments: object) -> str:
+    """Return the digest by which identical actions are recognised."""
+    return sha256(canonical.encode([kind, arguments])).hexdigest()[:32]

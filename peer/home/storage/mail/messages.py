@@ -1,0 +1,370 @@
+"""Queries over stored items for display: the inbox, threads, feeds and sent messages."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+
+from peer.home.extension_points import list_hooks
+from peer.home.storage.database import Store, make_placeholders
+from peer.home.storage.hooks import StorageHooks
+from soma_protocol import canonical
+from soma_protocol.errors import NotFoundError, UsageError
+from soma_protocol.records import record
+
+MIN_ID_CHARS = 4
+# The state of a message that was sent within this home. It is stored once, as a received item.
+INTERNAL = "internal"
+
+
+@record
+class StoredMessage:
+    """A sent or received item with its delivery status. Times are wall-clock milliseconds.
+
+    Attributes:
+        row_id: The item's row id, or 0 for an item forwarded from another cluster.
+        id: The item's id.
+        is_local: 1 if the local peer wrote it.
+        author: The author's full address.
+        audience: The recipient's full address, or `all`.
+        kind: The item's kind.
+        thread: The id of its thread.
+        auto: 1 if a handler wrote it rather than a user.
+        depth: Its depth in a chain of automatic replies.
+        understood: 1 if this version can parse its body.
+        data: The encoded item.
+        state: Its delivery or processing state; see the table `item`.
+        stored_at: When it was written or received.
+        processed_at: When it was processed here or, for an old outgoing item, acknowledged.
+        read_at: When the user read it.
+        seq: The sequence number of its page.
+        delivered_at: When its outgoing page was written to the shared folder.
+        acknowledged_at: When its outgoing page was acknowledged.
+        refused: The rule under which the recipient rejected that page.
+        key: The key that signed a received item; None for a local one.
+        page_processed_at: When the recipient reported having processed that page.
+        expired_at: When it expired undelivered.
+        cancelled_at: When it was cancelled or dismissed.
+    """
+
+    row_id: int
+    id: str
+    is_local: int
+    author: str
+    audience: str
+    kind: str
+    thread: str
+    auto: int
+    depth: int
+    understood: int
+    data: bytes
+    state: str
+    stored_at: int
+    processed_at: int | None
+    read_at: int | None
+    seq: int | None
+    delivered_at: int | None
+    acknowledged_at: int | None
+    refused: str | None
+    key: str | None
+    page_processed_at: int | None
+    expired_at: int | None
+    cancelled_at: int | None
+
+    @property
+    def has_content(self) -> bool:
+        """Whether `data` is still a whole item. Cancelling or erasing leaves a stub."""
+        return self.state not in ("cancelled", "erased")
+
+    @property
+    def agent(self) -> str:
+        """The agent that wrote the item for its author, or "" if none did."""
+        return str(canonical.decode(self.data).get("agent") or "") if self.has_content else ""
+
+    @property
+    def is_restricted(self) -> bool:
+        """Whether it is knowledge for some readers only, which travels in direct messages."""
+        is_outside_feed = self.audience == "all" and self.row_id > 0 and self.seq is None
+        return is_outside_feed and b'"restriction":{' in self.data
+
+    @property
+    def is_internal(self) -> bool:
+        """Whether a session or the user of this home sent it to another of them."""
+        return self.state == INTERNAL
+
+    def is_addressed_to(self, address: str) -> bool:
+        """Return whether the audience includes a peer, given by its full address.
+
+        Any peer that knows the id can reply, but only a reply from the audience answers it.
+        """
+        return self.audience in ("all", "restricted", address)
+
+
+_MESSAGE_COLUMNS = (
+    "item.row_id, item.id, item.is_local, item.author, item.audience, item.kind, item.thread,"
+    " item.auto, item.depth, item.understood, item.data, item.state, item.stored_at,"
+    " item.processed_at, item.read_at, item.seq, outgoing_page.delivered_at,"
+    " outgoing_page.acknowledged_at, outgoing_page.refused, incoming_stream.key,"
+    " outgoing_page.processed_at, item.expired_at, item.cancelled_at FROM item"
+    " LEFT JOIN outgoing_page ON item.is_local = 1 AND outgoing_page.epoch = item.epoch"
+    " AND outgoing_page.audience = item.audience AND outgoing_page.seq = item.seq"
+    " LEFT JOIN incoming_stream ON incoming_stream.row_id = item.stream_row_id"
+)
+# An item from another cluster is inside a relay in its bridge's feed, and counts as published.
+_FORWARDED_COLUMNS = (
+    "0, node.id, 0, node.author, node.audience, node.kind, node.id, 0, 0, 1, node.data,"
+    " 'processed', relay.stored_at, relay.processed_at, NULL, NULL, NULL, NULL, NULL,"
+    " forwarded_item.key, NULL, NULL, NULL FROM forwarded_item JOIN node"
+    " ON node.id = forwarded_item.id JOIN item AS relay ON relay.id = forwarded_item.relay"
+)
+# The kinds of `soma_protocol.messages` that people read. No other is shown as mail (ITEM-4).
+MAIL_KINDS_SQL = (
+    "'note', 'question', 'research', 'answer', 'insight', 'announcement', 'alert', 'endorsement',"
+    " 'dispute', 'retraction', 'erasure', 'escalation', 'request'"
+)
+# The inbox holds direct messages and manual broadcasts. Escalations appear only in a steward's
+# mailbox, and only the latest per topic. Shared knowledge is shown by `peer knowledge search`.
+IN_INBOX_SQL = (
+    "item.is_local = 0 AND (item.audience <> 'all'"
+    " OR (item.auto = 0 AND item.kind IN ('note', 'question', 'alert')))"
+    f" AND item.kind IN ({MAIL_KINDS_SQL})"
+    " AND (item.kind NOT IN ('escalation', 'request')"
+    " OR item.id IN (SELECT item FROM received_escalation))"
+)
+_PUBLISHED = (
+    "item.audience = 'all' AND item.state NOT IN ('held', 'dropped') AND item.kind <> 'relay'"
+)
+
+
+def _build_inbox_condition(include_read: bool, row_ids: list[int] | None) -> str:
+    condition = IN_INBOX_SQL if include_read else f"{IN_INBOX_SQL} AND item.read_at IS NULL"
+    if row_ids is None:
+        return condition
+    return f"{condition} AND item.row_id IN ({', '.join(f'{row_id:d}' for row_id in row_ids)})"
+
+
+class MessageStore(Store):
+    """Read access to sent and received items. The only write is marking them as read."""
+
+    def list_inbox(
+        self, *, include_read: bool, limit: int = -1, row_ids: list[int] | None = None
+    ) -> list[StoredMessage]:
+        """Return the direct messages and broadcasts in the inbox, oldest first.
+
+        Args:
+            include_read: Whether to include messages that have been read.
+            limit: Return only this many of the newest, or all if -1.
+            row_ids: If given, consider only these items.
+        """
+        where = _build_inbox_condition(include_read, row_ids)
+        return self._select_visible(f"{where} ORDER BY item.row_id DESC LIMIT ?", limit)[::-1]
+
+    def list_unread_from(self, authors: Sequence[str], max_items: int) -> list[StoredMessage]:
+        """Return the newest unread direct messages from within this home or from some addresses."""
+        return self._select_visible(
+            f"{IN_INBOX_SQL} AND item.read_at IS NULL AND item.audience <> 'all'"
+            f" AND (item.state = ? OR item.author IN ({make_placeholders(authors)}))"
+            " ORDER BY item.row_id DESC LIMIT ?",
+            INTERNAL,
+            *authors,
+            max_items,
+        )
+
+    def list_unanswered(self, read_since_ms: int, max_items: int) -> list[StoredMessage]:
+        """Return the direct questions that have no later reply, newest first.
+
+        Args:
+            read_since_ms: Messages that were read before this time are omitted.
+            max_items: The maximum number of messages.
+        """
+        return self._select_visible(
+            "item.is_local = 0 AND item.auto = 0 AND item.audience <> 'all'"
+            " AND item.kind = 'question'"
+            " AND (item.read_at IS NULL OR item.read_at >= ?) AND NOT EXISTS"
+            " (SELECT 1 FROM item AS reply WHERE reply.thread = item.thread"
+            " AND reply.thread <> reply.id AND reply.row_id > item.row_id"
+            " AND (reply.is_local = 1 OR reply.state = 'internal')"
+            " AND reply.state <> 'cancelled' AND (reply.auto = 0 OR reply.kind = 'answer'))"
+            " ORDER BY item.row_id DESC LIMIT ?",
+            read_since_ms,
+            max_items,
+        )
+
+    def list_open_alert_ids(self, text: str, severities: Sequence[str]) -> list[str]:
+        """Return the local peer's published alerts with a text that it has not resolved."""
+        rows = self._db.read(
+            "SELECT id FROM item WHERE is_local = 1 AND audience = 'all' AND kind = 'alert'"
+            " AND state IN ('held', 'waiting', 'paged') AND thread = id"
+            " AND json_extract(CAST(data AS TEXT), '$.body.text') = ?"
+            " AND json_extract(CAST(data AS TEXT), '$.body.severity')"
+            f" IN ({make_placeholders(severities)}) AND NOT EXISTS"
+            " (SELECT 1 FROM item AS later WHERE later.thread = item.id"
+            " AND later.thread <> later.id AND later.is_local = 1 AND later.kind = 'alert'"
+            " AND json_extract(CAST(later.data AS TEXT), '$.body.severity') = 'info')",
+            text,
+            *severities,
+        )
+        return [item_id for (item_id,) in rows]
+
+    def list_recently_published(self, max_items: int, window: int) -> list[StoredMessage]:
+        """Return up to `max_items` published items among the last `window` stored, newest first."""
+        where = f"{_PUBLISHED} AND item.row_id > (SELECT max(row_id) FROM item) - ?"
+        return self._select_visible(f"{where} ORDER BY item.row_id DESC LIMIT ?", window, max_items)
+
+    def list_published(self, author: str | None, max_items: int) -> list[StoredMessage]:
+        """Return the items published by an author, or by anyone if it is None, newest first."""
+        if author is None:
+            return self._select_visible(
+                f"{_PUBLISHED} ORDER BY item.row_id DESC LIMIT ?", max_items
+            )
+        return self._select_visible(
+            f"{_PUBLISHED} AND item.author = ? ORDER BY item.row_id DESC LIMIT ?", author, max_items
+        )
+
+    def list_sent(self, max_items: int) -> list[StoredMessage]:
+        """Return the direct messages that the user sent, without automatic ones, newest first."""
+        return self._select_visible(
+            "item.is_local = 1 AND item.auto = 0 AND item.audience <> 'all'"
+            " ORDER BY item.row_id DESC LIMIT ?",
+            max_items,
+        )
+
+    def list_latest(self, max_items: int, before: int | None = None) -> list[StoredMessage]:
+        """Return inbox and sent messages together, newest first, optionally before a row id."""
+        return self._select_visible(
+            f"(({IN_INBOX_SQL}) OR (item.is_local = 1 AND item.auto = 0"
+            " AND item.audience <> 'all')) AND item.row_id < ? ORDER BY item.row_id DESC LIMIT ?",
+            2**62 if before is None else before,
+            max_items,
+        )
+
+    def list_thread(self, thread: str) -> list[StoredMessage]:
+        """Return all items in a conversation, oldest first.
+
+        A reply may name its parent as the thread instead of the first item, so such threads are
+        merged. Each item is visited once, even if a peer forges a cycle.
+        """
+        root = thread
+        seen = {thread}
+        while (row := self._db.read_one("SELECT thread FROM item WHERE id = ?", root)) is not None:
+            if row[0] in seen:
+                break
+            root = row[0]
+            seen.add(root)
+        messages = {message.id: message for message in self._select_visible("item.id = ?", root)}
+        thread_ids = [root]
+        for thread_id in thread_ids:
+            for message in self._select_visible(
+                "item.thread = ? AND item.thread <> item.id", thread_id
+            ):
+                if message.id not in messages:
+                    messages[message.id] = message
+                    thread_ids.append(message.id)
+        return sorted(messages.values(), key=lambda message: message.row_id)
+
+    def find_with_replies(self, ids: Collection[str]) -> set[str]:
+        """Return the ids that another item names as its thread."""
+        rows = self._db.read(
+            "SELECT value FROM json_each(?) WHERE EXISTS"
+            " (SELECT 1 FROM item WHERE thread = value AND thread <> item.id)",
+            canonical.encode(sorted(ids)).decode(),
+        )
+        return {item_id for (item_id,) in rows}
+
+    def get_by_row_ids(self, row_ids: list[int]) -> list[StoredMessage]:
+        """Return the items with these row ids, in the given order, skipping missing ones."""
+        placeholders = ", ".join("?" * len(row_ids))
+        messages = {
+            message.row_id: message
+            for message in self._select_visible(f"item.row_id IN ({placeholders})", *row_ids)
+        }
+        return [messages[row_id] for row_id in row_ids if row_id in messages]
+
+    def list_unacknowledged(self) -> list[StoredMessage]:
+        """Return the outgoing messages that have no receipt or have expired, oldest first."""
+        return self._select_visible(
+            "item.is_local = 1 AND item.audience NOT IN ('all', item.author)"
+            " AND (item.state NOT IN ('paged', 'dropped') OR (outgoing_page.row_id IS NOT NULL"
+            " AND outgoing_page.acknowledged_at IS NULL)) ORDER BY item.row_id"
+        )
+
+    def count_inbox(self, *, include_read: bool = False, row_ids: list[int] | None = None) -> int:
+        """Count the messages that `list_inbox` returns when it has no limit."""
+        where = _build_inbox_condition(include_read, row_ids)
+        return self._db.read_int(f"SELECT count(*) FROM item WHERE {where}")
+
+    def get(self, prefix: str, *, cancelled: bool = False) -> StoredMessage:
+        """Return the item whose id starts with a prefix.
+
+        Args:
+            prefix: At least `MIN_ID_CHARS` characters of the id.
+            cancelled: Whether to accept a cancelled item, which has no content.
+
+        Raises:
+            NotFoundError: No item matches, or it was cancelled.
+            UsageError: The prefix is too short or ambiguous.
+        """
+        if len(prefix) < MIN_ID_CHARS:
+            raise UsageError(
+                f"the id {prefix!r} is too short; give at least {MIN_ID_CHARS} characters"
+            )
+        upper_bound = prefix + "\x7f"
+        matches = self._select(
+            "item.id BETWEEN ? AND ? ORDER BY item.id LIMIT 3", prefix, upper_bound
+        )
+        matches += self._select_forwarded(prefix, upper_bound, {message.id for message in matches})
+        if not matches:
+            raise NotFoundError(
+                f"no item with id {prefix}; list all messages with `peer inbox --all`"
+            )
+        if len(matches) > 1:
+            raise UsageError(f"{prefix} matches several items; give more characters of the id")
+        if matches[0].state == "cancelled" and not cancelled:
+            short_id = matches[0].id[:8]
+            raise NotFoundError(
+                f"{short_id} was cancelled and its content deleted; see `peer message trace "
+                f"{short_id}` for details"
+            )
+        return matches[0]
+
+    def _select_forwarded(self, first: str, last: str, exclude: set[str]) -> list[StoredMessage]:
+        where = (
+            "forwarded_item.id BETWEEN ? AND ? GROUP BY forwarded_item.id"
+            " ORDER BY forwarded_item.id LIMIT 3"
+        )
+        rows = self._db.read(f"SELECT {_FORWARDED_COLUMNS} WHERE {where}", first, last)
+        return [
+            message
+            for message in (StoredMessage(*row) for row in rows)
+            if message.id not in exclude
+        ]
+
+    def find_withheld(self, ids: Collection[str]) -> set[str]:
+        """Return those of `ids` that await approval or were denied, cancelled or erased."""
+        rows = self._db.read(
+            "SELECT id FROM item WHERE id IN (SELECT value FROM json_each(?))"
+            " AND +state IN ('held', 'dropped', 'cancelled', 'erased')",
+            canonical.encode(sorted(ids)).decode(),
+        )
+        return {row[0] for row in rows}
+
+    def mark_read(self, row_ids: list[int], now_ms: int) -> None:
+        """Mark messages as read. Must be called inside a transaction."""
+        for hooks in list_hooks(StorageHooks):
+            hooks.record_reads(self._db, row_ids, now_ms)
+        self._db.write_many(
+            "UPDATE item SET read_at = ? WHERE row_id = ? AND read_at IS NULL",
+            [(now_ms, row_id) for row_id in row_ids],
+        )
+
+    def _select_visible(self, where: str, *values: object) -> list[StoredMessage]:
+        return self._select(
+            "item.state <> 'cancelled' AND item.kind NOT IN ('relay', 'copies', 'sharing')"
+            f" AND {where}",
+            *values,
+        )
+
+    def _select(self, where: str, *values: object) -> list[StoredMessage]:
+        return [
+            StoredMessage(*row)
+            for row in self._db.read(f"SELECT {_MESSAGE_COLUMNS} WHERE {where}", *values)
+        ]

@@ -1,0 +1,192 @@
+"""The core's keys of the key-value table, with their types, under the package that owns them.
+
+An extension lists its own keys in its module `state_keys`.
+Other packages may read a key, but only its owner decides the format. A *flag* is 1 when set. A
+*stamp* summarises the inputs of some work, which is skipped while they are unchanged. Names that
+end in `_at` are wall-clock times in milliseconds, and `_day` and `_age_ms` give the home's age.
+A few SQL statements, such as those of the fast hook, name a key directly.
+"""
+
+from __future__ import annotations
+
+from typing import Any, ClassVar, Generic, TypeVar
+
+T = TypeVar("T")
+KeyT = TypeVar("KeyT", bound="Key[Any]")
+
+
+class Key(Generic[T]):
+    """The name of a stored value, which is read as `T`."""
+
+    stored_type: ClassVar[type]
+    default: ClassVar[int | None] = None
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+
+
+class IntKey(Key[int]):
+    """An integer, which is 0 if absent."""
+
+    stored_type = int
+    default = 0
+
+
+class TextKey(Key[str | None]):
+    """A text, which is None if absent."""
+
+    stored_type = str
+
+
+class BytesKey(Key[bytes | None]):
+    """A byte string, which is None if absent."""
+
+    stored_type = bytes
+
+
+class KeyFamily(Generic[KeyT]):
+    """Keys of one type, such as one for each peer. `family[suffix]` is stored as `NAME:SUFFIX`."""
+
+    def __init__(self, key_type: type[KeyT], name: str) -> None:
+        self._key_type = key_type
+        self.prefix = f"{name}:"
+
+    def __getitem__(self, suffix: str) -> KeyT:
+        """Return the key for one suffix."""
+        return self._key_type(self.prefix + suffix)
+
+
+# Owned by peer.home.storage.
+EPOCH = TextKey("epoch")
+EARLIER_EPOCHS = TextKey("earlier_epochs")  # Separated by spaces, oldest first.
+PURGE_PENDING = IntKey("purge_pending")  # A flag: erased text may still be in the file.
+LAST_BRIDGE = KeyFamily(TextKey, "last_bridge")  # By the remote peer whose mail it brought.
+LAST_RESTRICTED_ROW_ID = IntKey("last_restricted_row_id")  # Of the local peer's items.
+COPY_POSITION = KeyFamily(TextKey, "copy_position")  # By reader: a stamp and a row id.
+LATEST_COPY_AT = KeyFamily(IntKey, "latest_copy_at")  # By reader and restriction: an item's time.
+
+# Owned by peer.trust.audiences.
+SHARING_VERSION = KeyFamily(IntKey, "sharing_version")  # By user, squad, signer and repository.
+
+# Owned by peer.membership.
+NETWORK_MARKER = BytesKey("network_marker")  # A copy of NETWORK.json.
+HAS_LEFT = IntKey("has_left")  # A flag.
+
+# Owned by peer.service.tick and peer.service.daemon.
+TICK = IntKey("tick")  # The number of the latest tick.
+TICK_STARTED_AT = IntKey("tick_started_at")
+TICK_ENDED_AT = IntKey("tick_ended_at")
+TICK_REPORT = BytesKey("tick_report")
+LAST_TICK_AT = IntKey("last_tick_at")  # Unlike `TICK_ENDED_AT`, also set by a failed tick.
+LAST_TICK_RESULT = TextKey("last_tick_result")
+LAST_TICK_ERROR = TextKey("last_tick_error")
+TICK_REQUESTED_AT = IntKey("tick_requested_at")  # When a process last asked the service to tick.
+REQUESTED_CHANGES = BytesKey("requested_changes")  # The digest of the news that it had seen.
+LAST_RETENTION_DAY = IntKey("last_retention_day")
+FEED_EXTRA_PAGES = IntKey("feed_extra_pages")  # Allowed beyond the limit, for lasting items.
+QUESTION_FOLLOW_UP = TextKey("question_follow_up")  # The last one's stamp, time and delay.
+QUESTION_SEARCH_CURSOR = IntKey("question_search_cursor")  # A node's row id.
+
+# Owned by peer.bus.health. The clocks are as of the last tick.
+AGE_MS = IntKey("age_ms")
+LAST_WALL_MS = IntKey("last_wall_ms")
+LAST_MONOTONIC_MS = IntKey("last_monotonic_ms")
+LAST_BOOT_ID = TextKey("last_boot_id")
+DEFERRED_PEERS = TextKey("deferred_peers")  # Unresponsive peers that are not yet reported.
+DEFERRAL_CHECKS_LEFT = IntKey("deferral_checks_left")
+
+# Owned by peer.bus.delivery: the local peer.
+SIGNING_KEY = TextKey("signing_key")  # The public key, once it has been rotated.
+KEY_FILES_PENDING = IntKey("key_files_pending")  # A flag: a rotation has yet to update them.
+FORMER_KEY_EPOCHS = TextKey("former_key_epochs")  # The epochs that earlier keys signed.
+PAUSE_REASON = TextKey("pause_reason")
+HEARTBEAT = BytesKey("heartbeat")  # The last one that was signed.
+HEARTBEAT_PRIVATE_FIELDS = BytesKey("heartbeat_private_fields")  # As unencrypted JSON.
+HEARTBEAT_SEQ = IntKey("heartbeat_seq")
+PUSH_DUE_AT = IntKey("push_due_at")  # The deadline of the deferred writes.
+RECEIPTS_DUE = IntKey("receipts_due")  # A flag: a new epoch owes every member a receipt.
+RENEWAL_DUE = IntKey("renewal_due")  # A flag: a new epoch must republish the lasting items.
+TRUNCATION_DUE = IntKey("truncation_due")  # A flag for the history of a git remote.
+FEED_FULL_DAY = IntKey("feed_full_day")  # Since when the lasting items exceed their limit.
+RETAINED_PAGE_DAY = KeyFamily(IntKey, "retained_page_day")  # By path, for lost epochs.
+JUNK_HASHES = KeyFamily(BytesKey, "junk_hashes")  # By folder: files to be removed.
+HAS_PUBLISHED_BLOBS = IntKey("has_published_blobs")  # A flag.
+LOST_BLOB_DAY = KeyFamily(IntKey, "lost_blob_day")  # By hash: the local file is missing.
+ORPHAN_BLOB_DAY = KeyFamily(IntKey, "orphan_blob_day")  # By name: no item refers to it.
+STRAY_BLOB_DAY = KeyFamily(IntKey, "stray_blob_day")  # By hash, counted from 1.
+
+# Owned by peer.bus.delivery: other peers, by address.
+ENDED_EPOCHS = KeyFamily(TextKey, "ended_epochs")
+ENDED_EPOCH_HEARTBEATS = KeyFamily(TextKey, "ended_epoch_heartbeats")  # Epoch, seq, count.
+RECEIPT_RECHECK = KeyFamily(TextKey, "receipt_recheck")  # An epoch, and the checks so far.
+HAS_OUTBOX_MAIL = KeyFamily(IntKey, "has_outbox_mail")  # A flag.
+RECIPIENT_KEY = KeyFamily(TextKey, "recipient_key")  # The key that open pages are encrypted for.
+INBOX_CONGESTED = KeyFamily(IntKey, "inbox_congested")  # A flag.
+DOWNLOAD_BLOCKED_TICK = KeyFamily(IntKey, "download_blocked_tick")
+UNREAD_FEED = KeyFamily(IntKey, "unread_feed")  # A flag: the next tick must read it.
+DEPARTED_FEED_READ = KeyFamily(IntKey, "departed_feed_read")  # A flag.
+ROUTE_RETRY = KeyFamily(TextKey, "route_retry")  # Attempts, due time, last row id and key.
+
+# Owned by peer.bus.delivery: other peers, by short name.
+LAST_RECEIPT = KeyFamily(BytesKey, "last_receipt")
+CONFIRMED_ORDERS = KeyFamily(TextKey, "confirmed_orders")  # Their digests.
+SPENDING_REPORT = KeyFamily(BytesKey, "spending_report")
+ANNOUNCED_BUNDLE_HASH = KeyFamily(TextKey, "announced_bundle_hash")
+BRIDGE_ROUTES = KeyFamily(TextKey, "bridge_routes")  # Each as `LINK>CLUSTER`.
+
+# Owned by peer.bus.mail.
+RECEIVED_CHANGES = BytesKey("received_changes")  # A digest, until a tick removes their files.
+
+# Owned by peer.trust.governance.
+ROSTER_CACHE = TextKey("roster_cache")  # Deleted whenever a document is stored.
+NO_HALT_UNTIL = IntKey("no_halt_until")  # A wall-clock time, deleted like the above.
+APPLIED_RULES_HASH = TextKey("applied_rules_hash")
+RESET_GENERATION = IntKey("reset_generation")
+VOID_DOCUMENT = KeyFamily(IntKey, "void_document")  # By path.
+PAUSE_START_AGE_MS = KeyFamily(IntKey, "pause_start_age_ms")  # By the order's digest.
+MUTED = KeyFamily(IntKey, "muted")  # By topic, peer or cluster: a flag.
+HAS_SCAN_BACKLOG = IntKey("has_scan_backlog")  # A flag: junk files kept a scan from ending.
+UNKNOWN_FILE_CURSOR = TextKey("unknown_file_cursor")
+QUARANTINED_FILE_CURSOR = TextKey("quarantined_file_cursor")
+REMOTE_ROSTER = KeyFamily(BytesKey, "remote_roster")  # By cluster: the proving documents.
+REMOTE_ROSTER_AT = KeyFamily(IntKey, "remote_roster_at")  # By cluster.
+REMOTE_ROSTER_SOURCE = KeyFamily(TextKey, "remote_roster_source")  # By cluster: bridge, day.
+PUBLISHED_ROSTER = KeyFamily(TextKey, "published_roster")  # By cluster and linked cluster.
+
+# Owned by peer.knowledge.gossip. Families are by linked cluster.
+LINK_START_ROW_ID = KeyFamily(IntKey, "link_start_row_id")  # The last item before the link.
+LINK_CURSOR = KeyFamily(IntKey, "link_cursor")
+LINK_CURSOR_EPOCH = KeyFamily(TextKey, "link_cursor_epoch")
+LINK_ERASURE_DAY = KeyFamily(IntKey, "link_erasure_day")
+LINK_PRIORITY_COUNTS = KeyFamily(BytesKey, "link_priority_counts")
+LINK_MAIL_CURSOR = KeyFamily(TextKey, "link_mail_cursor")  # An epoch and a row id.
+FORWARD_COUNT = KeyFamily(TextKey, "forward_count")  # By address: a day and its messages.
+LAST_FORWARD_DAY = TextKey("last_forward_day")  # Also the days for which its quota counts.
+
+# Owned by peer.knowledge.
+KNOWLEDGE_STAMP = TextKey("knowledge_stamp")  # As of the last preparation for hooks.
+DISCREDITED_PEERS = TextKey("discredited_peers")  # Valid while that stamp is current.
+
+
+# Owned by peer.agents.turns.
+AGENT_CONFIG = BytesKey("agent_config")  # Present exactly if the peer is an agent.
+AGENT_DEFINITION = BytesKey("agent_definition")  # The `agent.toml` that yielded the configuration.
+AGENT_ADDED_AT = IntKey("agent_added_at")
+AGENT_STATUS = BytesKey("agent_status")  # For the heartbeat.
+AGENT_PAUSED_AT = IntKey("agent_paused_at")  # By its user.
+AGENT_OUTAGE = TextKey("agent_outage")  # Why its runner was last unavailable, until it works again.
+AGENT_RETRY_AT = IntKey("agent_retry_at")
+AGENT_RETRY_DELAY_MS = IntKey("agent_retry_delay_ms")
+TURN_ITEM_CURSOR = IntKey("turn_item_cursor")  # The row id of the last item scanned for causes.
+BRIEFED_ROW_ID = IntKey("briefed_row_id")  # The newest knowledge at the last briefing.
+TURN_INSIGHT_CURSOR = IntKey("turn_insight_cursor")  # The same, for the last successful turn.
+HAS_LINKED_INPUT = IntKey("has_linked_input")  # Present once a turn could read linked insights.
+TURN_CHARTER_DIGEST = TextKey("turn_charter_digest")  # Of the goals and values.
+
+# Owned by peer.interfaces.views.
+
+# Owned by peer.interfaces.web. Families are by the hash of a secret, and hold its expiry time.
+WEB_HOST = TextKey("web_host")
+WEB_ADDRESS = TextKey("web_address")
+WEB_LOGIN = KeyFamily(IntKey, "web_login")
+WEB_SESSION = KeyFamily(IntKey, "web_session")

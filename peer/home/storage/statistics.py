@@ -1,0 +1,84 @@
+"""Cheap counts over a home's database, for ticks and status output."""
+
+from __future__ import annotations
+
+from peer.home.storage.database import Database
+from soma_protocol import DAY_MS
+
+
+def summarize_knowledge(db: Database) -> str:
+    """Return a text that changes with the knowledge, and with all else that reputations depend on.
+
+    Unlike a change stamp, it can be compared between processes. Items that are deleted without a
+    retraction change it only on the next day.
+    """
+    [row] = db.read(
+        "SELECT (SELECT row_id || id FROM node ORDER BY row_id DESC LIMIT 1),"
+        " (SELECT count(*) || ' ' || total(length(keys)) FROM document),"
+        " (SELECT count(*) FROM forwarded_item), (SELECT count(*) FROM misbehaviour),"
+        " (SELECT group_concat(name) FROM key_value WHERE name BETWEEN 'muted:' AND 'muted;'),"
+        " (SELECT value / ? FROM key_value WHERE name = 'age_ms')",
+        DAY_MS,
+    )
+    return repr(tuple(row)) if row[0] else ""
+
+
+def get_last_item_row_id(db: Database) -> int:
+    """Return the row id of the newest stored item, or 0 if there is none."""
+    return db.read_int("SELECT coalesce(max(row_id), 0) FROM item")
+
+
+def has_question_since(db: Database, day: int) -> bool:
+    """Return whether a question was asked or received since the home was `day` days old."""
+    # The second condition selects the partial index `node_kind`.
+    row = db.read_one(
+        "SELECT received_day FROM node WHERE kind = 'question' AND kind <> 'insight'"
+        " ORDER BY row_id DESC LIMIT 1"
+    )
+    return row is not None and row[0] >= day
+
+
+def has_urgent_item_after(db: Database, row_id: int) -> bool:
+    """Return whether a request, an escalation, a question or a turn's mail followed an item."""
+    query = (
+        "SELECT 1 FROM item NOT INDEXED WHERE row_id > ? AND is_local = 0"
+        " AND (kind IN ('request', 'escalation', 'question') OR kind IN ('note', 'answer')"
+        " AND understood AND json_extract(CAST(data AS TEXT), '$.agent') = 'turn') LIMIT 1"
+    )
+    return db.read_one(query, row_id) is not None
+
+
+def list_published_alerts(db: Database) -> list[bytes]:
+    """Return the encoded alerts that members have published, last received first."""
+    rows = db.read(
+        "SELECT data FROM item WHERE kind = 'alert' AND audience = 'all' AND understood"
+        " AND state NOT IN ('held', 'dropped', 'cancelled', 'erased') ORDER BY row_id DESC"
+    )
+    return [row[0] for row in rows]
+
+
+def count_unacknowledged_messages(db: Database) -> dict[str, int]:
+    """Count the outgoing messages without a receipt, as `queued`, `delivered` and `expired`."""
+    waiting = db.read_int(
+        "SELECT count(*) FROM item WHERE state = 'waiting' AND audience <> 'all'"
+        " AND kind NOT IN ('relay', 'copies')",
+    )
+    paged: dict[int, int] = dict(
+        db.read(
+            # CROSS JOIN makes SQLite start from the few open pages.
+            "SELECT delivered_at IS NOT NULL, count(*) FROM outgoing_page CROSS JOIN item"
+            " ON item.is_local = 1 AND item.epoch = outgoing_page.epoch"
+            " AND item.audience = outgoing_page.audience AND item.seq = outgoing_page.seq"
+            " WHERE acknowledged_at IS NULL AND outgoing_page.audience <> 'all'"
+            " AND item.state = 'paged' AND item.kind NOT IN ('relay', 'copies') GROUP BY 1"
+        )
+    )
+    expired = db.read_int(
+        "SELECT count(*) FROM item WHERE is_local = 1 AND state = 'expired'"
+        " AND kind NOT IN ('relay', 'copies')",
+    )
+    return {
+        "queued": waiting + paged.get(0, 0),
+        "delivered": paged.get(1, 0),
+        "expired": expired,
+    }

@@ -1,0 +1,312 @@
+"""Store an agent's turns and their causes; `peer.agents.turns` explains both."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Literal, NamedTuple
+
+from peer.home.storage.database import Store, make_placeholders
+from soma_protocol import DAY_MS
+
+HISTORY_DAYS = 90
+TurnOutcome = Literal["running", "done", "failed"]
+CauseState = Literal[
+    "passive",  # It joins the next turn, but starts none.
+    "pending",  # It starts a turn when it is due, or that turn is running.
+    "waiting",  # Its turn has asked others, and continues when the outcomes are complete.
+    "held",  # It would continue a chain of turns beyond the limit.
+    "failed",  # Its turns failed too often.
+    "awaited",  # It is an outcome that has not happened yet.
+    "arrived",  # It is an outcome for the next continuation.
+    "handled",
+    "dropped",  # It was cancelled or replaced, or became stale.
+]
+_UNFINISHED = "turn_cause.state NOT IN ('handled', 'dropped')"
+
+
+class Cause(NamedTuple):
+    """A reason for a turn. Times are wall-clock milliseconds.
+
+    Attributes:
+        kind: One of the following, or a kind that an extension defines.
+        subject: Distinguishes the causes of one kind. For `message` and `alert` it is the item's
+            id, for `silence` the id of the agent's own question, for `charter` a hash of the goals
+            and values, and for `routine` the routine's name, a slash and a number.
+        text: The description for the briefing, unless the subject is an item.
+        depth: The number of turns in the chain that led to it.
+        due_at: The earliest time at which it starts a turn.
+        parent_turn: For an outcome, the turn that waits for it. None for a request.
+        turn_id: The latest turn that it was given to.
+        failures: The number of failed turns that it was given to.
+        is_isolated: Whether it must be the only cause of its next turn.
+        journal_id: The journal of the turns that serve it, or None before the first.
+        reports_to_owner: Whether the owner gets the final text, although it is no message.
+        is_served: Whether a turn with it has succeeded, so that any further one is a continuation.
+    """
+
+    kind: str
+    subject: str
+    state: CauseState
+    added_at: int
+    text: str = ""
+    depth: int = 0
+    due_at: int = 0
+    parent_turn: int | None = None
+    turn_id: int | None = None
+    failures: int = 0
+    is_isolated: bool = False
+    journal_id: int | None = None
+    reports_to_owner: bool = False
+    is_served: bool = False
+
+    @property
+    def routine(self) -> str:
+        """The name of the routine or reminder of which it is a run, or ""."""
+        return self.subject.rpartition("/")[0] if self.kind == "routine" else ""
+
+    @property
+    def is_in_progress(self) -> bool:
+        """Whether it waits for outcomes, or for the turn that continues with them."""
+        return self.state == "waiting" or (self.state == "pending" and bool(self.is_served))
+
+
+class TurnRecord(NamedTuple):
+    """One run of an agent's runner. Times are wall-clock milliseconds.
+
+    Attributes:
+        id: Its number, which increases.
+        depth: Its position in a chain of turns that cause each other, from 1.
+        causes: A JSON array that describes its causes.
+        after_row_id: The newest item when it began. The items that it sent come after that.
+        journal_id: The id of the first turn that served its causes. Their turns share a journal.
+        is_continuation: Whether it gets the outcomes that an earlier turn has waited for.
+        is_started: Whether its process has taken the turn lock.
+        is_postponed: Whether it failed through no fault of its causes, so that no limit counts it.
+        summary: The runner's summary, or else its final text.
+        error: The reason for a failure.
+        engine: The engine that ran last, followed by a space and the model if that is known.
+        micro_usd: The cost in millionths of a dollar.
+        sessions: A JSON object with the ID and total usage of each of its engines' conversations.
+    """
+
+    id: int
+    started_at: int
+    depth: int
+    causes: str
+    after_row_id: int
+    journal_id: int = 0
+    is_continuation: bool = False
+    is_started: bool = False
+    outcome: TurnOutcome = "running"
+    is_postponed: bool = False
+    ended_at: int | None = None
+    summary: str = ""
+    error: str = ""
+    engine: str = ""
+    tokens: int = 0
+    micro_usd: int = 0
+    sessions: str = "{}"
+
+
+_SELECT_CAUSE = f"SELECT {', '.join(Cause._fields)} FROM turn_cause"
+_INSERT_CAUSE = (
+    f"INSERT INTO turn_cause ({', '.join(Cause._fields)})"
+    f" VALUES ({make_placeholders(Cause._fields)}) ON CONFLICT (kind, subject) DO"
+)
+_UPDATE_CAUSE = ", ".join(f"{name} = excluded.{name}" for name in Cause._fields[2:])
+_SELECT_TURN = f"SELECT {', '.join(TurnRecord._fields)} FROM turn"
+
+
+class TurnStore(Store):
+    """The tables `turn` and `turn_cause`. Writes require a transaction."""
+
+    def add_cause(self, cause: Cause) -> None:
+        """Store a cause, unless one with its kind and subject exists."""
+        self._db.write(f"{_INSERT_CAUSE} NOTHING", *cause)
+
+    def save_cause(self, cause: Cause) -> None:
+        """Store a cause, replacing the one with its kind and subject."""
+        self._db.write(f"{_INSERT_CAUSE} UPDATE SET {_UPDATE_CAUSE}", *cause)
+
+    def find_cause(self, kind: str, subject: str) -> Cause | None:
+        """Return a cause in any state, or None."""
+        row = self._db.read_one(f"{_SELECT_CAUSE} WHERE kind = ? AND subject = ?", kind, subject)
+        return None if row is None else Cause(*row)
+
+    def list_causes(self, *states: CauseState) -> list[Cause]:
+        """Return the unhandled causes in the given states, or in any, oldest first."""
+        rows = self._db.read_cached(f"{_SELECT_CAUSE} WHERE {_UNFINISHED} ORDER BY row_id")
+        return [Cause(*row) for row in rows if not states or row[2] in states]
+
+    def list_requests(self, journal_id: int) -> list[Cause]:
+        """Return the requests that share a journal, except dropped ones, oldest first."""
+        rows = self._db.read(
+            f"{_SELECT_CAUSE} WHERE journal_id = ? AND parent_turn IS NULL AND state <> 'dropped'"
+            " ORDER BY row_id",
+            journal_id,
+        )
+        return [Cause(*row) for row in rows]
+
+    def count_open_questions(self) -> int:
+        """Count the questions to the agent that it has not settled."""
+        return self._db.read_int(
+            "SELECT count(*) FROM turn_cause JOIN item ON item.id = subject"
+            f" WHERE {_UNFINISHED} AND turn_cause.kind = 'message' AND item.kind = 'question'"
+            " AND turn_cause.state <> 'passive'"
+        )
+
+    def is_cancelled(self, turn_id: int) -> bool:
+        """Return whether the requests of a running turn have been dropped."""
+        return bool(
+            self._db.read_one(
+                "SELECT 1 FROM turn JOIN turn_cause USING (journal_id) WHERE turn.id = ?1"
+                " AND turn_id = ?1 AND parent_turn IS NULL AND state = 'dropped'",
+                turn_id,
+            )
+        )
+
+    def list_history(self, kind: str) -> list[Cause]:
+        """Return the causes of a kind, in any state, oldest first."""
+        rows = self._db.read(f"{_SELECT_CAUSE} WHERE kind = ? ORDER BY row_id", kind)
+        return [Cause(*row) for row in rows]
+
+    def has_history(self, kind: str) -> bool:
+        """Return whether there is a cause of a kind, in any state."""
+        return bool(self._db.read_cached("SELECT 1 FROM turn_cause WHERE kind = ? LIMIT 1", kind))
+
+    def has_awaited(self, subjects: Sequence[str]) -> bool:
+        """Return whether a turn has ever waited for the outcome of one of some items or tasks."""
+        sql = "SELECT 1 FROM turn_cause WHERE parent_turn IS NOT NULL AND subject IN (:batch)"
+        return bool(self._db.read_batched(sql, subjects))
+
+    def is_outstanding(self, subjects: Sequence[str], turn_id: int) -> bool:
+        """Return whether an outcome of some items or tasks is left for after a running turn."""
+        sql = (
+            "SELECT 1 FROM turn_cause LEFT JOIN item ON item.id = subject AND NOT item.is_local"
+            f" WHERE {_UNFINISHED} AND parent_turn IS NOT NULL AND turn_id IS NOT ?"
+            " AND coalesce(json_extract(CAST(data AS TEXT), '$.re'), subject) IN (:batch)"
+        )
+        return bool(self._db.read_batched(sql, subjects, turn_id))
+
+    def add_turn(
+        self,
+        now_ms: int,
+        depth: int,
+        causes: str,
+        after_row_id: int,
+        journal_id: int | None = None,
+        *,
+        is_continuation: bool = False,
+    ) -> TurnRecord:
+        """Store and return a running turn. Without a `journal_id`, it begins a new journal."""
+        turn_id = self._db.read_int("SELECT max(id) FROM turn") + 1
+        turn = TurnRecord(
+            turn_id, now_ms, depth, causes, after_row_id, journal_id or turn_id, is_continuation
+        )
+        self._db.write(
+            f"INSERT INTO turn ({', '.join(turn._fields)}) VALUES ({make_placeholders(turn)})",
+            *turn,
+        )
+        return turn
+
+    def find_turn(self, turn_id: int) -> TurnRecord | None:
+        """Return the turn with an id, or None."""
+        row = self._db.read_one(f"{_SELECT_TURN} WHERE id = ?", turn_id)
+        return None if row is None else TurnRecord(*row)
+
+    def list_journal_turns(self, journal_id: int) -> list[TurnRecord]:
+        """Return the attempts and continuations that share a journal, oldest first."""
+        sql = f"{_SELECT_TURN} WHERE id >= ?1 AND journal_id = ?1 ORDER BY id"
+        return [TurnRecord(*row) for row in self._db.read(sql, journal_id)]
+
+    def update_turn(self, turn_id: int, **columns: object) -> None:
+        """Set columns of a turn, which are named like the fields of `TurnRecord`."""
+        assignments = ", ".join(f"{name} = ?" for name in columns)
+        self._db.write(f"UPDATE turn SET {assignments} WHERE id = ?", *columns.values(), turn_id)
+
+    def list_turns(self, limit: int = -1) -> list[TurnRecord]:
+        """Return up to `limit` turns, or all if it is -1, newest first."""
+        rows = self._db.read(f"{_SELECT_TURN} ORDER BY id DESC LIMIT ?", limit)
+        return [TurnRecord(*row) for row in rows]
+
+    def list_turns_since(self, since_ms: int) -> list[TurnRecord]:
+        """Return the turns that began after a wall-clock time, oldest first."""
+        rows = self._db.read(f"{_SELECT_TURN} WHERE started_at > ? ORDER BY started_at", since_ms)
+        return [TurnRecord(*row) for row in rows]
+
+    def search_turns(self, words: Iterable[str], limit: int) -> list[TurnRecord]:
+        """Return up to `limit` turns whose summaries contain all of the words, newest first."""
+        folded = [word.casefold() for word in words]
+        return [
+            turn
+            for turn in self.list_turns()
+            if all(word in turn.summary.casefold() for word in folded)
+        ][:limit]
+
+    def get_last_turn(self) -> TurnRecord | None:
+        """Return the newest turn, or None."""
+        return next(iter(self.list_turns(1)), None)
+
+    def get_running_turn(self) -> TurnRecord | None:
+        """Return the turn that has not ended, or None."""
+        turn = self.get_last_turn()
+        return turn if turn is not None and turn.outcome == "running" else None
+
+    def list_item_row_ids(self, after_row_id: int, kinds: Sequence[str]) -> list[int]:
+        """Return the row ids of the later items of some kinds, in order."""
+        rows = self._db.read(
+            "SELECT row_id FROM item WHERE row_id > ?"
+            f" AND kind IN ({make_placeholders(kinds)}) ORDER BY row_id",
+            after_row_id,
+            *kinds,
+        )
+        return [row_id for (row_id,) in rows]
+
+    def list_sent_row_ids(self, turn: TurnRecord) -> list[int]:
+        """Return the row ids of the items that a turn has sent or published, in order."""
+        rows = self._db.read(
+            "SELECT row_id FROM item WHERE row_id > ? AND row_id <= coalesce("
+            " (SELECT after_row_id FROM turn WHERE id > ? ORDER BY id LIMIT 1), row_id)"
+            " AND (is_local = 1 OR state = 'internal') AND auto = 0 ORDER BY row_id",
+            turn.after_row_id,
+            turn.id,
+        )
+        return [row_id for (row_id,) in rows]
+
+    def rewind(self, now_ms: int, shift_ms: int) -> None:
+        """Date the turns from the future to `now_ms`, and make causes due `shift_ms` earlier."""
+        self._db.write(
+            "UPDATE turn SET started_at = min(started_at, ?1), ended_at = min(ended_at, ?1)"
+            " WHERE coalesce(ended_at, started_at) > ?1",
+            now_ms,
+        )
+        self._db.write(
+            "UPDATE turn_cause SET due_at = max(due_at - ?2, ?1) WHERE due_at > ?1",
+            now_ms,
+            shift_ms,
+        )
+
+    def prune(self, now_ms: int) -> None:
+        """Delete the turns, and the causes that need no turn, that are older than the history."""
+        before_ms = now_ms - HISTORY_DAYS * DAY_MS
+        # A request that is unfinished keeps its journal, however long the agent was paused.
+        unfinished = f"SELECT journal_id FROM turn_cause WHERE {_UNFINISHED} AND journal_id > 0"
+        self._db.write(
+            "DELETE FROM turn_cause WHERE added_at < ? AND state IN ('handled', 'dropped')"
+            f" AND coalesce(journal_id, 0) NOT IN ({unfinished})",
+            before_ms,
+        )
+        self._db.write(
+            "DELETE FROM turn WHERE started_at < ? AND id < (SELECT max(id) FROM turn)"
+            f" AND journal_id NOT IN ({unfinished})",
+            before_ms,
+        )
+
+    def list_waiting_senders(self) -> set[str]:
+        """Return the full addresses of the authors and askers of the unhandled messages."""
+        rows = self._db.read(
+            "SELECT author, CASE item.kind WHEN 'question'"
+            " THEN json_extract(CAST(data AS TEXT), '$.body.asker') END"
+            f" FROM turn_cause JOIN item ON item.id = subject WHERE {_UNFINISHED}"
+        )
+        return {address for row in rows for address in row if isinstance(address, str)}

@@ -1,0 +1,118 @@
+"""Text formatting helpers and the base class of JSON results.
+
+Every command that prints something imports this module, so it must stay cheap to import.
+"""
+
+from __future__ import annotations
+
+from typing import Any, ClassVar, Self
+
+from peer.platform.dates import format_utc
+from soma_protocol import DAY_MS, HOUR_MS
+
+Row = dict[str, Any]
+UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": HOUR_MS, "d": DAY_MS}
+
+
+def format_timestamp(timestamp_ms: int) -> str:
+    """Format milliseconds since the Unix epoch as UTC, such as `2026-11-21T09:00:00Z`.
+
+    Times after the year 9999 are clamped, because other peers can claim any timestamp.
+    """
+    return format_utc(timestamp_ms, "%Y-%m-%dT%H:%M:%SZ")
+
+
+def format_minute(timestamp: str) -> str:
+    """Shorten an ISO 8601 timestamp for display, such as `2026-11-21 09:00`."""
+    return timestamp[:16].replace("T", " ")
+
+
+def format_duration(seconds: float, *, round_up: bool = False) -> str:
+    """Format an approximate duration in one unit, such as `90 s`, `5 min` or `3 d`.
+
+    Args:
+        seconds: The duration. Negative values count as zero.
+        round_up: Never understate the duration, as a waiting time requires. Exactly one minute,
+            hour or day is then shown in that unit, and the minimum is `1 s`.
+    """
+    for unit, unit_s in (("d", 86_400), ("h", 3_600), ("min", 60)):
+        if seconds >= 2 * unit_s or (round_up and seconds == unit_s):
+            return f"{int(-(-seconds // unit_s) if round_up else seconds // unit_s)} {unit}"
+    return f"{max(int(-(-seconds // 1)), 1) if round_up else max(int(seconds), 0)} s"
+
+
+def format_exact_duration(duration_ms: int) -> str:
+    """Format a duration without rounding, in the syntax of TOML files: `1h`, `90m`, `1500ms`."""
+    for unit, unit_ms in reversed(UNITS_MS.items()):
+        if duration_ms and duration_ms % unit_ms == 0:
+            return f"{duration_ms // unit_ms}{unit}"
+    return f"{duration_ms}ms"
+
+
+def format_count(
+    number: int, singular: str, plural: str | None = None, *, group_digits: bool = False
+) -> str:
+    """Format a number with the matching form of a noun, such as `1 message` or `2 messages`.
+
+    Args:
+        number: The count.
+        singular: The noun for a count of one.
+        plural: The noun for any other count. The default is `singular` plus "s".
+        group_digits: Separate thousands with commas.
+    """
+    noun = singular if number == 1 else plural or f"{singular}s"
+    return f"{number:,} {noun}" if group_digits else f"{number} {noun}"
+
+
+def format_task_cost(dollars: float, has_daily_budget: bool) -> str:
+    """Format a task's cost. A daily budget is charged even if the engine reports none."""
+    return format_usd(dollars) + (" estimated for the daily budget" if has_daily_budget else "")
+
+
+def format_usd(dollars: float) -> str:
+    """Format US dollars as `$0.42`, or as `$0.0042` for less than a cent."""
+    return f"${dollars:.2f}" if dollars >= 0.01 or not dollars else f"${max(dollars, 0.0001):.4f}"
+
+
+def collapse_whitespace(text: str) -> str:
+    """Replace each run of whitespace, including line breaks, with one space, and trim the ends."""
+    return " ".join(text.split())
+
+
+def one_line(text: str, max_chars: int) -> str:
+    """Return the start of a text as one line, with unprintable characters replaced by `?`."""
+    line = "".join(char if char.isprintable() else "?" for char in collapse_whitespace(text))
+    return truncate(line, max_chars)
+
+
+def truncate(text: str, max_chars: int) -> str:
+    """Shorten a text to at most `max_chars` characters, ending in `…` if anything was cut."""
+    return text if len(text) <= max_chars else f"{text[: max_chars - 1]}…"
+
+
+class JsonModel:
+    """Base class of API results: a dataclass that converts itself to and from JSON.
+
+    JSON keys equal the field names, except that `sender` is written as `from`, a Python keyword.
+    """
+
+    __slots__ = ()
+    __match_args__: ClassVar[tuple[str, ...]]
+
+    @classmethod
+    def from_row(cls, row: Row) -> Self:
+        """Build an instance from a JSON object whose keys are exactly this class's fields."""
+        return cls(**{"sender" if name == "from" else name: row[name] for name in row})
+
+    def to_json(self) -> Row:
+        """Return the JSON object that the command line prints with `--json`."""
+        return {
+            "from" if name == "sender" else name: _to_json_value(getattr(self, name))
+            for name in self.__match_args__
+        }
+
+
+def _to_json_value(value: Any) -> Any:
+    if isinstance(value, JsonModel):
+        return value.to_json()
+    return [_to_json_value(element) for element in value] if isinstance(value, tuple) else value

@@ -1,0 +1,494 @@
+"""Add an agent to this machine, change its options, and remove it.
+
+`plan_agent` checks everything and changes nothing. `add_agent` then writes `agent.toml` and the
+agent's identity directory, publishes a card that its host vouches for, admits it if a steward's key
+is at hand, and runs its first tick. It stores exactly the planned configuration, which is the one
+that the user was shown (HOSTED-6). Each step can be repeated after a kill. The file `identity.json`
+makes the directory a peer, so it is written after the file that names the host, and is deleted
+first.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from contextlib import closing, suppress
+from typing import Any
+
+from peer.agents.definition.document import Definition, build_definition
+from peer.agents.definition.file import read_definition, write_definition
+from peer.agents.definition.hooks import AgentRequest
+from peer.agents.definition.paths import check_directory, check_unconfined_paths
+from peer.agents.turns.causes import collect_causes
+from peer.agents.turns.directory import DEFINITION_FILE, NOTES_FILE
+from peer.agents.turns.launcher import TURN_LOCK, end_dead_turn
+from peer.agents.turns.limits import pause_agent
+from peer.agents.turns.routines.slots import sync_routines
+from peer.bus.delivery import key_state
+from peer.home import keys, lock, marks
+from peer.home.agent_config import (
+    HOST_FILE,
+    AgentConfig,
+    find_host_folder,
+    is_agent_home,
+    list_agent_folders,
+    load_agent_config,
+    save_agent_config,
+)
+from peer.home.agent_programs import PROGRAM_NAMES
+from peer.home.caller import TURN_PROGRAM, UNNAMED_AGENT
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.schedule import describe_schedule
+from peer.home.storage import Home, open_home_in, paths, state_keys
+from peer.membership.join import (
+    create_database,
+    ensure_identity,
+    leave_network,
+    register_peer,
+    verify_network,
+)
+from peer.membership.stewards.admission import admit_peer
+from peer.membership.stewards.delegation import revoke_keys
+from peer.membership.stewards.signing import SigningSession
+from peer.platform.deletion import delete_tree
+from peer.service.scheduling import install
+from peer.service.scheduling.demand import update_service_demand
+from peer.service.tick.agents import tick_agent
+from peer.service.tick.receiving import fetch_presence
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.muting import list_muted, set_muted_in_agents
+from peer.trust.governance.refresh import refresh_documents
+from soma_protocol import limits, names
+from soma_protocol.errors import (
+    HumanNeededError,
+    MissingError,
+    NotFoundError,
+    RuleError,
+    SomaError,
+    UsageError,
+)
+from soma_protocol.governance.documents import Member, Roster
+from soma_protocol.peer_documents import verify_card
+from soma_protocol.records import record
+from soma_registry import layout, peer_folder
+
+_AGENTS_LOCK = "agents.lock"  # In the directory of a home's peers.
+_RESERVED_NAMES = frozenset((*PROGRAM_NAMES, TURN_PROGRAM, UNNAMED_AGENT, "all"))
+_STARTER_FILES = {
+    "AGENTS.md": """\
+# Instructions for {name}
+
+- Answer briefly, and say so when you do not know.
+- Ask a teammate whose role fits a question better than yours.
+- Keep the facts that you will need again in NOTES.md, because each turn starts without memory.
+""",
+    NOTES_FILE: "# Notes of {name}\n",
+}
+
+
+@record
+class AgentPlan:
+    """A checked request to add an agent or to change its options.
+
+    Attributes:
+        folder: The agent's identity directory.
+        is_admitted: Whether the roster already lists its key as an agent of the host.
+    """
+
+    request: AgentRequest
+    folder: str
+    definition: Definition
+    is_admitted: bool
+
+    @property
+    def name(self) -> str:
+        """The agent's name."""
+        return self.request.name
+
+    @property
+    def config(self) -> AgentConfig:
+        """The configuration that is to be stored."""
+        return self.definition.config
+
+    @property
+    def previous(self) -> AgentConfig | None:
+        """The agent's configuration so far, or None if it is new."""
+        return self.request.previous
+
+
+@record
+class AddedAgent:
+    """The outcome of adding an agent.
+
+    Attributes:
+        admit_command: The command that a steward must still run, if any.
+        created_files: The names of the files that were written in its directory.
+        schedule: The description of the job that was installed for the host, if it had none.
+        warnings: Problems that the user must solve before the agent works by itself.
+    """
+
+    admit_command: str | None
+    created_files: list[str]
+    schedule: str | None
+    warnings: list[str]
+
+
+@record
+class AgentRemoval:
+    """A checked request to remove an agent.
+
+    Attributes:
+        folder: Its identity directory, or None if only the roster still lists it.
+        directory: The directory in which it worked, if that is known.
+        member_keys: Its valid keys in the roster.
+        unanswered: The number of messages that it has received and not yet handled.
+    """
+
+    name: str
+    folder: str | None
+    directory: str | None
+    member_keys: list[str]
+    unanswered: int
+
+
+def plan_agent(
+    host: LocalPeer, name: str, directory: str | None, options: Mapping[str, Any]
+) -> AgentPlan:
+    """Check a request to add an agent to the machine of `host`, or to change its options.
+
+    Args:
+        host: The peer that hosts the agent.
+        name: The agent's name.
+        directory: Its directory, or None to keep that of an existing agent.
+        options: The values of the given options, by the names of their keys in `agent.toml`.
+
+    Raises:
+        UsageError: The name, the file or an option is unusable, or `host` cannot host agents.
+        HumanNeededError: The host is not an active member.
+        ShareError: The shared folder cannot be read.
+    """
+    roster = _refresh_roster(host)
+    key_state.require_not_paused(host)
+    if get_authorization(host).member is None:
+        raise HumanNeededError(
+            f"{host.name} is not a member, so it cannot have agents", "see `peer status`"
+        )
+    folder = _get_agent_folder(host, name)
+    _check_name(host, roster, name, folder)
+    previous = applied = None
+    member = roster.get_member(name)
+    is_admitted = False
+    if folder in list_agent_folders(host.folder):
+        with closing(open_home_in(folder)) as database:
+            previous = load_agent_config(database) if is_agent_home(database) else None
+            applied = database.state.get(state_keys.AGENT_DEFINITION)
+            has_left = database.state.has(state_keys.HAS_LEFT)  # Its removal was interrupted.
+        is_agent = member is not None and member.host == host.name
+        is_admitted = is_agent and not has_left and _get_key_state(member, folder) == "active"
+    if directory is not None:
+        directory = os.path.realpath(directory)
+        check_directory(host, name, directory)
+    elif previous is not None:
+        directory = previous.directory
+    else:
+        raise UsageError(
+            f"a new agent needs a directory for its instructions and notes: `peer agent add {name} "
+            f"~/agents/{name}`"
+        )
+    request = AgentRequest(host, name, directory, previous, options)
+    return AgentPlan(request, folder, build_definition(request, applied), is_admitted)
+
+
+def _refresh_roster(host: LocalPeer) -> Roster:
+    """Return the current roster, or raise `UsageError` if the peer is not a machine."""
+    if find_host_folder(host.folder) or names.get_worker_pool(host.name):
+        raise UsageError(f"{host.name} cannot have agents of its own", "run this without --as")
+    refresh_documents(host)
+    roster = get_authorization(host).roster
+    if roster is None:
+        raise HumanNeededError("the network's roster cannot be read", "run `peer doctor`")
+    return roster
+
+
+def _get_agent_folder(host: LocalPeer, name: str) -> str:
+    assert host.folder is not None
+    home = paths.get_home_root(host.folder)
+    return paths.get_identity_dir(home, "peers", host.full_address(name), host.identity.network)
+
+
+def _get_key_state(member: Member | None, folder: str) -> str | None:
+    """Return the state that a roster entry gives to the key of a local peer."""
+    states = [member.get_key_state(key) for key in keys.list_public_keys(folder)] if member else []
+    return "active" if "active" in states else next(filter(None, states), None)
+
+
+def _check_name(host: LocalPeer, roster: Roster, name: str, folder: str) -> None:
+    """Raise `UsageError` unless a name is free, or is that of one of the host's agents."""
+    member = roster.get_member(name)
+    is_own = folder in list_agent_folders(host.folder)
+    problem = ""
+    if name in _RESERVED_NAMES or names.get_worker_pool(name):
+        problem = f"the name {name} is reserved"
+    elif member and member.active and member.host not in ("", host.name):
+        problem = f"{name} is an agent of {member.host}, where its options can be changed"
+    elif member and member.active and not member.host:
+        # A steward may have admitted the agent by a card that its host had not vouched for.
+        if not is_own or _get_key_state(member, folder) != "active":
+            problem = f"{name} is a member that is not an agent"
+    elif is_own:
+        return
+    elif roster.get_ticket(name):
+        problem = f"an open invitation has the name {name}"
+    elif os.path.exists(os.path.join(folder, "identity.json")):
+        problem = f"another peer on this machine has the name {name}"
+    elif member is None and _has_card(host, name):
+        problem = f"another peer has asked to join as {name}"
+    if problem:
+        raise UsageError(problem, "choose another name")
+
+
+def _has_card(host: LocalPeer, name: str) -> bool:
+    with suppress(MissingError, RuleError):
+        data = peer_folder.fetch_card(host.share, name)
+        card = verify_card(data, host.identity.network, name, host.identity.cluster)
+        # A former agent of this host may have left its request behind.
+        return card.host is None or card.host.name != host.name
+    return False
+
+
+def add_agent(host: LocalPeer, plan: AgentPlan, signing: SigningSession | None) -> AddedAgent:
+    """Create or update an agent. Idempotent.
+
+    Args:
+        host: The peer that hosts it.
+        plan: The result of `plan_agent`.
+        signing: A steward's session, or None if the agent is admitted or the home has no such key.
+
+    Raises:
+        UsageError: The directory has become unusable.
+        SomaError: The file or the agent has changed since the plan was made.
+        ShareError: The shared folder cannot be written.
+    """
+    created_files = []
+    warnings = []
+    directory = plan.config.directory
+    definition = plan.definition
+    with lock.wait_for_lock(os.path.dirname(plan.folder), _AGENTS_LOCK, lambda: None):
+        _check_unchanged(host, plan)
+        if plan.previous is None or plan.previous.directory != directory:
+            check_directory(host, plan.name, directory)  # Another may have taken it.
+            created_files = _prepare_directory(plan)
+        if not os.path.isdir(directory):
+            warnings.append(f"{directory} is missing, so {DEFINITION_FILE} was not written")
+        elif definition.content != definition.original:
+            write_definition(directory, definition.content)
+            created_files += [] if definition.original else [DEFINITION_FILE]
+        if plan.is_admitted:
+            with closing(open_home_in(plan.folder)) as database:
+                _store_config(host, database, plan.definition)
+        else:
+            _join(host, plan)
+            set_muted_in_agents(host.folder, list_muted(host.home))
+    schedule, notes = _schedule_host(host)
+    warnings += notes
+    if signing is not None:
+        signing.retry_on_conflict(
+            lambda: admit_peer(signing, plan.name, None, reuse=False, confirm=lambda _: False)
+        )
+    admit_command = None
+    agent = _open_agent(host, plan.folder)
+    with closing(agent.home):
+        if signing is None and not plan.is_admitted:
+            admit_command = f"peer member admit {plan.name} --fingerprint {agent.fingerprint}"
+        elif action := tick_agent(agent).required_action:
+            warnings.append(action)
+    _update_host(host)
+    return AddedAgent(admit_command, created_files, schedule, warnings)
+
+
+def _check_unchanged(host: LocalPeer, plan: AgentPlan) -> None:
+    """Raise `SomaError` if storing a plan would undo an edit, or has become unsafe."""
+    definition = plan.definition
+    stored = None
+    if plan.folder in list_agent_folders(host.folder):
+        with closing(open_home_in(plan.folder)) as database:
+            stored = load_agent_config(database) if is_agent_home(database) else None
+    content = read_definition(plan.config.directory)
+    is_same_file = content in (definition.original, definition.content)
+    if not is_same_file or stored not in (plan.previous, plan.config):
+        raise SomaError(
+            f"the definition of {plan.name} changed while this command ran, so nothing was stored",
+            "repeat the command",
+        )
+    # Another agent may have been added since the plan was checked.
+    check_unconfined_paths(plan.request, plan.config)
+
+
+def _update_host(host: LocalPeer) -> None:
+    """Let the host see the new roster and heartbeats, and start or stop its on-demand service."""
+    host.last_polled_ms.clear()  # It may have read the roster less than a second ago.
+    refresh_documents(host)
+    fetch_presence(host)
+    update_service_demand(host)
+
+
+def _open_agent(host: LocalPeer, folder: str) -> LocalPeer:
+    return open_peer(folder, paths.read_identity(folder), clock=host.clock, entropy=host.entropy)
+
+
+def _prepare_directory(plan: AgentPlan) -> list[str]:
+    """Create the agent's directory, and return the names of the files written if it is empty."""
+    directory = plan.config.directory
+    try:
+        os.makedirs(directory, exist_ok=True)
+        if set(os.listdir(directory)) - {DEFINITION_FILE}:
+            return []
+        for name, template in _STARTER_FILES.items():
+            with open(os.path.join(directory, name), "x", encoding="utf-8") as file:
+                file.write(template.format(name=plan.name))
+    except OSError as error:
+        raise UsageError(
+            f"cannot write to {directory} ({error.strerror})", "choose another directory"
+        ) from error
+    return list(_STARTER_FILES)
+
+
+def _join(host: LocalPeer, plan: AgentPlan) -> None:
+    """Write the agent's identity directory, and publish a card that the host has vouched for."""
+    assert host.folder is not None
+    folder = plan.folder
+    home = paths.get_home_root(folder)
+    network = verify_network(home, host.identity.share, plan.name, None, host.clock, host.entropy)
+    is_complete = folder in list_agent_folders(host.folder)
+    member = network.roster.get_member(plan.name)
+    # A revoked key cannot return, so the agent starts again as a new peer.
+    if not is_complete or _get_key_state(member, folder) not in (None, "active"):
+        _delete_identity(folder)
+        paths.make_private_folder(folder)
+        paths.write_private(os.path.join(folder, HOST_FILE), os.path.basename(host.folder).encode())
+        keys.store_key(folder, host.entropy.random_bytes(limits.seed_bytes))
+    signer = keys.load_key(folder)
+    with closing(create_database(folder, network, host.clock, host.entropy)) as database:
+        _store_config(host, database, plan.definition)
+        identity, _ = ensure_identity(home, network, host.entropy, None, for_link=False)
+        voucher = (host.name, host.signer)
+        register_peer(identity, database, network.share, signer, host.clock, host=voucher)
+
+
+def _store_config(host: LocalPeer, database: Home, definition: Definition) -> None:
+    """Store a configuration, and reset the state that depended on the earlier one."""
+    config = definition.config
+    state = database.state
+    with database.transaction():
+        previous = load_agent_config(database) if is_agent_home(database) else None
+        save_agent_config(database, config)
+        state.put(state_keys.AGENT_DEFINITION, definition.content)
+        sync_routines(database, host.settings.schedule.zone, host.clock.wall_ms())
+        if previous is None:
+            state.put(state_keys.AGENT_ADDED_AT, host.clock.wall_ms())
+            return
+        if _get_runner(previous) != _get_runner(config):
+            state.delete(state_keys.AGENT_RETRY_AT)
+            state.delete(state_keys.AGENT_RETRY_DELAY_MS)
+            state.delete(state_keys.AGENT_OUTAGE)
+
+
+def _get_runner(config: AgentConfig) -> tuple[object, ...]:
+    """Return the options that decide whether a turn can start."""
+    runner = (config.engines, config.command, config.function)
+    return (*runner, config.directory, config.is_unconfined, config.mcp_servers)
+
+
+def _schedule_host(host: LocalPeer) -> tuple[str | None, list[str]]:
+    """Give the host a scheduled job if it has none. Return its description and any warnings."""
+    assert host.folder is not None
+    try:
+        is_scheduled = marks.has_mark(host.folder, marks.SCHEDULED)
+        if is_scheduled and install.find_job(paths.get_home_root(host.folder)):
+            return None, []
+        cron, _, notes = install.install_schedule(host.folder)
+    except SomaError as error:
+        if lock.is_held(host.folder, lock.DAEMON_LOCK):
+            return None, []
+        return None, [
+            f"the agent will not wake by itself ({error}); run `peer config schedule 5m` once "
+            "that is solved, or keep `peer run` open"
+        ]
+    return describe_schedule(cron), notes
+
+
+def plan_removal(host: LocalPeer, name: str) -> AgentRemoval:
+    """Find an agent of `host` that is to be removed.
+
+    Raises:
+        NotFoundError: The host has no such agent.
+        ShareError: The shared folder cannot be read.
+    """
+    member = _refresh_roster(host).get_member(name)
+    folder = _get_agent_folder(host, name)
+    member_keys = []
+    if member is not None and member.host == host.name:
+        member_keys = [entry.key for entry in member.keys if entry.state != "compromised"]
+    if folder not in list_agent_folders(host.folder):
+        if member_keys:
+            return AgentRemoval(name, None, None, member_keys, 0)
+        remedy = "list the agents with `peer agent list`"
+        if member is not None and member.active and member.host:
+            remedy = f"run this on {member.host}, or `peer member revoke {name}` if that is lost"
+        raise NotFoundError(f"this machine has no agent named {name}", remedy)
+    agent = _open_agent(host, folder)
+    with closing(agent.home):
+        if member is not None and member.get_key_state(agent.signer.key) == "active":
+            member_keys = member_keys or [agent.signer.key]
+        directory = load_agent_config(agent.home).directory if is_agent_home(agent.home) else None
+        if directory and fetch_presence(agent) and get_authorization(agent).member is not None:
+            with agent.home.transaction():
+                collect_causes(agent)
+        causes = agent.home.turns.list_causes("pending", "waiting", "held", "failed")
+    unanswered = sum(cause.kind == "message" for cause in causes)
+    return AgentRemoval(name, folder, directory, member_keys, unanswered)
+
+
+def remove_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession | None) -> None:
+    """Stop an agent, end its membership and delete its key. Its directory is kept.
+
+    Args:
+        host: The peer that hosts it.
+        removal: The result of `plan_removal`.
+        signing: A steward's session. Without one, the agent only announces that it has left.
+
+    Raises:
+        ShareError: The shared folder cannot be written.
+    """
+    if signing is not None:
+        revoke_keys(signing, removal.member_keys, host.identity.cluster, "the agent was removed")
+    if removal.folder is not None:
+        agent = _open_agent(host, removal.folder)
+        with closing(agent.home):
+            pause_agent(agent)
+            with lock.wait_for_lock(removal.folder, lock.TICK_LOCK, lambda: None):
+                end_dead_turn(agent)  # This also cleans up its directory.
+                _withdraw(agent)
+        _delete_identity(removal.folder)
+    _update_host(host)
+
+
+def _withdraw(agent: LocalPeer) -> None:
+    """Announce that a member has left, or take back a request to join."""
+    refresh_documents(agent)
+    authorization = get_authorization(agent)
+    if authorization.member is not None:
+        with suppress(HumanNeededError):  # It has left already.
+            leave_network(agent)
+    elif _get_key_state(authorization.find_member(agent.name), agent.folder or "") is None:
+        with suppress(MissingError):
+            agent.share.remove(layout.card_path(agent.name))
+
+
+def _delete_identity(folder: str) -> None:
+    """Delete an agent's identity directory, once its last turn and tick have ended."""
+    delete_tree(os.path.join(folder, "identity.json"))  # No further tick can start.
+    for name in (TURN_LOCK, lock.TICK_LOCK) if os.path.isdir(folder) else ():
+        with lock.wait_for_lock(folder, name, lambda: None):
+            pass
+    delete_tree(folder)

@@ -1,0 +1,126 @@
+"""List the peers that have joined and are waiting for a steward to admit them.
+
+An applicant is a card in the shared folder whose key is not in the roster. Anyone with write access
+can apply under any name, so each applicant is listed with a fingerprint to confirm with its owner,
+and the number of cards examined is limited.
+"""
+
+from __future__ import annotations
+
+from peer.home.storage.paths import Identity
+from peer.membership.stewards.describe import format_key_fingerprint
+from soma_protocol import canonical, limits
+from soma_protocol.errors import (
+    MissingError,
+    RuleError,
+)
+from soma_protocol.governance.documents import (
+    Member,
+    Roster,
+)
+from soma_protocol.names import check_name
+from soma_protocol.peer_documents import (
+    Card,
+    is_endorsed_by_host,
+    verify_card,
+)
+from soma_protocol.records import record
+from soma_registry import layout
+from soma_registry.interface import Share
+
+MAX_SCANNED_NAMES = 5_000
+MAX_APPLICANTS = 50
+
+
+@record
+class Applicant:
+    """A peer that is waiting to be admitted.
+
+    Attributes:
+        name: The name that it applied under.
+        fingerprint: The fingerprint of its key.
+        member: Whether the roster already lists this name with a different key.
+        at: The time on its card, in milliseconds since the Unix epoch.
+        host: The member that has vouched for it as its agent, or "".
+    """
+
+    name: str
+    fingerprint: str
+    member: bool
+    at: int
+    host: str = ""
+
+    @property
+    def command(self) -> str:
+        """The command that admits this peer, once its owner has confirmed the fingerprint."""
+        rekey_option = " --rekey" if self.member and not self.host else ""
+        return f"peer member admit {self.name}{rekey_option} --fingerprint {self.fingerprint}"
+
+
+def list_applicants(share: Share, identity: Identity, roster: Roster) -> list[Applicant]:
+    """Return up to `MAX_APPLICANTS` peers that are waiting for admission, sorted by name.
+
+    Args:
+        share: The shared folder.
+        identity: A local identity, which gives the network and cluster.
+        roster: The cluster's effective roster.
+
+    Raises:
+        ShareError: The shared folder cannot be read.
+    """
+    keys_by_name = {member.name: {key.key for key in member.keys} for member in roster.members}
+    try:
+        names = [
+            name
+            for name in share.list_names(layout.PEERS, MAX_SCANNED_NAMES)
+            if _is_valid_name(name)
+        ]
+    except MissingError:
+        return []
+    cards = share.read_many([layout.card_path(name) for name in names], limits.document_bytes_max)
+    applicants: list[Applicant] = []
+    for name, data in zip(names, cards, strict=True):
+        if not isinstance(data, bytes) or _read_unverified_key(data) in keys_by_name.get(name, ()):
+            continue
+        try:
+            card = verify_card(data, identity.network, name, identity.cluster)
+        except RuleError:
+            continue  # An invalid card cannot be admitted.
+        host = find_vouching_host(roster, card)
+        fingerprint = format_key_fingerprint(card.key)
+        applicants.append(
+            Applicant(name, fingerprint, name in keys_by_name, card.at, host.name if host else "")
+        )
+        if len(applicants) == MAX_APPLICANTS:
+            break
+    return applicants
+
+
+def _is_valid_name(name: str) -> bool:
+    """Return whether a directory name is a valid peer name."""
+    try:
+        return bool(check_name(name))
+    except RuleError:
+        return False
+
+
+def _read_unverified_key(data: bytes) -> object:
+    """Return the key that a card claims, without verifying it, or None if it is malformed."""
+    try:
+        return canonical.decode(data)["signed"]["key"]
+    except (RuleError, KeyError, TypeError):
+        return None
+
+
+def find_vouching_host(roster: Roster, card: Card) -> Member | None:
+    """Return the machine whose active key has vouched for a card's peer as its agent (CARD-6).
+
+    Args:
+        roster: A roster with revocations applied.
+        card: A verified card.
+    """
+    host = roster.get_member(card.host.name) if card.host else None
+    if host is None or host.host or host.pool or host.name == card.name:
+        return None
+    active_keys = (entry.key for entry in host.keys if entry.state == "active")
+    return host if any(is_endorsed_by_host(card, key) for key in active_keys) else None

@@ -1,0 +1,70 @@
+"""Collect the admissions and revocations that a steward's next roster must reflect.
+
+The shared folder may hide these files, so the peers in the steward's home are consulted as well.
+One of them is usually the admitter.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, suppress
+
+from peer.home.storage import Home, open_home_in
+from peer.home.storage.paths import Identity, list_identities
+from soma_protocol.errors import HomeError, RuleError
+from soma_protocol.governance.documents import REVOCATION, Roster, Ticket
+from soma_protocol.governance.tickets import Admission
+from soma_protocol.governance.verify_tickets import verify_admission
+from soma_registry import ticket_files
+from soma_registry.interface import Share
+
+
+def iter_local_peers(home: str, place: Roster | Identity) -> Iterator[tuple[Identity, Home]]:
+    """Yield each readable peer in the cluster of `place` under a `PEER_HOME`, one at a time."""
+    for folder, identity in list_identities(home, "peers", errors=[]) if home else ():
+        if (identity.network, identity.cluster) == (place.network, place.cluster):
+            with suppress(HomeError), closing(open_home_in(folder)) as database:
+                yield identity, database
+
+
+def read_local_revocations(home: str, steward: Identity) -> Iterator[bytes]:
+    """Yield the revocations that the peers of a steward's cluster under a `PEER_HOME` verified."""
+    for _, database in iter_local_peers(home, steward):
+        with suppress(HomeError):
+            yield from (stored.data for stored in database.documents.list_by_type(REVOCATION))
+
+
+class KnownAdmissions:
+    """The admissions in a shared folder and under a `PEER_HOME`, which are read on first use."""
+
+    def __init__(self, share: Share | None, home: str) -> None:
+        self._share = share
+        self._home = home
+        self._cache: dict[tuple[str, tuple[Ticket, ...]], list[Admission]] = {}
+
+    def list_for(self, roster: Roster) -> list[Admission]:
+        """Return the verified admissions for a roster's tickets.
+
+        Raises:
+            ShareError: The shared folder cannot be read.
+        """
+        if not roster.invitations:
+            return []
+        cache_key = (roster.cluster, roster.invitations)
+        if cache_key not in self._cache:
+            admissions = []
+            for data in dict.fromkeys(self._read_files(roster)):
+                with suppress(RuleError):  # Peers quarantine and report invalid files.
+                    admissions.append(verify_admission(data, roster))
+            self._cache[cache_key] = admissions
+        return self._cache[cache_key]
+
+    def _read_files(self, roster: Roster) -> Iterator[bytes]:
+        ticket_keys = [ticket.key for ticket in roster.invitations]
+        for _, database in iter_local_peers(self._home, roster):
+            with suppress(HomeError):
+                yield from (entry.data for entry in database.documents.list_admissions(ticket_keys))
+        if self._share is not None:
+            for path in ticket_files.list_paths(self._share, "admission", ticket_keys):
+                if data := ticket_files.fetch_file(self._share, path):
+                    yield data

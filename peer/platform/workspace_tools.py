@@ -1,0 +1,215 @@
+"""The file and shell tools of the built-in agent, as a program that runs inside a sandbox.
+
+It reads one JSON request per line and prints one JSON response per line. The installation is not
+visible in a sandbox, so this file is copied there and may import only the standard library. It
+enforces no policy: the caller decides which tools exist, and the sandbox decides their reach.
+"""
+
+from __future__ import annotations
+
+import faulthandler
+import fnmatch
+import json
+import os
+import re
+import signal
+import stat
+import subprocess
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
+from threading import Thread
+from typing import IO, Any
+
+if sys.platform == "win32":  # Windows has no sandbox, so the installation is always visible.
+    from peer.platform.process_trees import signal_process_tree, start_process_tree
+    from peer.platform.shell import build_shell_command
+
+MAX_OUTPUT_CHARS = 30_000
+MAX_FILE_BYTES = 16 << 20
+FILE_TIMEOUT_S = 60
+_MAX_MATCH_CHARS = 300
+_SKIPPED_DIRECTORIES = (".git", ".venv", "__pycache__", "node_modules")
+
+
+class ToolError(Exception):
+    """A tool could not do its work. The message is meant for the model."""
+
+
+class WorkspaceTools:
+    """The tools. Each public method takes the model's arguments and returns text."""
+
+    def __init__(self, shell_program: str) -> None:
+        self._shell_program = shell_program
+
+    def read_file(self, path: str, offset: int = 1, limit: int = 2_000) -> str:
+        """Return at most `limit` lines of a text file, from the line number `offset` on."""
+        content = self._read_content(path)
+        if b"\0" in content[:8_192]:
+            raise ToolError(f"{path} is a binary file of {len(content)} bytes")
+        lines = content.splitlines(keepends=True)
+        start = end = max(offset, 1) - 1
+        text = ""
+        for line in lines[start : start + max(limit, 1)]:
+            if text and len(text) + len(line) > MAX_OUTPUT_CHARS:
+                break
+            text += line.decode(errors="replace")
+            end += 1
+        if len(text) > MAX_OUTPUT_CHARS:
+            text = f"{text[:MAX_OUTPUT_CHARS]}\n[The rest of this line is omitted.]\n"
+        if end < len(lines):
+            text += f"[The file has {len(lines)} lines. Continue with offset {end + 1}.]"
+        return text or f"[The file has {len(lines)} lines.]"
+
+    def write_file(self, path: str, content: str) -> str:
+        """Create or replace a file, with its parent directories."""
+        self._write_content(path, content.encode(errors="replace"))
+        return f"Wrote {path}."
+
+    def edit_file(self, path: str, old_text: str, new_text: str, replace_all: bool = False) -> str:
+        """Replace a text in a file, leaving all other bytes unchanged."""
+        content = self._read_content(path)
+        old, new = (text.encode(errors="replace") for text in (old_text, new_text))
+        if old not in content and b"\r" not in old + new:  # Models do not write CRLF.
+            old, new = (text.replace(b"\n", b"\r\n") for text in (old, new))
+        count = content.count(old) if old else 0
+        if count == 0:
+            raise ToolError(f"old_text does not occur in {path}; copy it exactly from the file")
+        if count > 1 and not replace_all:
+            raise ToolError(f"old_text occurs {count} times; include more lines or set replace_all")
+        self._write_content(path, content.replace(old, new))
+        return f"Edited {path}."
+
+    def list_files(self, path: str = ".", glob: str = "*") -> str:
+        """List the files below a directory whose path or name matches a pattern."""
+        return _join_bounded(self._find_files(path, glob))
+
+    def search_files(self, pattern: str, path: str = ".", glob: str = "*") -> str:
+        """List the lines that match a regular expression, as `PATH:NUMBER:TEXT`."""
+        return _join_bounded(self._find_lines(re.compile(pattern), path, glob))
+
+    def shell(self, command: str, timeout_s: int) -> str:
+        """Run a command, end the processes that it leaves, and return its output and status."""
+        pipes: dict[str, Any] = {
+            "stdin": subprocess.DEVNULL,
+            "stdout": subprocess.PIPE,
+            "stderr": subprocess.STDOUT,
+        }
+        if sys.platform == "win32":
+            process = start_process_tree(build_shell_command(command), **pipes)
+        else:
+            arguments = [self._shell_program, "-c", command]
+            process = subprocess.Popen(arguments, start_new_session=True, **pipes)
+        output = _BoundedOutput()
+        reader = Thread(target=output.collect, args=(process.stdout,), daemon=True)
+        reader.start()
+        try:
+            status = f"[Exit status {process.wait(timeout_s)}]"
+        except subprocess.TimeoutExpired:
+            status = f"[Stopped after {timeout_s} seconds. Set timeout_s to allow more.]"
+        finally:
+            with suppress(OSError):
+                if sys.platform == "win32":
+                    signal_process_tree(process, signal.SIGTERM)
+                else:
+                    os.killpg(process.pid, signal.SIGKILL)
+            process.wait()
+        reader.join(5)  # A process in another session may keep the pipe open.
+        return f"{output.format_text().rstrip()}\n{status}".lstrip("\n")
+
+    def _find_lines(self, pattern: re.Pattern[str], path: str, glob: str) -> Iterator[str]:
+        for name in self._find_files(path, glob):
+            try:
+                content = self._read_content(name)
+            except (OSError, ToolError):
+                continue
+            for number, line in enumerate(() if b"\0" in content else content.splitlines(), 1):
+                if pattern.search(text := line.decode(errors="replace")):
+                    yield f"{name}:{number}:{text[:_MAX_MATCH_CHARS]}"
+
+    def _find_files(self, path: str, glob: str) -> Iterator[str]:
+        path = path or "."
+        if not stat.S_ISDIR(os.stat(path).st_mode):
+            yield path
+        patterns = (glob or "*", glob.replace("**/", ""))
+        for directory, subdirectories, names in os.walk(path):
+            subdirectories[:] = sorted(set(subdirectories).difference(_SKIPPED_DIRECTORIES))
+            for name in sorted(names):
+                file = os.path.normpath(os.path.join(directory, name))
+                spellings = (name, file, os.path.relpath(file, path))
+                if any(fnmatch.filter(spellings, pattern) for pattern in patterns):
+                    yield file
+
+    def _read_content(self, path: str) -> bytes:
+        with self._open_file(path) as file:
+            content = file.read(MAX_FILE_BYTES + 1)
+        if len(content) > MAX_FILE_BYTES:
+            raise ToolError(f"{path} is larger than {MAX_FILE_BYTES >> 20} MiB")
+        return content
+
+    def _open_file(self, path: str) -> IO[bytes]:
+        if not stat.S_ISREG(os.stat(path).st_mode):
+            raise ToolError(f"{path} is not a regular file")
+        return open(path, "rb")
+
+    def _write_content(self, path: str, content: bytes) -> None:
+        if os.path.exists(path) and not os.path.isfile(path):
+            raise ToolError(f"{path} is not a regular file")
+        os.makedirs(os.path.dirname(path) or ".", exist_ok=True)
+        with open(path, "wb") as file:
+            file.write(content)
+
+
+class _BoundedOutput:
+    """The beginning and the end of a command's output."""
+
+    def __init__(self) -> None:
+        self._content = bytearray()
+        self._omitted_bytes = 0
+
+    def collect(self, pipe: IO[bytes]) -> None:
+        with pipe:
+            while chunk := os.read(pipe.fileno(), 1 << 16):
+                self._content += chunk
+                if (excess := len(self._content) - MAX_OUTPUT_CHARS) > 0:
+                    del self._content[MAX_OUTPUT_CHARS // 2 : MAX_OUTPUT_CHARS // 2 + excess]
+                    self._omitted_bytes += excess
+
+    def format_text(self) -> str:
+        content = self._content.copy()
+        if self._omitted_bytes:
+            middle = MAX_OUTPUT_CHARS // 2
+            content[middle:middle] = f"\n[{self._omitted_bytes} bytes omitted]\n".encode()
+        return content.decode(errors="replace")
+
+
+def _join_bounded(lines: Iterable[str]) -> str:
+    text = ""
+    for line in lines:
+        if len(text) + len(line) > MAX_OUTPUT_CHARS:
+            return f"{text}[There are more matches. Narrow the search.]"
+        text += f"{line}\n"
+    return text or "[No matches.]"
+
+
+def serve_requests(tools: WorkspaceTools) -> None:
+    """Answer requests of the form `{"id", "name", "arguments"}` until stdin is closed."""
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # This also ends a running command.
+    for line in sys.stdin.buffer:
+        request = json.loads(line)
+        tool: Callable[..., str] = getattr(tools, request["name"])
+        if request["name"] != "shell":
+            # Unlike a timer thread, this also ends a regular expression that backtracks forever.
+            faulthandler.dump_traceback_later(FILE_TIMEOUT_S, exit=True)
+        response: dict[str, Any] = {"id": request["id"], "is_error": False}
+        try:
+            response["text"] = tool(**request["arguments"])
+        except (OSError, OverflowError, ToolError, ValueError, re.error) as error:
+            response |= {"text": f"Error: {error}", "is_error": True}
+        faulthandler.cancel_dump_traceback_later()
+        sys.stdout.write(f"\n{json.dumps(response)}\n")
+        sys.stdout.flush()
+
+
+if __name__ == "__main__":
+    serve_requests(WorkspaceTools(sys.argv[1]))

@@ -1,0 +1,36 @@
+"""Tick a peer together with the agents and bridges that it hosts, outside the service."""
+
+from __future__ import annotations
+
+from peer.bus.health.self_checks import enable_builtin_checks
+from peer.home.agent_config import list_agent_folders
+from peer.home.local_peer import LocalPeer
+from peer.home.tick_report import TickReport
+from peer.service.tick.runner import announce_next_tick, run_monitored_tick
+from peer.trust.governance.authorization import get_authorization
+from soma_protocol.errors import ShareUnavailableError
+
+
+def tick_peer(peer: LocalPeer) -> TickReport:
+    """Run a monitored tick of a peer, and tick its agents and bridges.
+
+    Raises:
+        ShareError: The shared folder cannot be used, and is not on a removable drive.
+    """
+    enable_builtin_checks(peer)
+    announce_next_tick(peer)
+    try:
+        report = run_monitored_tick(peer)
+        if list_agent_folders(peer.folder):
+            from peer.service.tick.agents import tick_agents
+
+            tick_agents(peer, report)
+        if (roster := get_authorization(peer).roster) and roster.linked:
+            from peer.service.tick.hosted_bridges import tick_bridges
+
+            tick_bridges(peer, report)
+    except ShareUnavailableError:
+        if not peer.identity.is_removable:
+            raise
+        return TickReport(peer.name, state="outage")
+    return report

@@ -1,0 +1,402 @@
+"""Run one tick: the phases in `_PHASES`, with the stages for the jobs of extensions among them.
+
+A bridge then ticks its linked identities, and gossips only after them
+(`peer.knowledge.gossip.bridge_tick`).
+
+The process may be killed at any point; the next tick works out the remaining steps from the home
+and the shared folder. A halted peer still receives and writes receipts and heartbeats, but neither
+processes nor sends. A peer that is paused for another reason writes nothing to the shared folder.
+
+An idle tick must start quickly, so optional phases import their modules only when they run.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+
+from peer.bus.delivery import key_state, pushes
+from peer.bus.delivery.history import truncate_history
+from peer.bus.delivery.pending import deliver_pending
+from peer.bus.delivery.progress import schedule_progress_receipts
+from peer.bus.delivery.receive import delete_inbox_pages
+from peer.bus.delivery.write_heartbeat import is_heartbeat_due, publish_current_heartbeat
+from peer.bus.delivery.write_receipts import audit_own_receipt, write_due_receipts
+from peer.bus.health.alerts import run_self_checks
+from peer.bus.health.liveness import update_liveness
+from peer.home import lock
+from peer.home.agent_config import is_agent_home
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.storage.join_files import is_joining
+from peer.home.tick_report import TickReport
+from peer.service.tick.jobs import Job, Tick
+from peer.service.tick.question_schedule import is_follow_up_due
+from peer.service.tick.receiving import receive_items
+from peer.service.tick.retention import apply_retention, withdraw_compromised_pages
+from peer.trust.approvals.kinds import withdraw_obsolete_requests
+from peer.trust.approvals.signed import advance_requests
+from peer.trust.governance import refresh
+from peer.trust.governance.admissions import has_open_tickets
+from peer.trust.governance.authorization import (
+    Authorization,
+    cache_halt_status,
+    cache_roster_digest,
+    get_authorization,
+)
+from peer.trust.governance.escalations import send_escalations
+from soma_protocol import canonical
+from soma_protocol.errors import HumanNeededError, ShareUnavailableError
+from soma_protocol.governance.documents import describe_halts
+from soma_protocol.names import get_worker_pool
+from soma_registry import peer_folder
+from soma_registry.batch import get_batching
+
+LinkedTick = Callable[[LocalPeer], TickReport | None]
+
+
+def _run_tick_alone(peer: LocalPeer) -> TickReport:
+    return run_tick(peer, tick_linked=None)
+
+
+def run_tick(peer: LocalPeer, *, tick_linked: LinkedTick | None = _run_tick_alone) -> TickReport:
+    """Run one tick: receive, process and send items, then publish a heartbeat.
+
+    Args:
+        peer: The local peer.
+        tick_linked: Ticks one of a bridge's other identities. With None, the peer ticks alone.
+
+    Returns:
+        The report. Its state is `busy` if another tick of this peer is running, and `paused` if the
+        peer may not act. `required_action` then describes any action that the user must take.
+
+    Raises:
+        ShareError: The shared folder cannot be used (exit code 5).
+    """
+    report = TickReport(peer.name)
+    with lock.try_acquire(peer.folder) as acquired:
+        if acquired:
+            run_locked_tick(peer, report, tick_linked)
+        else:
+            report.state = "busy"
+    return report
+
+
+def run_locked_tick(peer: LocalPeer, report: TickReport, tick_linked: LinkedTick | None) -> None:
+    """Run one tick while the caller holds the tick lock.
+
+    If an exception is raised, `report` still records the work done before it.
+    """
+    peer.is_ticking = True
+    try:
+        with get_batching(peer.share).snapshot():
+            _run_phases(peer, report, is_alone=tick_linked is None)
+        if tick_linked is not None and get_authorization(peer).linked_clusters:
+            from peer.knowledge.gossip.bridge_tick import complete_bridge_tick
+
+            complete_bridge_tick(peer, report, tick_linked)
+    except HumanNeededError as error:
+        report.state = "paused"
+        report.required_action = str(error)
+    finally:
+        peer.is_ticking = False
+    report.truncate_problems()
+    _save_report(peer, report)
+
+
+def process_only(peer: LocalPeer) -> None:
+    """Process the received items unless a tick is running. The next tick sends any replies."""
+    with lock.try_acquire_briefly(peer.folder) as acquired, suppress(HumanNeededError):
+        if acquired and get_authorization(peer).may_act:
+            from peer.service.tick.process import process_items
+
+            key_state.require_not_paused(peer)
+            process_items(peer, TickReport(peer.name), lambda: True)
+
+
+def _run_phases(peer: LocalPeer, report: TickReport, *, is_alone: bool) -> None:
+    Tick(peer, report, is_alone=is_alone).run_jobs(_PHASES)
+
+
+def _start_tick(peer: LocalPeer, report: TickReport) -> None:
+    key_state.require_not_paused(peer)
+    state = peer.home.state
+    now_ms = peer.clock.wall_ms()
+    behind_ms = state.get(state_keys.LAST_WALL_MS) - now_ms
+    if behind_ms > 60_000:
+        report.problems.append(
+            f"the clock is {behind_ms // 1000} s behind the last tick; check it with `peer doctor`"
+        )
+    with peer.home.transaction(durable=False):
+        report.tick = state.get(state_keys.TICK) + 1
+        state.put_all({state_keys.TICK: report.tick, state_keys.TICK_STARTED_AT: now_ms})
+
+
+def _load_documents(peer: LocalPeer, report: TickReport) -> None:
+    peer.last_polled_ms.clear()
+    report.problems += refresh.refresh_documents(peer)
+    if _follow_relocation(peer):
+        report.problems.append(f"the shared folder has moved to {peer.identity.share}")
+        report.problems += refresh.refresh_documents(peer)
+
+
+def _continue_join(tick: Tick) -> None:
+    """Complete a join with an invitation code, or end the tick while it is undecided."""
+    from peer.membership.pending_join import check_join, complete_join
+
+    if pending := check_join(tick.peer):
+        tick.is_stopped = True
+        tick.report.state = "paused"
+        tick.report.problems.append(pending.text)
+    else:
+        complete_join(tick.peer)
+
+
+def _run_preflight_checks(peer: LocalPeer, report: TickReport) -> None:
+    if key_state.is_rotation_due(peer):
+        key_state.rotate_key(peer)
+    key_state.finish_key_rotation(peer)
+    authorization = get_authorization(peer)
+    cache_roster_digest(peer)
+    cache_halt_status(peer)
+    _update_lost_key_problem(peer)
+    if authorization.member is None:
+        raise HumanNeededError(_explain_non_membership(peer))
+    if authorization.withheld_orders:
+        return
+    key_state.detect_clone_in_heartbeat(peer)
+    _restore_folders(peer, report)
+    key_state.detect_clone_in_feed(peer)
+    audit_own_receipt(peer, (*authorization.other_members, *authorization.mailboxes))
+    _queue_receipts_for_new_epoch(peer, authorization)
+    probe = canonical.encode_base32(peer.entropy.random_bytes(16)).encode()
+    with get_batching(peer.share).batch():  # On a git remote, the write and the removal cancel out.
+        is_intact = peer_folder.probe_write(peer.share, peer.name, probe)
+    if not is_intact:
+        raise ShareUnavailableError(
+            "a test file read back from the shared folder differs from the one written; check "
+            "the drive"
+        )
+
+
+def _follow_relocation(peer: LocalPeer) -> bool:
+    """Switch to a new shared folder if the stewards moved it; return whether that happened."""
+    roster = get_authorization(peer).roster
+    if roster is None or roster.share in (None, peer.identity.announced_share):
+        return False
+    from peer.membership.relocate import follow_relocation
+
+    return follow_relocation(peer)
+
+
+def _explain_non_membership(peer: LocalPeer) -> str:
+    revocation = key_state.describe_revoked_key(peer)
+    if revocation is not None:
+        return f"{revocation[0]}: {revocation[1]}"
+    return (
+        f"{peer.name} is not admitted; ask a steward to run "
+        f"`{key_state.format_admit_command(peer)}`"
+    )
+
+
+def _update_lost_key_problem(peer: LocalPeer) -> None:
+    """Open a problem while the peer's key is revoked, and resolve it once a key is valid again."""
+    revocation = key_state.describe_revoked_key(peer)
+    now_ms = peer.clock.wall_ms()
+    if revocation is not None:
+        with peer.home.transaction():
+            peer.home.problems.open_or_update("revoked_key", "critical", *revocation, now_ms)
+    elif peer.home.problems.list_open("revoked_key"):
+        with peer.home.transaction():
+            peer.home.problems.resolve("revoked_key", now_ms)
+
+
+def _restore_folders(peer: LocalPeer, report: TickReport) -> None:
+    """Recreate the peer's folders in the shared folder, removing any file in their place."""
+    if not peer_folder.has_required_folders(peer.share, peer.name):
+        with get_batching(peer.share).batch():
+            peer_folder.ensure_peer_folders(peer.share, peer.name)
+        report.problems.append(
+            "this peer's folders were missing from the shared folder and have been recreated"
+        )
+
+
+def _queue_receipts_for_new_epoch(peer: LocalPeer, authorization: Authorization) -> None:
+    """Schedule a receipt to every member in a new epoch, so that they resend missing pages."""
+    if not peer.home.state.get(state_keys.RECEIPTS_DUE) or authorization.roster is None:
+        return
+    with peer.home.transaction():
+        for member in authorization.roster.members:
+            if member.active and member.name != peer.name:
+                peer.home.received.schedule_receipt(peer.full_address(member.name))
+                # The outbox may still hold mail from the lost epoch.
+                peer.home.state.put(state_keys.HAS_OUTBOX_MAIL[peer.full_address(member.name)], 1)
+        peer.home.state.delete(state_keys.RECEIPTS_DUE)
+
+
+def _receive(tick: Tick) -> None:
+    tick.authorization, tick.received_pages = receive_items(
+        tick.peer, tick.report, will_process=True
+    )
+    if tick.report.processed:
+        tick.peer.progress(tick.report.processed, tick.report.received, "items processed")
+
+
+def _admit_joiners(tick: Tick) -> None:
+    from peer.membership.admitter import admit_joiners
+
+    admit_joiners(tick.peer)
+    tick.authorization = get_authorization(tick.peer)
+
+
+def _process(tick: Tick) -> None:
+    from peer.service.tick.process import process_items
+
+    process_items(tick.peer, tick.report, tick.refresh_permission)
+
+
+def _stop_early(tick: Tick) -> None:
+    tick.is_stopped = True
+    tick.report.problems.append(
+        "the tick was stopped early on request; the next tick will continue its work"
+    )
+
+
+def _follow_up_questions(tick: Tick) -> None:
+    from peer.service.tick.questions import follow_up_questions
+
+    with tick.peer.home.db.pin_data_version():
+        tick.report.problems += follow_up_questions(tick.peer)
+
+
+def _update_agent(tick: Tick) -> None:
+    from peer.agents.turns.launcher import update_agent
+
+    update_agent(tick.peer)
+
+
+def _is_gossip_due(tick: Tick) -> bool:
+    if tick.authorization.linked_clusters:
+        return tick.is_alone  # Otherwise the linked identities tick first.
+    # The state of a link that was removed must be cleared.
+    return bool(tick.peer.home.state.list_suffixes(state_keys.LINK_START_ROW_ID))
+
+
+def _gossip(tick: Tick) -> None:
+    from peer.knowledge.gossip.forward import forward_knowledge
+
+    forward_knowledge(tick.peer, tick.report)
+
+
+def _queue_copies(tick: Tick) -> None:
+    from peer.bus.mail.restricted import queue_copies
+
+    queue_copies(tick.peer, may_wait=True)
+
+
+def _write_results(tick: Tick) -> None:
+    peer, authorization, report = tick.peer, tick.authorization, tick.report
+    report.problems += [f"halted: {line}" for line in describe_halts(authorization.halts)]
+    if authorization.withheld_orders:
+        report.state = "paused"
+        report.problems.append(
+            "paused: a halt or resume order is missing from the shared folder; see `peer status "
+            "attention`"
+        )
+        return
+    if authorization.may_act:
+        if not get_worker_pool(peer.name):
+            withdraw_obsolete_requests(peer)
+            advance_requests(peer)
+            send_escalations(peer)
+        if peer.home.state.list_suffixes(state_keys.REMOTE_ROSTER_SOURCE):
+            from peer.trust.governance.remote_members import refresh_remote_rosters
+
+            refresh_remote_rosters(peer)
+    else:
+        report.state = "paused"
+        if not authorization.halts:
+            report.problems.append(
+                "paused: the charter is missing from the shared folder; any peer that has a copy "
+                "will restore it in its next tick"
+            )
+    must_truncate = authorization.may_act and peer.home.state.get(state_keys.TRUNCATION_DUE)
+    previous_seq = peer.home.state.get(state_keys.HEARTBEAT_SEQ)
+    with get_batching(peer.share).batch():
+        seq = _write_files(tick)
+    pushes.update_deadline(peer, has_pushed=seq != previous_seq)
+    report.seq = seq
+    if must_truncate and peer.should_continue():
+        truncate_history(peer)
+
+
+def _write_files(tick: Tick) -> int:
+    """Write pages, receipts and the heartbeat, and return the latest heartbeat's number."""
+    peer, authorization, report = tick.peer, tick.authorization, tick.report
+    batching = get_batching(peer.share)
+    is_due = (
+        is_heartbeat_due(peer, halted=authorization.halted)
+        or pushes.has_urgent_receipts(peer, len(tick.received_pages))
+        or pushes.is_deadline_reached(peer)
+    )
+    if authorization.may_act:
+        deliver_pending(peer, report, is_pushing=is_due)
+    if is_due or batching.has_deferred_writes():
+        schedule_progress_receipts(peer)
+        write_due_receipts(peer, report)
+        delete_inbox_pages(peer, tick.received_pages, report)
+    if authorization.may_act:
+        withdraw_compromised_pages(peer, report)
+        apply_retention(tick)
+    if is_due or batching.has_deferred_writes():
+        return publish_current_heartbeat(peer, halted=authorization.halted)
+    return peer.home.state.get(state_keys.HEARTBEAT_SEQ)
+
+
+def _finish_erasures(tick: Tick) -> None:
+    home = tick.peer.home
+    home.erasures.erase_orphans(home.state.age_days)
+    home.erasures.purge_if_needed()
+
+
+def _save_report(peer: LocalPeer, report: TickReport) -> None:
+    with peer.home.transaction(durable=False):
+        if peer.home.quarantine.needs_trim:
+            peer.home.quarantine.trim(peer.home.state.get(state_keys.TICK))
+        encoded = canonical.encode(report.to_stored_json())
+        peer.home.state.put_all(
+            {state_keys.TICK_REPORT: encoded, state_keys.TICK_ENDED_AT: peer.clock.wall_ms()}
+        )
+
+
+_PHASES = (
+    Job("start", lambda tick: _start_tick(tick.peer, tick.report), acts=False),
+    Job("documents", lambda tick: _load_documents(tick.peer, tick.report), acts=False),
+    Job("join", _continue_join, lambda tick: is_joining(tick.peer.folder), acts=False),
+    Job("preflight", lambda tick: _run_preflight_checks(tick.peer, tick.report), acts=False),
+    Job("receive", _receive, acts=False),
+    Job("admissions", _admit_joiners, lambda tick: has_open_tickets(tick.peer), acts=False),
+    Job("handlers", _process, lambda tick: tick.peer.home.received.count_ready_items()),
+    Job("extensions", lambda tick: tick.run_stage("processed"), acts=False),
+    Job("self-checks", lambda tick: run_self_checks(tick.peer, tick.report), in_pools=False),
+    Job("stop request", _stop_early, lambda tick: not tick.peer.should_continue(), acts=False),
+    Job(
+        "liveness",
+        lambda tick: update_liveness(tick.peer, tick.authorization, tick.report),
+        acts=False,
+    ),
+    Job(
+        "questions", _follow_up_questions, lambda tick: is_follow_up_due(tick.peer), in_pools=False
+    ),
+    Job("gossip", _gossip, _is_gossip_due),
+    Job("extensions", lambda tick: tick.run_stage("sending"), acts=False),
+    Job(
+        "copies",
+        _queue_copies,
+        lambda tick: tick.peer.home.state.has(state_keys.LAST_RESTRICTED_ROW_ID),
+    ),
+    Job("causes", _update_agent, lambda tick: is_agent_home(tick.peer.home), acts=False),
+    Job("pages, receipts and heartbeat", _write_results, acts=False),
+    Job("erasures", _finish_erasures, acts=False),
+    Job("extensions", lambda tick: tick.run_stage("written"), acts=False),
+)

@@ -1,0 +1,66 @@
+"""Decide whether a tick has to follow up on questions, without loading any of them.
+
+A follow-up reads the thread of every recent question. It is repeated only when one of its inputs
+has changed or a deadline has passed, so an idle tick costs the same however many there are.
+"""
+
+from __future__ import annotations
+
+from hashlib import sha256
+
+from peer.home.agent_config import is_agent_home
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys, statistics
+from soma_protocol import limits
+
+_INTERVAL_STEP_MS = 10 * 60_000  # Smaller changes of a peer's schedule hardly move its deadlines.
+
+
+def is_follow_up_due(peer: LocalPeer) -> bool:
+    """Return whether there is a recent question for which a step may have become possible."""
+    first_day = peer.home.state.age_days - limits.question_open_days
+    if not statistics.has_question_since(peer.home.db, first_day):
+        return False
+    inputs, at_ms, wait_ms = (peer.home.state.get(state_keys.QUESTION_FOLLOW_UP) or "- 0 0").split()
+    is_waiting = 0 <= peer.clock.wall_ms() - int(at_ms) < int(wait_ms)
+    return not is_waiting or inputs != summarize_inputs(peer)
+
+
+def get_follow_up_ms(peer: LocalPeer) -> int:
+    """Return the wall-clock time of the next deadline of a question. A past time means none."""
+    _, at_ms, wait_ms = (peer.home.state.get(state_keys.QUESTION_FOLLOW_UP) or "- 0 0").split()
+    return int(at_ms) + int(wait_ms)
+
+
+def summarize_inputs(peer: LocalPeer) -> str:
+    """Return a hash of everything but the time on which the next steps depend."""
+    db = peer.home.db
+    inputs = (
+        statistics.get_last_item_row_id(db),
+        statistics.summarize_knowledge(db),
+        sorted(
+            (
+                name,
+                neighbour.state,
+                bool(neighbour.agent),
+                neighbour.next_tick_ms // _INTERVAL_STEP_MS,
+            )
+            for name, neighbour in peer.home.neighbours.all().items()
+        ),
+        # A turn can end without an answer, and a paused agent passes its questions on.
+        is_agent_home(peer.home) and peer.home.turns.get_last_turn(),
+        peer.home.state.get(state_keys.AGENT_PAUSED_AT),
+        peer.home.state.get(state_keys.AGENT_RETRY_AT),
+    )
+    return sha256(repr(inputs).encode()).hexdigest()[:32]
+
+
+def record_follow_up(peer: LocalPeer, inputs: str, wait_ms: int) -> None:
+    """Record a complete follow-up. Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        inputs: The result of `summarize_inputs` from before the follow-up.
+        wait_ms: The time after which another one is due even if nothing has changed.
+    """
+    peer.home.state.put(state_keys.QUESTION_FOLLOW_UP, f"{inputs} {peer.clock.wall_ms()} {wait_ms}")

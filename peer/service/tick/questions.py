@@ -1,0 +1,289 @@
+"""Follow up on open questions in every tick, as their asker and as a possible answerer.
+
+The asker looks for an answer whenever an insight has arrived, assigns a published question to the
+next peer when the last one has declined or stayed silent, and publishes when it is closed. An
+answerer gives the questions that are assigned to it to its agent, and reports the outcome.
+
+Every step is derived from stored items. A step that is interrupted, or that a rate limit
+or the charter prevents, is therefore tried again by a later tick. `question_schedule` skips the
+ticks in which no step can have become possible.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from peer.agents.turns.causes import accept_question, give_up_question
+from peer.bus.mail.send import ItemOptions, compose_item
+from peer.home import ingest
+from peer.home.agent_config import is_agent_home
+from peer.home.local_peer import LocalPeer
+from peer.home.safe_call import call_safely
+from peer.home.storage import state_keys
+from peer.knowledge.handlers import quote_insight
+from peer.knowledge.insights.visibility import is_external, list_reply_readers
+from peer.knowledge.questions import history, routing
+from peer.knowledge.questions.asking import (
+    store_own_answer,
+)
+from peer.knowledge.questions.history import QuestionHistory
+from peer.knowledge.questions.lookup import find_answering_insight
+from peer.service.tick import question_schedule
+from peer.service.tick.effects import MAX_AUTO_DEPTH
+from peer.trust.governance import charter_rules
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.muting import is_muted
+from peer.trust.governance.secret_screening import screen_body
+from peer.trust.governance.squads import list_own_squads, list_squads_of
+from soma_protocol import DAY_MS, HOUR_MS
+from soma_protocol.handler import FoundInsight, Received, is_direct_question
+from soma_protocol.messages import Answer, Body, Research
+from soma_protocol.page import ALL
+
+MAX_QUOTATIONS = 3  # Insights that the asker's own home offers for one question.
+MAX_FOREIGN_LOOKUPS = 30  # Per tick.
+# One asker's questions must not use up the limit that all automatic publications share.
+MAX_HOURLY_REPORTS_PER_ASKER = charter_rules.MAX_AUTO_SENDS_PER_HOUR // 2
+_RETRY_MS = 5 * 60_000  # After a limit or a pending approval has prevented a step.
+
+
+def follow_up_questions(peer: LocalPeer) -> list[str]:
+    """Take the next step for each recent question, and return the problems to report."""
+    inputs = question_schedule.summarize_inputs(peer)
+    knowledge = peer.home.knowledge
+    searched_row_id = peer.home.state.get(state_keys.QUESTION_SEARCH_CURSOR)
+    newest_row_id = knowledge.get_newest_row_id()
+    has_news = knowledge.count_insights(searched_row_id, newest_row_id) > 0
+    follow_up = _FollowUp(peer, has_news=has_news)
+    problems: list[str] = []
+    for question in follow_up.questions:
+        if not peer.should_continue():
+            return problems
+        outcome = call_safely(follow_up.advance, question)
+        if isinstance(outcome, Exception):
+            problems.append(f"cannot follow up on question {question.id[:8]}: {outcome!r}")
+    wait_ms = 0 if problems else follow_up.compute_wait_ms()
+    with peer.home.transaction(durable=False):
+        peer.home.state.put(state_keys.QUESTION_SEARCH_CURSOR, newest_row_id)
+        question_schedule.record_follow_up(peer, inputs, wait_ms)
+    return problems
+
+
+class _FollowUp:
+    """One pass over the questions in a home."""
+
+    def __init__(self, peer: LocalPeer, *, has_news: bool) -> None:
+        self._peer = peer
+        self._has_news = has_news
+        self._has_agent = is_agent_home(peer.home)
+        self._remaining_lookups = MAX_FOREIGN_LOOKUPS
+        self._report_counts: dict[str, int] = {}
+        self._is_blocked = False
+        self.questions = history.list_recent_questions(peer)
+        # Many questions have no reply or retraction, and their threads need not be loaded.
+        ids = [question.id for question in self.questions]
+        self._touched_ids = peer.home.messages.find_with_replies(ids)
+        self._touched_ids.update(peer.home.knowledge.get_incoming_links(ids, ("retracts",)))
+
+    def compute_wait_ms(self) -> int:
+        """Return how long no further step can become possible through the passing of time alone."""
+        waits_ms = [
+            left_ms
+            for question in self.questions
+            if question.asker == self._peer.address
+            for assignment in question.assignments
+            if (left_ms := history.compute_time_left(self._peer, assignment)) > 0
+        ]
+        return min([_RETRY_MS if self._is_blocked else DAY_MS, *waits_ms])
+
+    def advance(self, question: QuestionHistory) -> None:
+        """Take the next step for one question."""
+        peer = self._peer
+        if question.asker == peer.address:
+            if question.body.asker is None:
+                self._advance_own_question(question)
+                self._dismiss_useless_quotations(question)
+            return
+        if question.node.is_public and question.id in self._touched_ids:
+            self._dismiss_settled_question(question)
+        if (self._has_agent or self._has_news) and self._may_answer(question):
+            if self._has_agent:
+                self._report_answer(question)
+            if self._has_news:
+                self._offer_new_insight(question)
+            if self._has_agent:
+                self._advance_research(question)
+
+    def _advance_own_question(self, question: QuestionHistory) -> None:
+        peer = self._peer
+        if question.is_retracted:
+            return
+        if peer.home.messages.find_withheld({question.id}):
+            self._is_blocked = True
+            return
+        if question.find_closing_answer():
+            if question.pending_assignment:
+                self._send(question, ALL, Research(step="closed"))
+            return
+        if self._has_news and len(question.list_cited_ids()) < MAX_QUOTATIONS:
+            insight = self._find_new_insight(question, ())
+            if insight is not None and insight.item.id not in question.list_cited_ids():
+                self._store_own_answer(question, quote_insight(insight))
+        if question.node.is_public and not self._is_awaiting_research(question):
+            researcher = routing.select_researcher(peer, question.body, question)
+            if researcher is not None:
+                self._send(question, ALL, Research(step="assign", peer=researcher))
+            elif is_agent_home(peer.home):
+                give_up_question(peer, question.id)
+
+    def _is_awaiting_research(self, question: QuestionHistory) -> bool:
+        """Return whether an answer may still come from the latest researcher."""
+        peer = self._peer
+        if pending := question.pending_assignment:
+            return not history.is_silent(peer, pending)
+        if not question.assignments or question.assignments[-1].outcome != "answered":
+            return False
+        # The report can overtake the answer.
+        latest = question.assignments[-1]
+        has_arrived = any(
+            answer.head.author == latest.researcher and not question.is_quotation(answer)
+            for answer in question.answers
+        )
+        return not has_arrived and not history.is_silent(peer, latest)
+
+    def _find_new_insight(
+        self, question: QuestionHistory, readers: Collection[str]
+    ) -> FoundInsight | None:
+        """Return the insight that answers a question, if it arrived after the question did."""
+        insight = find_answering_insight(self._peer, question.body, readers)
+        node = self._peer.home.knowledge.get(insight.item.id) if insight else None
+        return insight if node and node.row_id > question.node.row_id else None
+
+    def _dismiss_useless_quotations(self, question: QuestionHistory) -> None:
+        """Mark quotations as read if they repeat an earlier one or their sender is discredited."""
+        home = self._peer.home
+        quotations = [answer for answer in question.answers if question.is_quotation(answer)]
+        seen = set()
+        for quotation in quotations:
+            assert isinstance(quotation.body, Answer)
+            message = home.messages.get(quotation.id)
+            if message.read_at is None and (
+                quotation.body.insights in seen
+                or history.is_discredited(self._peer, message.author)
+            ):
+                with home.transaction(durable=False):
+                    home.messages.mark_read([message.row_id], self._peer.clock.wall_ms())
+            seen.add(quotation.body.insights)
+
+    def _dismiss_settled_question(self, question: QuestionHistory) -> None:
+        """Mark another peer's published question as read once it needs no answer any more."""
+        home = self._peer.home
+        message = home.messages.get(question.id)
+        if message.read_at is None and question.is_settled_for_asker:
+            with home.transaction(durable=False):
+                home.messages.mark_read([message.row_id], self._peer.clock.wall_ms())
+
+    def _store_own_answer(self, question: QuestionHistory, answer: Answer) -> None:
+        with self._peer.home.transaction():
+            store_own_answer(self._peer, question.id, answer)
+        question.reload()
+
+    def _may_answer(self, question: QuestionHistory) -> bool:
+        """Return whether the loop rules allow an automatic reply (AUTO-2, AUTO-4)."""
+        peer = self._peer
+        item = question.node.item
+        authorization = get_authorization(peer)
+        return (
+            (not item.head.auto or is_direct_question(Received(item, question.node.audience)))
+            and item.head.depth < MAX_AUTO_DEPTH
+            and (not authorization.is_mailbox or self._has_agent)
+            and not is_muted(peer.home, question.asker)
+            and (is_external(peer, question.asker) or authorization.admits(question.asker))
+        )
+
+    def _offer_new_insight(self, question: QuestionHistory) -> None:
+        """Send one of this peer's insights to an asker that would not find it in its own home.
+
+        An asker in another cluster may never receive the insight, and an asker in other squads does
+        not trust it.
+        """
+        peer = self._peer
+        is_remote = is_external(peer, question.asker)
+        squads = set(list_squads_of(peer, question.asker))
+        if not is_remote and (not squads or squads.intersection(list_own_squads(peer))):
+            return
+        if not self._remaining_lookups or question.is_declared_closed or question.answers:
+            return
+        self._remaining_lookups -= 1
+        insight = self._find_new_insight(question, list_reply_readers(question.node.item))
+        if insight is not None and peer.address in insight.authors:
+            # A bridge forwards a published answer back to the asker's cluster.
+            audience = ALL if is_remote and question.node.is_public else question.asker
+            self._send(question, audience, quote_insight(insight))
+
+    def _advance_research(self, question: QuestionHistory) -> None:
+        """Give a question that is assigned to this peer to its agent, or report that it is busy."""
+        peer = self._peer
+        assignment = question.pending_assignment
+        if assignment is None or assignment.researcher != peer.address or question.written_answers:
+            return
+        if is_external(peer, question.asker):
+            return
+        if not accept_question(peer, question.id):
+            self._report(question, "busy")
+
+    def _report_answer(self, question: QuestionHistory) -> None:
+        """Publish that this peer's agent has answered a question, or that it was disputed."""
+        if question.node.is_public and (answers := question.written_answers):
+            is_void = history.is_disputed(self._peer, [answers[-1].id])
+            self._report(question, "withdrawn" if is_void else "answered")
+
+    def _report(self, question: QuestionHistory, outcome: str) -> None:
+        """Publish the outcome of this peer's latest assignment, if it has one and it changed."""
+        address = self._peer.address
+        own = [entry for entry in question.assignments if entry.researcher == address]
+        if not own or own[-1].outcome == outcome:
+            return
+        if self._count_recent_reports(question.asker) >= MAX_HOURLY_REPORTS_PER_ASKER:
+            self._is_blocked = True
+        elif self._send(question, ALL, Research(step=outcome), re=own[-1].id):
+            self._report_counts[question.asker] += 1
+
+    def _count_recent_reports(self, asker: str) -> int:
+        """Count this peer's reports of the last hour on one asker's questions."""
+        if asker not in self._report_counts:
+            since_ms = self._peer.clock.wall_ms() - HOUR_MS
+            self._report_counts[asker] = sum(
+                question.count_own_steps(since_ms)
+                for question in self.questions
+                if question.asker == asker
+            )
+        return self._report_counts[asker]
+
+    def _send(
+        self, question: QuestionHistory, audience: str, body: Body, re: str | None = None
+    ) -> bool:
+        """Queue an automatic item in a question's thread, unless a limit or the charter forbids it.
+
+        Returns:
+            Whether it was queued. A steward is never asked to approve it.
+        """
+        peer = self._peer
+        decision = charter_rules.evaluate_policy(peer, body.kind, audience)
+        if decision.verdict != "allowed":
+            return False
+        is_within_limit = charter_rules.is_within_auto_send_limit(peer, audience)
+        if not is_within_limit:
+            self._is_blocked = True
+            return False
+        head = question.node.item.head
+        parent_depth = head.depth if re in (None, question.id) else head.depth + 1
+        options = ItemOptions(
+            re=re or question.id, thread=head.thread or question.id, depth=parent_depth + 1
+        )
+        item = compose_item(peer, screen_body(peer, body, is_automatic=True), options)
+        with peer.home.transaction():
+            peer.home.sent.add([item], audience, peer.clock.wall_ms())
+            ingest.ingest_knowledge(peer, item, audience)
+        question.reload()
+        return True
