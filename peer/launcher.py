@@ -10,7 +10,7 @@ import runpy
 import sys
 
 if __name__ == "__main__":
-    package_root = os.path.abspath(os.path.join(__file__, *[os.pardir] * 4))
+    package_root = os.path.abspath(os.path.join(__file__, *[os.pardir] * 2))
     # A checkout keeps `soma_protocol` and `soma_registry` one level below the root.
     directories = [package_root] + [
         os.path.join(package_root, name)

@@ -42,8 +42,8 @@ WHOLE_PRODUCT_SUITES = (
     "interfaces/cli/test_structure.py",
     "interfaces/demo/",
     "interfaces/mcp/",
-    "kernel/storage/",
-    "kernel/test_extension_points.py",
+    "home/storage/",
+    "home/test_extension_points.py",
 )
 SAMPLERS = {"sample_cases", "scaled_examples"}  # From `tests.support.strategies`.
 # These suites test verification itself, or manage the verification cache on their own.

@@ -1,5 +1,6 @@
-"""Foundations that every other package uses: the local peer, clock, keys, locks and settings.
+"""A peer's private home: its keys, database and settings, and its access to the shared folder.
 
-`local_peer` opens a peer, and `shared_folder` selects the shared-folder backend. This package makes
-no decisions about messages, membership or permissions.
+`local_peer` opens a peer, and `shared_folder` selects the backend. `manifest` and
+`extension_points` define how extensions attach to the core. This package makes no decisions about
+messages, membership or permissions.
 """

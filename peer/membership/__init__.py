@@ -1,4 +1,5 @@
-"""Manage a peer's own membership: join, leave, rekey, repair and follow a move.
+"""Who belongs to a cluster.
 
-Admitting a peer needs a steward's key and is in `peer.membership.stewards.admission`.
+The modules manage a peer's own membership: join, leave, rekey, repair and follow a move. `stewards`
+has everything that needs a steward's key, such as signing a roster or admitting a peer.
 """

@@ -1,8 +1,8 @@
 """Join or leave a network, and request a new key.
 
 These are the steps that a peer takes itself. A steward completes a join or a key change by
-admitting the key (`peer.membership.stewards.admission`). With an invitation code, the ticket's admitter
-does so instead (`peer.membership.pending_join`).
+admitting the key (`peer.membership.stewards.admission`). With an invitation code, the ticket's
+admitter does so instead (`peer.membership.pending_join`).
 """
 
 from __future__ import annotations

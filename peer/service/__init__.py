@@ -1,1 +1,1 @@
-"""Running without a user: scheduled ticks, the daemon, set-up and diagnosis."""
+"""Running without a user: the `tick`, the scheduled job (`scheduling`) and the `daemon`."""

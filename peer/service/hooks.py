@@ -52,7 +52,8 @@ class UninstallStep(NamedTuple):
 class ServiceHooks:
     """An extension's part in the service, and in the setup, diagnosis and removal of a machine.
 
-    The steps of `peer setup` have a point of their own (`peer.interfaces.installation.setup_steps`).
+    The steps of `peer setup` have a point of their own
+    (`peer.interfaces.installation.setup_steps`).
 
     Attributes:
         background_commands: The commands that run in the background as `peer NAME --home HOME`.

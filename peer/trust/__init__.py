@@ -1,1 +1,1 @@
-"""Trust: the stewards' documents, their enforcement on each peer, and membership."""
+"""Whom a peer trusts: the `policy`, `approvals`, and the documents in effect (`governance`)."""

@@ -1,7 +1,7 @@
 """Effects: the closed set of actions that a handler can request.
 
-A handler returns effects as plain data, and `peer.service.tick.effects` applies them. A decision can
-therefore be tested, rejected by policy, shown to the user and simulated.
+A handler returns effects as plain data, and `peer.service.tick.effects` applies them. A decision
+can therefore be tested, rejected by policy, shown to the user and simulated.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ POLICY = "trust/policy"
 ALLOWED_MODULES = {
     # These relate two members. The view only lists the user's agents.
     r"\.find_machine\(|roster\.have_same_user\(": {"interfaces/views/agents"},
-    r"\.squads\}?\.isdisjoint|isdisjoint\(\w+\.squads\)": {"kernel/delivery/pool_heartbeats"},
+    r"\.squads\}?\.isdisjoint|isdisjoint\(\w+\.squads\)": {"bus/delivery/pool_heartbeats"},
     # A shared squad is a destination for work and knowledge, and otherwise an input of the policy.
     r"\blist_(common|shared)_squads\(": {
         "trust/governance/squads",
@@ -43,7 +43,7 @@ ALLOWED_MODULES = {
     },
     # These store a text with its author, or show it only to a person.
     r"\.reveal\(": {
-        "kernel/storage/problems",
+        "home/storage/problems",
         "trust/governance/escalations",
         "interfaces/operations/message/quarantine",
     },

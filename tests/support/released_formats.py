@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
-WIRE_HASHES = ROOT / "tests" / "kernel" / "storage" / "released" / "wire.json"
+WIRE_HASHES = ROOT / "tests" / "home" / "storage" / "released" / "wire.json"
 
 
 def hash_wire_schemas() -> dict[str, str]:

@@ -7,5 +7,6 @@ keeps these in one table, `kinds` is the extension point, and `decisions` lists 
 - An agent never decides, and what it reads does not count as shown.
 - A request is withdrawn when its subject no longer waits.
 - The user's decision is a row in the home. A steward's decision is a signed document: `signed` asks
-  for it and applies it, `mailbox` describes the request, and `peer.membership.stewards.decisions` signs.
+  for it and applies it, `mailbox` describes the request, and `peer.membership.stewards.decisions`
+  signs.
 """

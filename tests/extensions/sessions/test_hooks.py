@@ -329,7 +329,6 @@ def test_hook_run_before_each_tool_call_imports_only_a_few_light_modules(cli: Pe
         "peer",
         "peer.home",
         "peer.home.agent_access",
-        "peer.kernel",
         "peer.home.manifest",
         "peer.extensions",
         "peer.extensions.engines",

@@ -75,7 +75,6 @@ def test_help_imports_no_command_or_storage_module(peer: PeerCli) -> None:
         "peer.interfaces",
         "peer.interfaces.cli",
         "peer.interfaces.cli.groups",
-        "peer.kernel",
         "peer.home.extension_points",
         "peer.home.manifest",
         "peer.interfaces.cli.options",
@@ -133,13 +132,13 @@ NEVER_ON_FAST_PATHS = (
     "interfaces.web",
     "service.daemon",
     "simulation",
-    "trust.membership",
+    "membership",
 )
 NEVER_IN_IDLE_TICK = (
     "interfaces.views",
     "knowledge.gossip",
     "service.scheduling",
-    "trust.stewards",
+    "membership.stewards",
 )
 TICK_ONLY = (
     *NEVER_IN_IDLE_TICK,
@@ -147,8 +146,8 @@ TICK_ONLY = (
     "extensions.memory",
     "extensions.tasks.dispatch",
     "extensions.tasks.lifecycle",
-    "kernel.health",
-    "kernel.tick",
+    "bus.health",
+    "service.tick",
     "knowledge",
 )
 
@@ -159,7 +158,7 @@ TICK_ONLY = (
     [
         (
             ("inbox", "--as", "librarian", "--json"),
-            (*TICK_ONLY, "kernel.base.config.settings", "kernel.delivery", "trust"),
+            (*TICK_ONLY, "home.config.settings", "bus.delivery", "trust"),
         ),
         (("send", "--as", "core", "scout", "hello"), TICK_ONLY),
         (("tick", "--as", "core"), NEVER_IN_IDLE_TICK),

@@ -65,11 +65,11 @@ def test_agent_cannot_set_up_or_uninstall(laptop: PeerCli, command: tuple[str, .
 @pytest.mark.parametrize(
     "step",
     [
-        "trust.stewards.create_network.save_identity",
-        "trust.stewards.create_network.build_marker",
-        "trust.membership.join.join_network",
-        "trust.membership.join.create_home",
-        "trust.membership.join.register_peer",
+        "membership.stewards.create_network.save_identity",
+        "membership.stewards.create_network.build_marker",
+        "membership.join.join_network",
+        "membership.join.create_home",
+        "membership.join.register_peer",
     ],
 )
 def test_interrupted_setup_is_completed_by_the_next(laptop: PeerCli, step: str) -> None:
@@ -85,7 +85,7 @@ def test_interrupted_setup_is_completed_by_the_next(laptop: PeerCli, step: str) 
     "step",
     [
         "interfaces.cli.commands.setup.obtain_new_secret",
-        "service.installation.network.create_network_with_mailbox",
+        "interfaces.installation.network.create_network_with_mailbox",
     ],
 )
 def test_simultaneous_setups_create_one_network(laptop: PeerCli, step: str) -> None:

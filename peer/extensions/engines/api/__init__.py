@@ -1,9 +1,9 @@
 """The built-in agent for model APIs: `python -m peer.extensions.engines.api JOB`.
 
-It is a driver (see `peer.extensions.engines.interface.driver`). It reads prompts and notes from stdin,
-one JSON string per line, and calls the model until the model requests no more tools. The loop and
-the API key stay outside the sandbox. File and shell tools run inside it, in one process per
-session.
+It is a driver (see `peer.extensions.engines.interface.driver`). It reads prompts and notes from
+stdin, one JSON string per line, and calls the model until the model requests no more tools. The
+loop and the API key stay outside the sandbox. File and shell tools run inside it, in one process
+per session.
 
 - `engine`: the worker's side, which starts the driver.
 - `agent`: the loop.

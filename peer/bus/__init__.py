@@ -1,0 +1,6 @@
+"""The bus: signed pages that travel through the shared folder, and the mail that they carry.
+
+delivery   Writes and reads pages, receipts and heartbeats, so that each item arrives once.
+mail       Sends, reads, answers, traces and erases messages.
+health     Judges from heartbeats whether a peer is alive, and raises alerts.
+"""

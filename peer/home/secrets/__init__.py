@@ -1,0 +1,1 @@
+"""Find secrets in text and files before they leave the machine. `detection` is the entry point."""
