@@ -18,6 +18,7 @@ ALLOWED_MODULES = {
     # A shared squad is a destination for work and knowledge, and otherwise an input of the policy.
     r"\blist_(common|shared)_squads\(": {
         "trust/governance/squads",
+        "trust/members",
         "knowledge/insights/visibility",
         "code/simulation/workers",
         "tasks/lifecycle/methods",

@@ -16,6 +16,7 @@ from contextlib import suppress
 from functools import lru_cache
 from urllib.parse import unquote
 
+from peer.bus.mail.updates import flush_outbox, send_update
 from peer.extensions.chat.delivery import is_failing
 from peer.extensions.chat.settings import NOTIFY, TELEGRAM
 from peer.extensions.chat.state_keys import NOTIFIER_STAMP, NOTIFIER_UPDATES
@@ -27,9 +28,7 @@ from peer.extensions.chat.wire import (
     TaskNotifier,
     TelegramBot,
 )
-from peer.extensions.tasks.lifecycle import leases, updates
 from peer.extensions.tasks.policy import stolen_keys
-from peer.extensions.tasks.policy.notifiers import is_own_machine, is_steward, is_unowned
 from peer.extensions.tasks.replication.receive import receive_task_message
 from peer.extensions.tasks.state_keys import (
     NOTIFIER_STATE,
@@ -42,6 +41,7 @@ from peer.home.secrets.files import read_secret
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import find_encryption_key
 from peer.trust.governance.squads import list_own_squads, list_squad_members
+from peer.trust.members import find_epoch, has_left, is_own_machine, is_steward, is_unowned
 from peer.trust.policy import list_own_machines
 from soma_protocol import canonical, wire
 from soma_protocol.errors import RuleError, UsageError
@@ -94,9 +94,9 @@ def load_states(peer: LocalPeer) -> dict[str, NotifierState]:
     stolen = {address for address, _ in stolen_keys.list_stolen_signers(peer)}
     for address in sorted(peer.home.state.list_suffixes(NOTIFIER_STATE)):
         state = _load_state(peer, address)
-        if state is None or address in stolen or leases.has_left(peer, address):
+        if state is None or address in stolen or has_left(peer, address):
             continue
-        if address != peer.address and leases.find_epoch(peer, address) not in (None, state.epoch):
+        if address != peer.address and find_epoch(peer, address) not in (None, state.epoch):
             continue
         if is_own_machine(peer, address):
             states[address] = replace(state, urls=tuple(filter(_is_portable, state.urls)))
@@ -215,16 +215,16 @@ def _send_state(peer: LocalPeer, state: NotifierState, address: str) -> bool:
         return False
     if not is_own_machine(peer, address):
         state = replace(state, urls=(), bot=None)
-    context = (key, peer.signer.key, leases.find_epoch(peer, address))
+    context = (key, peer.signer.key, find_epoch(peer, address))
     stamp = hashlib.sha256(ascii((context, wire.dump(state))).encode()).hexdigest()
     if peer.home.state.get(NOTIFIER_STAMP[address]) == stamp:
         return False
     message = TaskNotifier(ciphertext=_encrypt_state(peer, state, address, key))
-    updates.send_update(peer, address, message)
+    send_update(peer, address, message)
     peer.home.state.put(NOTIFIER_STAMP[address], stamp)
     return True
 
 
 def share_targets(peer: LocalPeer) -> None:
     """Tell the user's other machines about changed targets now, since this one may soon sleep."""
-    updates.flush_outbox(peer, publish_state(peer))
+    flush_outbox(peer, publish_state(peer))

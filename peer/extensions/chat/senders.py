@@ -12,10 +12,10 @@ from collections.abc import Mapping
 from peer.extensions.chat.content import Notification
 from peer.extensions.chat.wire import NotifierState
 from peer.extensions.tasks.lifecycle.states import is_unaccepted
-from peer.extensions.tasks.policy.notifiers import is_steward, is_unowned
 from peer.extensions.tasks.progress import machines
 from peer.extensions.tasks.storage.rows import Task
 from peer.home.local_peer import LocalPeer
+from peer.trust.members import is_steward, is_unowned
 
 
 def is_left_to_coordinator(

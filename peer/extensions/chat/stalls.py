@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from peer.extensions.chat.content import Notification, build_item_notification
 from peer.extensions.chat.notifier_exchange import load_states
 from peer.extensions.tasks.lifecycle.leases import MIN_LEASE_MS
-from peer.extensions.tasks.policy.notifiers import is_own_machine, may_notify
+from peer.extensions.tasks.policy.notifiers import may_notify
 from peer.extensions.tasks.progress import machines
 from peer.extensions.tasks.progress.assess import assess_progress, assess_standby_entry
 from peer.extensions.tasks.replication import standby
@@ -20,6 +20,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.progress import list_pending_tasks, list_progress_items
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.views.models import ActionItem, make_action_item
+from peer.trust.members import is_own_machine
 
 # The progress codes of stalls that a coordinator cannot see.
 _SUBMITTER_CODES = ("commits_missing", "unconfirmed", "unsent")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from peer.bus.mail.updates import flush_outbox
 from peer.extensions.chat import machine_commands, stalls, task_events, telegram
 from peer.extensions.chat import notifier_exchange as notifiers
 from peer.extensions.chat import scan as notification_scan
@@ -20,12 +21,11 @@ from peer.extensions.chat.senders import is_left_to_coordinator
 from peer.extensions.chat.settings import NOTIFY
 from peer.extensions.chat.targets import list_url_channels
 from peer.extensions.chat.wire import NotifierState
-from peer.extensions.tasks.lifecycle.updates import flush_outbox
-from peer.extensions.tasks.policy.notifiers import is_steward
 from peer.extensions.tasks.storage.standby import StandbyStore
 from peer.home import lock
 from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.members import is_steward
 from soma_protocol.errors import UsageError
 
 _LOCK = "notify.lock"

@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from peer.extensions.chat.notifier_exchange import load_states
 from peer.extensions.chat.scan import has_own_targets
 from peer.extensions.chat.state_keys import NOTIFIER_STAMP
-from peer.extensions.tasks.policy import notifiers
 from peer.extensions.tasks.storage.rows import Task
 from peer.home.local_peer import LocalPeer
 from peer.home.text import JsonModel
+from peer.trust.members import is_own_machine, is_steward, is_unowned
 from soma_protocol.records import record
 
 
@@ -43,13 +43,13 @@ def summarize_notifiers(
     event = "of the result, a question or a stall"
     for task in tasks:
         address = task.coordinator
-        if address in task.origin.notifiers and notifiers.is_own_machine(peer, address):
+        if address in task.origin.notifiers and is_own_machine(peer, address):
             was_sent = peer.home.state.has(NOTIFIER_STAMP[address])
             can_notify = bool(sources if was_sent else sources - {peer.address})
         else:
             can_notify = (
-                notifiers.is_steward(peer, peer.address)
-                and notifiers.is_unowned(peer, address or peer.address)
+                is_steward(peer, peer.address)
+                and is_unowned(peer, address or peer.address)
                 and bool(address in states and states[address].targets)
             )
             event = "through the targets that are set there"
@@ -65,7 +65,7 @@ def _explain_absence(peer: LocalPeer, coordinator: str, *, has_shared_targets: b
     if not coordinator:
         return ", since it coordinates the work"
     name = peer.short_name(coordinator)
-    if notifiers.is_own_machine(peer, coordinator):
+    if is_own_machine(peer, coordinator):
         if has_shared_targets or has_own_targets(peer):
             return f"\n{name} has none of your targets; check them with `peer config show`"
         return "\nadd a target with `peer config set notify.urls URL`"

@@ -12,6 +12,7 @@ import os
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+from peer.bus.mail.updates import flush_outbox
 from peer.extensions.engines.export.masking import create_mask
 from peer.extensions.engines.export.reader import describe_error
 from peer.extensions.engines.interface.conversation import (
@@ -28,7 +29,6 @@ from peer.extensions.handoff.returned_turns import OMISSIONS_HEADING, insert_ret
 from peer.extensions.handoff.source import HandoffSource, select_source
 from peer.extensions.sessions.export import export_conversation
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
-from peer.extensions.tasks.lifecycle.updates import flush_outbox
 from peer.extensions.tasks.progress.machines import reports_sandbox
 from peer.extensions.tasks.repository.uncommitted import capture_uncommitted, describe_snapshot
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin

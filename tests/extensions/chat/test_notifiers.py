@@ -15,6 +15,7 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.transfer import submissions
 from peer.home.config import settings
 from peer.interfaces.views.action_items import list_action_items
+from peer.trust import members
 from tests.support.agents.sessions import SessionOpener, open_session
 from tests.support.homes import sessions as homes
 from tests.support.tasks.network import (
@@ -160,7 +161,7 @@ def test_machine_of_another_person_neither_gets_nor_uses_targets(night: Night) -
     assert not notifiers.load_states(night["scout"])
     assert not summarize_notifiers(night["kay"], [task]).peers
     with pytest.MonkeyPatch.context() as patch:
-        for module in (policy, notifiers):
+        for module in (policy, notifiers, members):
             patch.setattr(module, "list_own_machines", lambda _: list(SERVERS))
         submit.add_task(night["kay"], "forged", options=TaskOptions(squad="dev"))
     night.run(*SERVERS, minutes=5, work=True)

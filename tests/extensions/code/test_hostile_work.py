@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.code.queue.merge_queue import run_merge_queues
-from peer.extensions.engines.http import HttpRequestError, post_json
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata
 from peer.extensions.tasks.submission import submit
 from peer.home.config.settings_editor import update_settings
+from peer.home.secrets.http import HttpRequestError, post_json
 from soma_protocol import wire
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network

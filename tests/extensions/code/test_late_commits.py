@@ -6,13 +6,13 @@ from unittest.mock import Mock
 
 import pytest
 
+from peer.bus.mail.updates import flush_outbox
 from peer.extensions.code.attempts.attempt import RepositoryAttempt
 from peer.extensions.code.workspace import worktree
 from peer.extensions.tasks.dispatch import late_reports, launcher
 from peer.extensions.tasks.dispatch.assign import dispatch_pending
 from peer.extensions.tasks.git.bundles import parse_bundle
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
-from peer.extensions.tasks.lifecycle.updates import flush_outbox
 from peer.extensions.tasks.replication import takeover
 from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import artifacts

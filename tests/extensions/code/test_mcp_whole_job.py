@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from peer import Peer
+from peer.bus.mail.updates import flush_outbox
 from peer.extensions.engines.connect.config_files import build_skill
 from peer.extensions.engines.connect.permissions import PRE_APPROVED_TOOLS, PROMPTED_TOOLS
 from peer.extensions.sessions.hooks.hooks import handle_hook
@@ -17,7 +18,6 @@ from peer.extensions.sessions.runtime.registry import list_live_sessions
 from peer.extensions.sessions.tools.mail_tools import MAX_PART_CHARS
 from peer.extensions.tasks.dispatch.assign import dispatch_pending
 from peer.extensions.tasks.lifecycle import transitions
-from peer.extensions.tasks.lifecycle.updates import flush_outbox
 from peer.extensions.tasks.operations.do import do
 from peer.extensions.tasks.operations.task import cancel_task, get_task, list_tasks
 from peer.extensions.tasks.policy.user_review import load_reviewed_commits

@@ -8,11 +8,12 @@ from typing import Any
 
 import pytest
 
+from peer.bus.mail.updates import flush_outbox
 from peer.extensions.code.merging.errors import MergeError
 from peer.extensions.code.merging.merge import merge_tasks
 from peer.extensions.code.workspace import checks
 from peer.extensions.tasks.dispatch import assign
-from peer.extensions.tasks.lifecycle import merge_state, updates
+from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.extensions.tasks.lifecycle.evidence import derive_evidence, list_changed_tests
 from peer.extensions.tasks.storage.rows import Task
@@ -195,7 +196,7 @@ def test_others_are_mergeable_while_another_coordinator_rebuilds(squad: RemoteSq
     shop.command(first, "cancel")
     for peer in (squad.submitter, squad.coordinator) * 3:
         run_tick(peer)
-        updates.flush_outbox(peer, assign.dispatch_pending(peer))
+        flush_outbox(peer, assign.dispatch_pending(peer))
     assert shop.reload(second).state == "merging"
     assert merge_tasks(shop.peer, ()).merged == (second.id,)
     assert [(shop.repo / name).exists() for name in "ab"] == [False, True]

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
+from peer.bus.mail.updates import send_update
 from peer.extensions.tasks.budgets import limits
-from peer.extensions.tasks.lifecycle import updates
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.lifecycle.review_records import list_reviews
 from peer.extensions.tasks.policy import permissions
@@ -346,7 +346,7 @@ def test_submitter_stores_only_the_reviews_that_it_asked_for(
     record = replace(records.build_record(scout, review), id="a" * 26, **changes)
     peer = network.peers[sender]
     with peer.home.transaction():
-        updates.send_update(peer, "core@lab", TaskState(task=record, epoch=homes.get_epoch(peer)))
+        send_update(peer, "core@lab", TaskState(task=record, epoch=homes.get_epoch(peer)))
     network.run_rounds(2, hours=0)
     assert len(list_review_states(network, task)) == 1
 
@@ -359,7 +359,7 @@ def test_coordinator_refuses_a_submitted_review(network: Network) -> None:
     review = homes.get_task(core, get_summary(network, task)["task"])
     record = replace(records.build_record(core, review), id="a" * 26, state="done", assignee=None)
     with core.home.transaction():
-        updates.send_update(core, "scout@lab", TaskSubmission(task=record, batch=record.id))
+        send_update(core, "scout@lab", TaskSubmission(task=record, batch=record.id))
     network.run_rounds(2, hours=0)
     with pytest.raises(NotFoundError):
         homes.get_task(network.peers["scout"], record.id)

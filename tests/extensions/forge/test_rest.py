@@ -8,7 +8,6 @@ from unittest.mock import patch
 
 import pytest
 
-from peer.extensions.engines.http import HttpConnectionError, HttpResponse
 from peer.extensions.forge.clients.errors import (
     BadTokenError,
     NotFoundError,
@@ -18,6 +17,7 @@ from peer.extensions.forge.clients.errors import (
 )
 from peer.extensions.forge.clients.gitea import GiteaForge
 from peer.extensions.forge.clients.records import ForgeLocation
+from peer.home.secrets.http import HttpConnectionError, HttpResponse
 
 TOKEN = "token-of-the-test"
 

@@ -12,6 +12,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from peer.bus.mail.updates import flush_outbox
 from peer.extensions.code.merging.errors import MergeError
 from peer.extensions.code.merging.gate import list_gated_files
 from peer.extensions.code.merging.merge import merge_tasks
@@ -30,7 +31,6 @@ from peer.extensions.handoff.take_back import (
 from peer.extensions.sessions.runtime.hooks import list_updates
 from peer.extensions.sessions.runtime.registry import list_live_sessions, register_session
 from peer.extensions.tasks.dispatch import assign
-from peer.extensions.tasks.lifecycle import updates
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import SourceSession, TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
@@ -225,7 +225,7 @@ def test_running_agent_stops_and_its_late_work_is_offered(
             run_tick(shop.peer)
             assert not take_back(shop).is_open_handoff
             run_tick(squad.coordinator)
-            updates.flush_outbox(squad.coordinator, assign.dispatch_pending(squad.coordinator))
+            flush_outbox(squad.coordinator, assign.dispatch_pending(squad.coordinator))
             run_tick(squad.worker)
         return check_interrupt(attempt)
 

@@ -9,12 +9,12 @@ import pytest
 
 from peer.bus.delivery.spending import list_usage_by_member
 from peer.bus.mail.send import build_insight, send_items
+from peer.bus.mail.updates import send_update
 from peer.extensions.pools.insights import select_pool_insights
 from peer.extensions.pools.pool_worker import check_lease, leave_pool
 from peer.extensions.pools.views import list_pools
 from peer.extensions.tasks.dispatch.capacity import get_local_capacity
 from peer.extensions.tasks.dispatch.eligibility import is_eligible_worker
-from peer.extensions.tasks.lifecycle import updates
 from peer.extensions.tasks.lifecycle.context_files import collect_context_files
 from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
@@ -153,7 +153,7 @@ def test_worker_cannot_invent_usage_after_a_failover(pool: PoolSquad) -> None:
         assigner=Assigner(core.address, 1),
     )
     with thief.home.transaction():
-        updates.send_update(thief, pool["first"].address, forged)
+        send_update(thief, pool["first"].address, forged)
     assert pool.work(*STANDBYS, "core", thief.name, worker.name, minutes=15) == ["paint"]
     assert pool.get(task).result == "done"
     for name in ("first", "core"):
@@ -174,7 +174,7 @@ def test_worker_cannot_replay_rejected_work_under_another_number(pool: PoolSquad
     assigner = Assigner(core.address, 1)
     forged = TaskEvent(task=task.id, term=task.term, attempt=9, action="result", assigner=assigner)
     with worker.home.transaction():
-        updates.send_update(worker, core.address, forged)
+        send_update(worker, core.address, forged)
     pool.tick(worker.name, "core", minutes=2)
     assert pool.get(task).result is None
 

@@ -9,9 +9,9 @@ import pytest
 from anyio import fail_after
 
 from peer import Peer
+from peer.bus.mail.updates import flush_outbox
 from peer.extensions.tasks.dispatch.assign import dispatch_pending
 from peer.extensions.tasks.lifecycle import transitions
-from peer.extensions.tasks.lifecycle.updates import flush_outbox
 from peer.extensions.tasks.operations.do import do
 from peer.extensions.tasks.operations.task import cancel_task
 from peer.extensions.tasks.storage.options import TaskOptions

@@ -8,7 +8,7 @@ import pytest
 
 from peer.bus.delivery import pushes
 from peer.bus.mail.send import send_items
-from peer.extensions.tasks.lifecycle import updates
+from peer.bus.mail.updates import flush_outbox, send_update
 from peer.extensions.tasks.progress.assess import has_unsent_messages_for
 from peer.extensions.tasks.wire.task_messages import TaskEvent
 from peer.knowledge.insights.feedback import record_feedback
@@ -55,8 +55,8 @@ def queue_event(network: Network, *, may_wait: bool) -> None:
     address = core.full_address("scout")
     with core.home.transaction():
         event = TaskEvent(task="a" * 26, term=1, action="usage")
-        updates.send_update(core, address, event, may_wait=may_wait)
-    updates.flush_outbox(core, [address])
+        send_update(core, address, event, may_wait=may_wait)
+    flush_outbox(core, [address])
 
 
 @pytest.mark.integration

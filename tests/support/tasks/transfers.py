@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from peer.bus.mail.attachments import AttachmentSource, store_attachments
+from peer.bus.mail.updates import flush_outbox
 from peer.extensions.code.queue.merge_queue import run_merge_queues
 from peer.extensions.tasks.dispatch import assign
-from peer.extensions.tasks.lifecycle import updates
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
@@ -131,10 +131,10 @@ class RemoteSquad:
             run_tick(peer)
             artifacts.unpack_all(peer)
             _run_merge_steps(peer)
-            updates.flush_outbox(peer, assign.dispatch_pending(peer))
+            flush_outbox(peer, assign.dispatch_pending(peer))
             run_slot(peer, 0, make_task_runner(0))
             _run_merge_steps(peer)
-            updates.flush_outbox(peer, assign.dispatch_pending(peer))
+            flush_outbox(peer, assign.dispatch_pending(peer))
             self._record_uploads()
 
     def run_night(self, *tasks: Task, state: str = "done", awake: bool = False) -> None:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from peer.bus.mail.updates import send_update
 from peer.extensions.code.simulation.state import TaskLedger
-from peer.extensions.tasks.lifecycle.updates import send_update
 from peer.extensions.tasks.replication.standby import combine_messages
 from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.extensions.tasks.wire.task_messages import Assigner, TaskEvent, TaskState

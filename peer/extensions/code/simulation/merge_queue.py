@@ -12,12 +12,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from peer.bus.mail.updates import flush_outbox
 from peer.extensions.code.queue.batching import BatchPlanner, Placement
 from peer.extensions.code.queue.merge_batches import PassedResult, list_candidates, record_batch
 from peer.extensions.code.simulation.repository import Edit, RepositoryModel, has_defect
 from peer.extensions.code.simulation.state import WorkerProcess
 from peer.extensions.tasks.dispatch import assign
-from peer.extensions.tasks.lifecycle import merge_state, updates
+from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
@@ -104,7 +105,7 @@ def run_merge_queues(world: World, instance: Instance, peer: LocalPeer) -> None:
             instance[WorkerProcess].merge_step = None
             with peer.home.transaction():
                 verdict()
-            updates.flush_outbox(peer, assign.dispatch_pending(peer))
+            flush_outbox(peer, assign.dispatch_pending(peer))
         ready = merge_state.list_ready_tasks(peer)
         if not ready:
             return

@@ -7,6 +7,7 @@ result identifies the attempt. Occasionally a user cancels a task.
 
 from __future__ import annotations
 
+from peer.bus.mail.updates import flush_outbox
 from peer.extensions.code.simulation import merge_queue
 from peer.extensions.code.simulation.state import ENGINE, ScriptedAgent, TaskLedger, WorkerProcess
 from peer.extensions.engines.selection import rate_limits
@@ -14,7 +15,7 @@ from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.budgets.limits import remaining_micro_usd
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.dispatch.select_engine import select_engine
-from peer.extensions.tasks.lifecycle import merge_state, updates
+from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.lifecycle.kept_work import get_attempt_code
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.policy import permissions
@@ -126,7 +127,7 @@ def _poll_worker(world: World, instance: Instance) -> None:
     orphaned -= {agent.attempt.task.row_id for agent in instance[WorkerProcess].agents}
     for row_id in sorted(orphaned):
         loop.recover_task(peer, peer.home[TaskStore].get_by_row_id(row_id))
-    updates.flush_outbox(peer, assign.dispatch_pending(peer))
+    flush_outbox(peer, assign.dispatch_pending(peer))
     if world.user_name and not find_work_blocker(peer):
         merge_queue.run_merge_queues(world, instance, peer)
     while (

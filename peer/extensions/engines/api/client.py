@@ -18,18 +18,18 @@ from peer.extensions.engines.api.formats import API_FORMATS, Dialect, ModelReply
 from peer.extensions.engines.api.history import Json, Message, measure_replies, trim_messages
 from peer.extensions.engines.api.reply_text import extract_calls, strip_reasoning
 from peer.extensions.engines.api.tools import Tool
-from peer.extensions.engines.http import (
-    HttpConnectionError,
-    HttpRequestError,
-    HttpResponse,
-    send_request,
-)
 from peer.extensions.engines.interface.engine import ErrorKind
 from peer.extensions.engines.interface.error_kinds import classify_status
 from peer.extensions.engines.interface.reset_times import find_reset_time
 from peer.extensions.engines.json_fields import get_field, get_text, list_objects, parse_object
 from peer.extensions.engines.providers import Provider
 from peer.home.clock import SystemClock, sleep_ms
+from peer.home.secrets.http import (
+    HttpConnectionError,
+    HttpRequestError,
+    HttpResponse,
+    send_request,
+)
 from peer.home.text import one_line
 from soma_protocol.records import replace
 

@@ -15,7 +15,6 @@ from itertools import chain
 from typing import Any
 from urllib.parse import quote, urlencode, urljoin
 
-from peer.extensions.engines.http import HttpResponse
 from peer.extensions.forge.clients.errors import BadTokenError, NotFoundError, RefusedError
 from peer.extensions.forge.clients.interface import MAX_LOG_CHARS
 from peer.extensions.forge.clients.records import (
@@ -37,6 +36,7 @@ from peer.extensions.forge.clients.rest import (
     send,
 )
 from peer.extensions.forge.clients.uploads import download_image
+from peer.home.secrets.http import HttpResponse
 from soma_protocol.records import replace
 
 _PAGE_SIZE = 50  # A server may return fewer.

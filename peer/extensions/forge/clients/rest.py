@@ -14,7 +14,6 @@ from http import HTTPStatus
 from typing import Any, ParamSpec, TypeVar
 from urllib.parse import urlsplit
 
-from peer.extensions.engines.http import HttpRequestError, HttpResponse, send_request
 from peer.extensions.engines.sandbox.ports import LOOPBACK_HOSTS
 from peer.extensions.forge.clients.errors import (
     BadTokenError,
@@ -26,6 +25,7 @@ from peer.extensions.forge.clients.errors import (
 )
 from peer.extensions.forge.clients.records import ForgeLocation
 from peer.home.clock import SystemClock
+from peer.home.secrets.http import HttpRequestError, HttpResponse, send_request
 from peer.home.text import one_line
 
 MAX_PAGES = 200

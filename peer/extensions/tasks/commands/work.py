@@ -7,10 +7,10 @@ from contextlib import closing
 
 import click
 
+from peer.bus.health.crash_log import log_crash
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
-from peer.extensions.tasks.worker.crash_log import log_crash
 from peer.extensions.tasks.worker.loop import TaskRunner, run_worker
 from peer.extensions.tasks.worker.methods import make_task_runner
 from peer.home.departure import begin_process_departure

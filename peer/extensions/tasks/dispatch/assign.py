@@ -15,6 +15,7 @@ from collections.abc import Iterator, Sequence
 
 from peer.bus.health.liveness import evaluate_liveness
 from peer.bus.mail.recipients import resolve_recipient
+from peer.bus.mail.updates import flush_outbox
 from peer.extensions.tasks.budgets.limits import (
     find_exhausted_budget,
     is_charter_exhausted,
@@ -30,7 +31,6 @@ from peer.extensions.tasks.lifecycle import (
     leases,
     merge_state,
     reviews,
-    updates,
 )
 from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
 from peer.extensions.tasks.lifecycle.methods import list_methods, uses_agent
@@ -64,6 +64,7 @@ from peer.trust.governance.squads import (
     list_squad_pools,
     list_squad_workers,
 )
+from peer.trust.members import find_epoch
 from peer.trust.policy import Action, is_allowed
 from soma_protocol import canonical, limits
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
@@ -230,14 +231,14 @@ def _explain_waits(peer: LocalPeer) -> None:
 
 
 def sync_tasks(peer: LocalPeer, tasks: Sequence[Task], *, in_background: bool = False) -> None:
-    """Tell other peers about a change to some tasks now; see `updates.flush_outbox`."""
+    """Tell other peers about a change to some tasks now; see `flush_outbox`."""
     if any(task.options.is_remote or task.options.reviewer for task in tasks):
         coordinators = [task.coordinator for task in tasks]
         recipients = [*coordinators, *dispatch_pending(peer)]
         if any(coordinators) and in_background and get_batching(peer.share).is_rate_limited:
             # The push carries a heartbeat, which should show the freed slot.
             assignee.record_capacity(peer, may_act=get_authorization(peer).may_act)
-        updates.flush_outbox(peer, recipients, in_background=in_background)
+        flush_outbox(peer, recipients, in_background=in_background)
 
 
 def has_dispatchable_task(peer: LocalPeer) -> bool:
@@ -451,7 +452,7 @@ def assign_task(peer: LocalPeer, task: Task, worker: str) -> bool:
         store.update(task.row_id, reason_code="start_unconfirmed")
     if uses_agent(peer, task.method):
         reserve_portion(peer, task)
-    run_id = store.start_run(task, worker, "", leases.find_epoch(peer, worker), now_ms)
+    run_id = store.start_run(task, worker, "", find_epoch(peer, worker), now_ms)
     if is_pool_worker(worker):
         peer.home[SpendingStore].mark_pool_run(run_id)
     peer.home[TaskSyncStore].subscribe(task.row_id, worker)

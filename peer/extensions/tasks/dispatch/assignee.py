@@ -7,11 +7,12 @@ the replica then waits for the coordinator's next record.
 
 from __future__ import annotations
 
+from peer.bus.mail.updates import flush_outbox, send_update
 from peer.extensions.tasks.budgets.limits import set_portion
 from peer.extensions.tasks.dispatch.capacity import get_local_capacity
 from peer.extensions.tasks.lifecycle import faults, kept_work, transitions
 from peer.extensions.tasks.lifecycle.leases import MIN_OFFLINE_WORK_MS, is_lost_epoch
-from peer.extensions.tasks.lifecycle.updates import flush_outbox, report_to_coordinator, send_update
+from peer.extensions.tasks.lifecycle.updates import report_to_coordinator
 from peer.extensions.tasks.policy import permissions, stolen_keys
 from peer.extensions.tasks.policy.provenance import is_approved
 from peer.extensions.tasks.policy.workers import (

@@ -18,6 +18,7 @@ from functools import partial
 from peer.bus.mail.attachments import (
     join_attachments,
 )
+from peer.bus.mail.updates import send_update
 from peer.extensions.tasks.budgets.limits import reserve_portion
 from peer.extensions.tasks.dispatch.eligibility import is_eligible_worker
 from peer.extensions.tasks.git import bundles
@@ -77,6 +78,7 @@ from peer.trust.governance.squads import (
     list_squad_members,
     list_squad_workers,
 )
+from peer.trust.members import find_epoch
 from soma_protocol.errors import MachineFaultError, NotFoundError, SomaError
 from soma_protocol.messages import Attachment, Item
 from soma_protocol.records import project, replace
@@ -166,7 +168,7 @@ def _claim_attempt(peer: LocalPeer, task: Task, worker: str, number: int) -> Tas
     task = store.get_by_row_id(task.row_id)
     store.record_attempt(task, TaskAttempt(number, assignee or LOCAL_PEER, None))
     if assignee:
-        run_id = store.start_run(task, worker, "", leases.find_epoch(peer, worker), now_ms)
+        run_id = store.start_run(task, worker, "", find_epoch(peer, worker), now_ms)
         if is_pool_worker(worker):
             peer.home[SpendingStore].mark_pool_run(run_id)
         peer.home[TaskSyncStore].subscribe(task.row_id, worker)
@@ -349,7 +351,7 @@ def _report_work(peer: LocalPeer, task: Task) -> bool:
         peer.home.state.delete(UNREPORTED_WORK[task.id])
         if task.is_coordinated_here:
             return False
-        updates.send_update(peer, task.coordinator, report, files=files)
+        send_update(peer, task.coordinator, report, files=files)
     return True
 
 

@@ -9,7 +9,6 @@ from peer.extensions.tasks.lifecycle.leases import (
     MIN_OFFLINE_WORK_MS,
     coordinator_lease_ms,
     get_advertised_capacity,
-    has_left,
     lease_duration_ms,
     list_assigned_tasks,
     presume_silent,
@@ -21,6 +20,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.tasks import SHELL
 from peer.home.local_peer import LocalPeer
 from peer.trust.governance.squads import list_squads_of
+from peer.trust.members import has_left
 
 
 def expire_leases(peer: LocalPeer) -> list[str]:

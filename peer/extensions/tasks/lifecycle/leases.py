@@ -19,7 +19,7 @@ from peer.home.clock import read_clock
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.neighbours import Neighbour
-from peer.trust.governance.authorization import get_authorization
+from peer.trust.members import has_left
 from soma_protocol import DAY_MS, canonical
 
 MIN_LEASE_MS = 3 * 60_000
@@ -57,14 +57,6 @@ def coordinator_lease_ms(peer: LocalPeer, address: str) -> int:
         return lease_duration_ms(peer, None, name)
     interval_ms = min(neighbour.next_tick_ms, _CROSS_CLUSTER_LEASE_MS)
     return max(MIN_LEASE_MS, HEARTBEATS_PER_LEASE * interval_ms)
-
-
-def has_left(peer: LocalPeer, address: str) -> bool:
-    """Return whether a peer of the local cluster was removed, or has announced its departure."""
-    name = peer.short_name(address)
-    neighbour = peer.home.neighbours.all().get(name)
-    is_removed = "@" not in name and not get_authorization(peer).admits(address)
-    return is_removed or (neighbour is not None and neighbour.lifecycle == "left")
 
 
 def describe_loss(peer: LocalPeer, rank: Rank) -> str:
@@ -116,14 +108,6 @@ def get_advertised_capacity(neighbour: Neighbour | None) -> Capacity:
 @lru_cache(maxsize=256)
 def _decode_capacity(encoded: str | None) -> Capacity:
     return Capacity(**canonical.decode(encoded.encode())) if encoded else Capacity(free_slots=0)
-
-
-def find_epoch(peer: LocalPeer, address: str) -> str | None:
-    """Return the epoch of another peer's tasks, from its heartbeat or its receipts, or None."""
-    neighbour = peer.home.neighbours.all().get(peer.short_name(address))
-    if neighbour is not None:
-        return neighbour.epoch
-    return next(iter(peer.home.receipts.list_epochs(address)), None)
 
 
 def is_lost_epoch(peer: LocalPeer, epoch: str | None) -> bool:

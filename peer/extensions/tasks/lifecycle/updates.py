@@ -1,37 +1,20 @@
-"""Queue and deliver the messages about tasks, and report an attempt's end to its coordinator.
-
-A message is queued in the same transaction as the state change that it reports, and is written to
-the shared folder by `flush_outbox` or by the next tick.
-"""
+"""Report the progress and the end of an attempt to its coordinator."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from contextlib import suppress
 from typing import Any
 
-from peer.bus.delivery import pushes
-from peer.bus.delivery.between_ticks import push_urgent_items, send_and_announce
-from peer.bus.mail.attachments import register_attachments
+from peer.bus.mail.updates import send_update
 from peer.extensions.tasks.git.message_text import limit_proposal
 from peer.extensions.tasks.lifecycle.run_engines import format_shared_engine
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import Lack, SharedMetadata, TaskEvent
 from peer.extensions.tasks.wire.tasks import ReasonCode
-from peer.home import lock
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
-from peer.trust.approvals import signed
-from peer.trust.governance import charter_rules
-from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.escalations import compose_automatic
-from peer.trust.governance.refresh import refresh_documents
 from soma_protocol import canonical
-from soma_protocol.errors import HumanNeededError, ShareError
-from soma_protocol.messages import Attachment, Body
 from soma_protocol.records import replace
-from soma_registry.batch import get_batching
 
 # A worker reports these fields with its result. The coordinator determines all others.
 _WORKER_TEXTS = (
@@ -121,64 +104,3 @@ def truncate_for_message(text: str, max_bytes: int = _MAX_TEXT_BYTES) -> str:
     while prefix and (size := len(canonical.encode([prefix]))) > max_bytes:
         prefix = prefix[: len(prefix) * max_bytes // size]
     return text if prefix == text else f"{prefix}\n… {len(text) - len(prefix)} more characters"
-
-
-def send_update(
-    peer: LocalPeer,
-    to: str,
-    body: Body,
-    priority: int = 1,
-    files: tuple[Attachment, ...] = (),
-    *,
-    may_wait: bool = False,
-) -> None:
-    """Queue a message about a task for another peer, or hold it if policy requires approval.
-
-    Must be called inside a transaction.
-
-    Args:
-        peer: The local peer.
-        to: The recipient's full address.
-        body: The message.
-        priority: From 0 (most urgent) to 4. Only messages of equal priority keep their order.
-        files: Attachments that have already been stored.
-        may_wait: Whether the message is not worth a push of its own.
-    """
-    item = compose_automatic(peer, body, priority, files)
-    # On a steward's peer, an agent's tasks were checked when it submitted them.
-    decision = charter_rules.evaluate_policy(peer, body.kind, to, by_user=True)
-    if decision.verdict != "approve":
-        if decision.verdict != "forbidden":
-            peer.home.sent.add([item], to, peer.clock.wall_ms())
-            register_attachments(peer, [item])
-            if may_wait:
-                pushes.defer_item(peer, item.id)
-    elif signed.find_refusal_reason(peer, item) is None:
-        signed.hold_for_approval(peer, item, to, decision)
-        register_attachments(peer, [item])
-
-
-def flush_outbox(peer: LocalPeer, addresses: Sequence[str], *, in_background: bool = False) -> None:
-    """Deliver the messages queued for these addresses without waiting for the next tick.
-
-    If the shared folder is unavailable or the local peer is halted, the messages stay queued.
-
-    Args:
-        peer: The local peer.
-        addresses: The recipients. A push takes the messages for all other recipients along.
-        in_background: Whether a running daemon may make the push instead, within seconds. It
-            combines the messages of all workers.
-    """
-    recipients = dict.fromkeys(filter(None, addresses))
-    if not recipients:
-        return
-    with suppress(ShareError, HumanNeededError):
-        if not get_batching(peer.share).is_rate_limited:
-            refresh_documents(peer)
-            for address in recipients if get_authorization(peer).may_act else ():
-                with suppress(ShareError):
-                    send_and_announce(peer, address)
-        elif not (
-            peer.is_ticking or (in_background and lock.is_held(peer.folder, lock.DAEMON_LOCK))
-        ):
-            push_urgent_items(peer)

@@ -10,15 +10,9 @@ from __future__ import annotations
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.wire.task_messages import MAX_NOTIFIERS, TaskRecord
 from peer.home.local_peer import LocalPeer
-from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.squads import (
-    is_owner_squad,
-    is_pool_worker,
-    list_common_squads,
-    list_squads_of,
-)
+from peer.trust.governance.squads import list_common_squads
+from peer.trust.members import is_own_machine, is_steward, is_unowned
 from peer.trust.policy import list_own_machines
-from soma_protocol.governance.documents import STEWARD_ROLE
 
 
 def choose_notifiers(peer: LocalPeer, coordinator: str) -> tuple[str, ...]:
@@ -27,28 +21,9 @@ def choose_notifiers(peer: LocalPeer, coordinator: str) -> tuple[str, ...]:
     return tuple(sorted(addresses, key=lambda address: address != coordinator)[:MAX_NOTIFIERS])
 
 
-def is_own_machine(peer: LocalPeer, address: str) -> bool:
-    """Return whether an address is the local peer's, or that of another machine of its user."""
-    return address == peer.address or peer.short_name(address) in list_own_machines(peer)
-
-
 def is_notifier(peer: LocalPeer, task: Task | TaskRecord) -> bool:
     """Return whether the local peer is a notifier for another peer's task."""
     return peer.address in task.origin.notifiers and is_own_machine(peer, task.submitter)
-
-
-def is_steward(peer: LocalPeer, address: str) -> bool:
-    """Return whether an address belongs to a steward's mailbox in the local cluster."""
-    member = get_authorization(peer).find_member(peer.short_name(address))
-    return member is not None and STEWARD_ROLE in member.roles
-
-
-def is_unowned(peer: LocalPeer, address: str) -> bool:
-    """Return whether a machine is in a squad with the local peer, and has no known owner."""
-    has_owner = any(is_owner_squad(peer, squad) for squad in list_squads_of(peer, address))
-    return bool(list_common_squads(peer, [address])) and not (
-        has_owner or is_steward(peer, address) or is_pool_worker(address)
-    )
 
 
 def may_notify(peer: LocalPeer, task: Task | TaskRecord) -> bool:

@@ -9,14 +9,7 @@ from __future__ import annotations
 from peer.extensions.tasks.state_keys import NOTIFIER_STATE, TASK_SIGNER
 from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
-
-
-def is_stolen_key(peer: LocalPeer, address: str, key: str) -> bool:
-    """Return whether a local member's key is compromised, revoked or no longer in the roster."""
-    member = get_authorization(peer).find_member(peer.short_name(address))
-    if member is None or not member.active:
-        return True
-    return member.get_key_state(key) in (None, "compromised")
+from peer.trust.members import is_stolen_key
 
 
 def is_stolen_message(peer: LocalPeer, author: str, item_id: str) -> bool:

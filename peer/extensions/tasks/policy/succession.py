@@ -17,6 +17,7 @@ from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_policy
 from peer.trust.governance.squads import find_squad_coordinator, is_pool_worker, list_squad_members
+from peer.trust.members import find_epoch, has_left
 from peer.trust.policy import list_own_machines
 from soma_protocol import canonical
 from soma_protocol.records import replace
@@ -28,7 +29,7 @@ def sign_succession(peer: LocalPeer, task: Task) -> Succession | None:
     if not _may_have_standbys(options):
         return None
     store = peer.home[TaskStore]
-    first = Rank(task.coordinator, leases.find_epoch(peer, task.coordinator))
+    first = Rank(task.coordinator, find_epoch(peer, task.coordinator))
     # A machine that is down gets any rank that is left, because it may be the last one running.
     candidates = [rank for rank in _list_candidates(peer, options) if rank != first]
     # Tasks that share a queue or depend on each other should fail over to the same peer.
@@ -88,10 +89,10 @@ def _list_candidates(peer: LocalPeer, options: TaskOptions) -> list[Rank]:
     ranks = []
     for name in sorted(names, key=lambda name: _get_preference(peer, name)):
         address = peer.full_address(name)
-        rank = Rank(address, leases.find_epoch(peer, address))
+        rank = Rank(address, find_epoch(peer, address))
         decision = evaluate_policy(peer, TaskSubmission.kind, address, by_user=True)
         if (
-            not leases.has_left(peer, address)
+            not has_left(peer, address)
             and not get_authorization(peer).get_halts_for(address)
             and accepts_tasks(peer, name)
             and accepts_labels(

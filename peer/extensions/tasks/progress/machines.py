@@ -27,6 +27,7 @@ from peer.home.storage.problems import OUTAGE_REMEDY
 from peer.home.text import format_duration, one_line
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_pool_worker, list_squad_pools
+from peer.trust.members import has_left
 from soma_protocol.failure_detector import classify_liveness
 from soma_protocol.records import replace
 
@@ -48,7 +49,7 @@ def find_absence(peer: LocalPeer, name: str, submitter: str = "") -> Progress | 
         return Progress("stalled", "halted", name, f"{name} is halted", remedy)
     if name == peer.name:
         return _convert_fault(name, faults.get_fault(peer) or leases.get_own_fault(peer))
-    if leases.has_left(peer, address):
+    if has_left(peer, address):
         reason = f"{name} has left or was removed"
         return Progress("stalled", "removed", name, reason, "see `peer member list`")
     neighbour = peer.home.neighbours.all().get(name)
@@ -188,7 +189,7 @@ def find_admission_problem(peer: LocalPeer, squad: str) -> str | None:
         return "its squad has no coordinator"
     if coordinator == peer.name:
         return None
-    if leases.has_left(peer, peer.full_address(coordinator)):
+    if has_left(peer, peer.full_address(coordinator)):
         return f"its coordinator {coordinator} has left"
     neighbour = peer.home.neighbours.all().get(coordinator)
     silence = _find_silence(peer, neighbour) if neighbour else None

@@ -10,9 +10,10 @@ from __future__ import annotations
 import json
 from collections.abc import Sequence
 
+from peer.bus.mail.updates import send_update
 from peer.extensions.tasks.budgets.limits import get_portion
 from peer.extensions.tasks.dispatch import late_reports
-from peer.extensions.tasks.lifecycle import kept_work, merge_state, transitions, updates
+from peer.extensions.tasks.lifecycle import kept_work, merge_state, transitions
 from peer.extensions.tasks.lifecycle.incidents import receive_incidents
 from peer.extensions.tasks.lifecycle.leases import is_lost_epoch, presume_silent
 from peer.extensions.tasks.policy import permissions
@@ -98,7 +99,7 @@ def reply_to_batch(peer: LocalPeer, items: Sequence[Item], action: str, reason: 
         event = TaskEvent(
             task=record.id, term=record.term, action=action, text=one_line(reason, 300)
         )
-        updates.send_update(peer, item.head.author, event)
+        send_update(peer, item.head.author, event)
 
 
 def accept_task(peer: LocalPeer, item: Item) -> None:
@@ -182,7 +183,7 @@ def send_resignation(peer: LocalPeer, to: str, task_id: str, term: int, known_te
         known_term: The highest term known here, which the next submission must exceed.
     """
     event = TaskEvent(task=task_id, term=term, action="resign", seq=known_term)
-    updates.send_update(peer, to, event)
+    send_update(peer, to, event)
 
 
 def _find_predecessors(peer: LocalPeer, submission: TaskSubmission) -> list[Task]:
@@ -285,7 +286,7 @@ def apply_command_event(peer: LocalPeer, task: Task, event: TaskEvent, sender: s
     except SomaError as error:
         if task.is_foreign:
             denial = replace(event, action="deny", text=one_line(str(error), 300), data={})
-            updates.send_update(peer, task.submitter, denial)
+            send_update(peer, task.submitter, denial)
         else:
             commands.report_denied_command(peer, task, str(error))
 

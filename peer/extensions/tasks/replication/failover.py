@@ -21,6 +21,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.succession import Rank
 from peer.home.local_peer import LocalPeer
 from peer.trust.governance.squads import list_squads_of
+from peer.trust.members import has_left
 from soma_protocol.errors import ShareError
 from soma_registry import peer_folder
 from soma_registry.batch import get_batching
@@ -72,7 +73,7 @@ def _has_left_squad(peer: LocalPeer, task: Task) -> bool:
         task.succession is not None
         and owner != task.succession.ranks[0]
         and task.options.squad not in list_squads_of(peer, owner.address)
-        and not leases.has_left(peer, owner.address)  # The next standby replaces such a peer.
+        and not has_left(peer, owner.address)  # The next standby replaces such a peer.
     )
 
 
@@ -137,7 +138,7 @@ def _is_local_turn(peer: LocalPeer, line: _Line, ages: Mapping[Rank, int]) -> bo
         is_certain = bool(leases.describe_loss(peer, coordinator))
     else:  # The submitter may sleep at any time, so it gives a fault time to pass.
         earlier = line[1:]
-        is_certain = leases.has_left(peer, coordinator.address)
+        is_certain = has_left(peer, coordinator.address)
     turns = sum(leases.is_available(peer, rank) for rank in earlier) + (not is_certain)
     return ages[coordinator] >= turns * leases.coordinator_lease_ms(peer, coordinator.address)
 

@@ -32,6 +32,7 @@ from peer.extensions.tasks.wire.task_messages import (
 )
 from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.members import is_stolen_key
 from soma_protocol.messages import Item
 from soma_protocol.records import replace
 
@@ -111,7 +112,7 @@ def _check_signer(peer: LocalPeer, item: Item) -> str | None:
     key = peer.home.messages.get(item.id).key
     if key is None or "@" in peer.short_name(author):
         return None
-    if stolen_keys.is_stolen_key(peer, author, key):
+    if is_stolen_key(peer, author, key):
         return stolen_keys.describe_stolen_key(peer, author)
     if stolen_keys.list_stolen_signers(peer):  # Otherwise, a new task would end with the thief's.
         assignee.cancel_unauthorized_tasks(peer)

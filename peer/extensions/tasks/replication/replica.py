@@ -10,8 +10,9 @@ from __future__ import annotations
 import json
 import re
 
+from peer.bus.mail.updates import send_update
 from peer.extensions.tasks.dispatch import assignee
-from peer.extensions.tasks.lifecycle import kept_work, merge_state, reviews, updates
+from peer.extensions.tasks.lifecycle import kept_work, merge_state, reviews
 from peer.extensions.tasks.lifecycle.credit import credit_verified_result
 from peer.extensions.tasks.policy import acceptance, permissions
 from peer.extensions.tasks.policy.workers import (
@@ -57,7 +58,7 @@ def store_record(peer: LocalPeer, item: Item, message: TaskState) -> str | None:
             if task is not None and task.is_foreign and record.term > task.term:
                 # A restored home may have lost the announcement of that term.
                 question = TaskEvent(task=task.id, term=task.term, action="sync")
-                updates.send_update(peer, task.submitter, question)
+                send_update(peer, task.submitter, question)
         return f"task {record.id[:8]}: {problem}"
     if task is None:
         task = _add_replica(peer, record, author)

@@ -10,9 +10,10 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from peer.bus.mail.recipients import resolve_recipient
+from peer.bus.mail.updates import flush_outbox, send_update
 from peer.extensions.tasks.dispatch import assign, late_reports
 from peer.extensions.tasks.dispatch.eligibility import can_assign_to
-from peer.extensions.tasks.lifecycle import kept_work, leases, merge_state, updates
+from peer.extensions.tasks.lifecycle import kept_work, leases, merge_state
 from peer.extensions.tasks.lifecycle.incidents import record_incident
 from peer.extensions.tasks.lifecycle.review_records import sum_review_cost
 from peer.extensions.tasks.lifecycle.states import is_unaccepted
@@ -102,7 +103,7 @@ def move_tasks(peer: LocalPeer, source: str, destination: str) -> list[Task]:
                 peer.home[TaskStore].update(task.row_id, options=options)
         leases.presume_silent(peer, old)
         recipients = hand_over(peer, tasks, new)
-    updates.flush_outbox(peer, [*assign.dispatch_pending(peer), *recipients])
+    flush_outbox(peer, [*assign.dispatch_pending(peer), *recipients])
     return [peer.home[TaskStore].get_by_row_id(task.row_id) for task in tasks]
 
 
@@ -350,7 +351,7 @@ def _send_announcement(peer: LocalPeer, to: str, task: Task, new: str, term: int
             data = {**event.data, "submitter": task.submitter}
             event = replace(event, data=data, succession=task.succession)
         # The highest priority lets it precede the new coordinator's first assignment.
-        updates.send_update(peer, to, event, priority=0)
+        send_update(peer, to, event, priority=0)
 
 
 def _open_queue(peer: LocalPeer, task: Task, new: str, opened: set[str]) -> str:
@@ -443,7 +444,7 @@ def check_own_epoch(peer: LocalPeer) -> None:
         for task in tasks:
             if task.is_replica:  # Its coordinator sends the record again.
                 event = TaskEvent(task=task.id, term=task.term, action="sync")
-                updates.send_update(peer, task.coordinator, event)
+                send_update(peer, task.coordinator, event)
         for task in tasks:
             if task.is_coordinated_here and task.state != "done":
                 _fence_own_task(peer, task, _choose_term(peer, task.term))

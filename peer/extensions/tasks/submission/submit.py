@@ -16,6 +16,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any, NamedTuple
 
+from peer.bus.mail.updates import flush_outbox
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.dispatch.announcements import may_announce_new_task, record_announcements
 from peer.extensions.tasks.dispatch.assign import select_coordinator, validate_remote_task
@@ -26,7 +27,6 @@ from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.extensions.tasks.lifecycle.methods import find_skill, list_methods, uses_agent
 from peer.extensions.tasks.lifecycle.states import is_unaccepted
 from peer.extensions.tasks.lifecycle.transitions import check_dependencies, next_occurrence_ms
-from peer.extensions.tasks.lifecycle.updates import flush_outbox
 from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.policy.hooks import require_support
 from peer.extensions.tasks.repository import copies, repositories

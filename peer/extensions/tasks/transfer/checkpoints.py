@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
-from peer.extensions.tasks.lifecycle import updates
+from peer.bus.mail.updates import send_update
 from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.extensions.tasks.lifecycle.review_records import sum_review_cost
 from peer.extensions.tasks.repository.repositories import name_queue
@@ -85,7 +85,7 @@ def _send_update(peer: LocalPeer, task: Task, address: str, *, has_files: bool) 
         is_unsent = (task.row_id, address) in peer.home[TaskSyncStore].list_outdated_standbys()
         if is_unsent and peer.home[TaskStore].get_by_row_id(task.row_id) == task:
             if message is not None:
-                updates.send_update(peer, address, message, files=files, may_wait=not task.is_own)
+                send_update(peer, address, message, files=files, may_wait=not task.is_own)
                 peer.home.state.put(RECORDS_SENT_AT[address], peer.clock.wall_ms())
             peer.home[TaskSyncStore].record_standby_update(
                 task.row_id, address, max(task.revision, 0)

@@ -25,11 +25,11 @@ from peer.bus.mail.attachments import (
     join_attachments,
     store_attachments,
 )
+from peer.bus.mail.updates import flush_outbox, send_update
 from peer.extensions.tasks.git import bundles
 from peer.extensions.tasks.git.bundles import Bundle
 from peer.extensions.tasks.git.mirror import StagingRepository, TaskMirror, open_staging_repository
 from peer.extensions.tasks.git.rules import GitRules
-from peer.extensions.tasks.lifecycle import updates
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.state_keys import COMMIT_REQUEST_AGE_MS, COMMIT_RESENDS
 from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueStore
@@ -268,9 +268,9 @@ def request_commits(peer: LocalPeer, channel: Channel) -> SomaError:
         is_due = not requested_ms or peer.age_ms - requested_ms >= _REQUEST_INTERVAL_MS
         if is_due:
             peer.home.state.put(key, max(peer.age_ms, 1))
-            updates.send_update(peer, channel.address, _build_body(channel, is_response=False))
+            send_update(peer, channel.address, _build_body(channel, is_response=False))
     if is_due:
-        updates.flush_outbox(peer, [channel.address])
+        flush_outbox(peer, [channel.address])
     name = peer.short_name(channel.address)
     if refusal := peer.home[TransferStore].find_error(channel.key):
         return SomaError(f"the commits from {name} were refused: {refusal.reason}")
@@ -340,8 +340,8 @@ def resend_commits(
         with peer.home.transaction():
             peer.home[TransferStore].add_bundle(channel, SentBundle(bundle.heads, parts, True))
             body = _build_body(channel, is_response=True)
-            updates.send_update(peer, channel.address, body, files=(*attributes, *parts))
-        updates.flush_outbox(peer, [channel.address])
+            send_update(peer, channel.address, body, files=(*attributes, *parts))
+        flush_outbox(peer, [channel.address])
 
 
 def _build_body(channel: Channel, *, is_response: bool) -> TaskCommits:

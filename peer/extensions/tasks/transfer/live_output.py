@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+from peer.bus.mail.updates import flush_outbox, send_update
 from peer.extensions.tasks.lifecycle import updates
 from peer.extensions.tasks.state_keys import OUTPUT_REQUESTED_AT
 from peer.extensions.tasks.storage.rows import Task
@@ -56,8 +57,8 @@ def request_output(peer: LocalPeer, task: Task) -> bool:
             event = TaskEvent(task=task.id, term=task.term, attempt=task.attempt, action="watch")
             with peer.home.transaction():
                 peer.home.state.put(key, peer.clock.wall_ms())
-                updates.send_update(peer, worker, event)
-            updates.flush_outbox(peer, [worker], in_background=True)
+                send_update(peer, worker, event)
+            flush_outbox(peer, [worker], in_background=True)
     return is_output_current(peer, task)
 
 
@@ -95,9 +96,7 @@ def receive_event(peer: LocalPeer, item: Item, event: TaskEvent) -> None:
         elif event.action == "watch" and author == task.submitter and _may_send(peer, author):
             log = attempt_logs.read_running_log(folder, open_detector(peer, task).mask)
             output = TaskEvent(task=task.id, term=task.term, attempt=task.attempt, action="output")
-            updates.send_update(
-                peer, author, replace(output, text=updates.truncate_for_message(log))
-            )
+            send_update(peer, author, replace(output, text=updates.truncate_for_message(log)))
 
 
 def _may_send(peer: LocalPeer, address: str) -> bool:

@@ -12,9 +12,10 @@ A submitter gets a record even if its attachments cannot be packed, with the cau
 from __future__ import annotations
 
 from peer.bus.delivery import pushes
+from peer.bus.mail.updates import send_update
 from peer.extensions.tasks.budgets.limits import get_portion
 from peer.extensions.tasks.hooks import TaskHooks
-from peer.extensions.tasks.lifecycle import faults, leases, transitions, updates
+from peer.extensions.tasks.lifecycle import faults, leases, transitions
 from peer.extensions.tasks.lifecycle.context_files import (
     collect_context_files,
 )
@@ -146,7 +147,7 @@ def _send_record(peer: LocalPeer, task: Task, address: str, *, may_pack: bool) -
             and peer.home[MergeQueueStore].find(task.code.queue) != merge_queue
         ):
             return False
-        updates.send_update(peer, address, message, files=files, may_wait=True)
+        send_update(peer, address, message, files=files, may_wait=True)
         peer.home[TaskSyncStore].subscribe(task.row_id, address, task.revision)
         peer.home.state.put(RECORDS_SENT_AT[address], peer.clock.wall_ms())
         if message.assignment is not None:

@@ -10,8 +10,9 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 from typing import Any
 
+from peer.bus.mail.updates import send_update
 from peer.extensions.tasks.hooks import TaskHooks
-from peer.extensions.tasks.lifecycle import faults, leases, updates
+from peer.extensions.tasks.lifecycle import faults, updates
 from peer.extensions.tasks.lifecycle.states import is_unaccepted
 from peer.extensions.tasks.policy.notifiers import choose_notifiers
 from peer.extensions.tasks.policy.succession import sign_succession
@@ -28,6 +29,7 @@ from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
 from peer.trust.governance.authorization import get_authorization
+from peer.trust.members import find_epoch
 from soma_protocol import canonical
 from soma_protocol.errors import SomaError
 from soma_protocol.messages import Attachment
@@ -131,7 +133,7 @@ def build_submission(peer: LocalPeer, task: Task, recipient: str) -> TaskSubmiss
         task=replace(
             records.build_record(peer, task._replace(state=state)), revision=0, queue=origin
         ),
-        epoch=leases.find_epoch(peer, recipient),
+        epoch=find_epoch(peer, recipient),
         requires=tuple(other.id for other in predecessors if other.state != "done"),
     )
 
@@ -139,7 +141,7 @@ def build_submission(peer: LocalPeer, task: Task, recipient: str) -> TaskSubmiss
 def _send_batch(peer: LocalPeer, coordinator: str, tasks: Sequence[Task]) -> bool:
     """Queue one message per task, and return False if another process has changed the batch."""
     batch_id = canonical.encode_base32(peer.entropy.random_bytes(16))
-    epoch = leases.find_epoch(peer, coordinator)
+    epoch = find_epoch(peer, coordinator)
     messages: list[tuple[TaskSubmission, tuple[Attachment, ...]]] = []
     for task in tasks:
         files: tuple[Attachment, ...] = ()
@@ -155,7 +157,7 @@ def _send_batch(peer: LocalPeer, coordinator: str, tasks: Sequence[Task]) -> boo
         if any(task.id not in unsent or unsent[task.id].term != task.term for task in tasks):
             return False
         for submission, files in messages:
-            updates.send_update(peer, coordinator, submission, files=files)
+            send_update(peer, coordinator, submission, files=files)
         for task in tasks:
             peer.home[TaskSyncStore].subscribe(task.row_id, coordinator, 0)
             send_pending_commands(peer, unsent[task.id])
@@ -231,13 +233,13 @@ def queue_command(
     peer.home[TaskSyncStore].resend_copies(task)
     peer.home[TaskStore].update(task.row_id, pending_commands=(*pending, command))
     if (task.row_id, task.coordinator) not in peer.home[TaskSyncStore].list_unsent_submissions():
-        updates.send_update(peer, task.coordinator, build_command_event(task, command), files=files)
+        send_update(peer, task.coordinator, build_command_event(task, command), files=files)
 
 
 def send_pending_commands(peer: LocalPeer, task: Task) -> None:
     """Queue all unconfirmed commands on a task again. The coordinator ignores duplicates."""
     for command in task.pending_commands:
-        updates.send_update(peer, task.coordinator, build_command_event(task, command))
+        send_update(peer, task.coordinator, build_command_event(task, command))
 
 
 def build_command_event(task: Task, command: PendingCommand) -> TaskEvent:

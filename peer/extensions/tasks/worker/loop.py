@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from peer.bus.mail.updates import flush_outbox
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.dispatch import assign, assignee
 from peer.extensions.tasks.dispatch.launcher import (
@@ -25,7 +26,7 @@ from peer.extensions.tasks.dispatch.launcher import (
 from peer.extensions.tasks.dispatch.shell_logins import wait_with_login
 from peer.extensions.tasks.hooks import TaskHooks, WorkerStage
 from peer.extensions.tasks.learning import feedback, lessons
-from peer.extensions.tasks.lifecycle import faults, merge_state, transitions, updates
+from peer.extensions.tasks.lifecycle import faults, merge_state, transitions
 from peer.extensions.tasks.lifecycle.incidents import record_incident
 from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
@@ -90,7 +91,7 @@ def run_worker(peer: LocalPeer, make_runner: Callable[[int], TaskRunner]) -> int
 
 
 def _dispatch_tasks(peer: LocalPeer) -> None:
-    updates.flush_outbox(peer, assign.dispatch_pending(peer), in_background=True)
+    flush_outbox(peer, assign.dispatch_pending(peer), in_background=True)
     lessons.publish_lessons_now(peer)
 
 
@@ -234,7 +235,7 @@ def recover_orphaned_tasks(peer: LocalPeer) -> None:
                 # Reload the task, because its agent may have submitted a result until it was
                 # killed.
                 recover_task(peer, peer.home[TaskStore].get_by_row_id(task.row_id))
-                updates.flush_outbox(peer, [task.coordinator])
+                flush_outbox(peer, [task.coordinator])
 
 
 def recover_task(peer: LocalPeer, task: Task) -> None:

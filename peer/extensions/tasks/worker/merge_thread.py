@@ -6,8 +6,8 @@ from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from threading import Condition
 
+from peer.bus.health.crash_log import log_crash
 from peer.extensions.tasks.dispatch.launcher import list_free_merge_queues, start_parallel_worker
-from peer.extensions.tasks.worker.crash_log import log_crash
 from peer.extensions.tasks.worker.hooks import AttemptHooks
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer, open_peer

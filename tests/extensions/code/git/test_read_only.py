@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from peer.bus.mail.updates import flush_outbox
 from peer.extensions.code.merging.merge import merge_tasks
 from peer.extensions.code.queue.merge_queue import run_merge_queues
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.git.read_only import ChangeRefusedError
 from peer.extensions.tasks.git.rules import GitRules
-from peer.extensions.tasks.lifecycle import updates
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
@@ -234,7 +234,7 @@ def _run_remote_task(shop: RepositoryPeer, script: str, check: str = "") -> Task
                 run_tick(peer)
                 run_slot(peer, 0, make_task_runner(0))
                 run_merge_queues(peer)
-                updates.flush_outbox(peer, assign.dispatch_pending(peer))
+                flush_outbox(peer, assign.dispatch_pending(peer))
             if shop.reload(task).is_finished:
                 break
     return shop.reload(task)

@@ -63,7 +63,7 @@ BUGS = (
         "Lets a worker send task results without checking for halts.",
         (
             Edit(
-                "peer.extensions.tasks.lifecycle.updates:flush_outbox",
+                "peer.bus.mail.updates:flush_outbox",
                 "recipients if get_authorization(peer).may_act else ()",
                 "recipients",
             ),
@@ -172,8 +172,8 @@ BUGS = (
         (
             Edit(
                 "peer.extensions.tasks.transfer.publish:_send_record",
-                "updates.send_update(",
-                'task.state == "done" or updates.send_update(',
+                "send_update(",
+                'task.state == "done" or send_update(',
             ),
         ),
         scenario="nights",

@@ -12,7 +12,6 @@ from http import HTTPStatus
 from typing import Any
 from urllib.parse import urlencode, urlsplit
 
-from peer.extensions.engines.http import HttpResponse
 from peer.extensions.forge.clients import rest
 from peer.extensions.forge.clients.errors import (
     BadTokenError,
@@ -24,6 +23,7 @@ from peer.extensions.forge.clients.errors import (
 )
 from peer.extensions.forge.clients.records import ForgeLocation
 from peer.home.clock import SystemClock
+from peer.home.secrets.http import HttpResponse
 from peer.home.text import one_line
 
 Json = dict[str, Any]

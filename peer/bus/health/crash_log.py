@@ -1,4 +1,4 @@
-"""Log the errors that end a worker, whose stderr is discarded when it runs in the background."""
+"""Log the errors that end a background process, whose stderr is discarded."""
 
 from __future__ import annotations
 

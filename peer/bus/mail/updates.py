@@ -1,0 +1,85 @@
+"""Queue and deliver the automatic messages with which extensions keep other peers up to date.
+
+A message is queued in the same transaction as the state change that it reports, and is written to
+the shared folder by `flush_outbox` or by the next tick.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from peer.bus.delivery import pushes
+from peer.bus.delivery.between_ticks import push_urgent_items, send_and_announce
+from peer.bus.mail.attachments import register_attachments
+from peer.home import lock
+from peer.home.local_peer import LocalPeer
+from peer.trust.approvals import signed
+from peer.trust.governance import charter_rules
+from peer.trust.governance.authorization import get_authorization
+from peer.trust.governance.escalations import compose_automatic
+from peer.trust.governance.refresh import refresh_documents
+from soma_protocol.errors import HumanNeededError, ShareError
+from soma_protocol.messages import Attachment, Body
+from soma_registry.batch import get_batching
+
+
+def send_update(
+    peer: LocalPeer,
+    to: str,
+    body: Body,
+    priority: int = 1,
+    files: tuple[Attachment, ...] = (),
+    *,
+    may_wait: bool = False,
+) -> None:
+    """Queue a message for another peer, or hold it if policy requires approval.
+
+    Must be called inside a transaction.
+
+    Args:
+        peer: The local peer.
+        to: The recipient's full address.
+        body: The message.
+        priority: From 0 (most urgent) to 4. Only messages of equal priority keep their order.
+        files: Attachments that have already been stored.
+        may_wait: Whether the message is not worth a push of its own.
+    """
+    item = compose_automatic(peer, body, priority, files)
+    # On a steward's peer, an agent's tasks were checked when it submitted them.
+    decision = charter_rules.evaluate_policy(peer, body.kind, to, by_user=True)
+    if decision.verdict != "approve":
+        if decision.verdict != "forbidden":
+            peer.home.sent.add([item], to, peer.clock.wall_ms())
+            register_attachments(peer, [item])
+            if may_wait:
+                pushes.defer_item(peer, item.id)
+    elif signed.find_refusal_reason(peer, item) is None:
+        signed.hold_for_approval(peer, item, to, decision)
+        register_attachments(peer, [item])
+
+
+def flush_outbox(peer: LocalPeer, addresses: Sequence[str], *, in_background: bool = False) -> None:
+    """Deliver the messages queued for these addresses without waiting for the next tick.
+
+    If the shared folder is unavailable or the local peer is halted, the messages stay queued.
+
+    Args:
+        peer: The local peer.
+        addresses: The recipients. A push takes the messages for all other recipients along.
+        in_background: Whether a running daemon may make the push instead, within seconds. It
+            combines the messages of all workers.
+    """
+    recipients = dict.fromkeys(filter(None, addresses))
+    if not recipients:
+        return
+    with suppress(ShareError, HumanNeededError):
+        if not get_batching(peer.share).is_rate_limited:
+            refresh_documents(peer)
+            for address in recipients if get_authorization(peer).may_act else ():
+                with suppress(ShareError):
+                    send_and_announce(peer, address)
+        elif not (
+            peer.is_ticking or (in_background and lock.is_held(peer.folder, lock.DAEMON_LOCK))
+        ):
+            push_urgent_items(peer)
