@@ -1,8 +1,15 @@
-"""The hooks through which an extension adds its own workload to the simulator."""
+"""The workloads that the tests of extensions add to the simulator.
+
+Each is the `WORKLOAD` of a module `tests/extensions/NAME/simulation/workload.py`, so it is removed
+together with its extension.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import cache
+from importlib import import_module
+from pathlib import Path
 
 from peer.simulation.instance import Instance
 from peer.simulation.world import World
@@ -10,16 +17,16 @@ from peer.simulation.world import World
 TimedAction = tuple[int, Callable[[], None]]  # With its offset in the round, in milliseconds.
 
 
-class SimulationHooks:
+class ExtensionWorkload:
     """An extension's workload. Its module also imports its checkers and faults, to register them.
 
     Attributes:
-        scenario_folder: The directory of its scenario files, or "".
+        scenario_folder: The directory of its scenario files.
         traffic_kinds: Its keys of `[traffic]` that every peer draws, like messages.
         user_traffic_kinds: Those that only the user of the first peer draws, in `plan_actions`.
     """
 
-    scenario_folder = ""
+    scenario_folder: Path
     traffic_kinds: Sequence[str] = ()
     user_traffic_kinds: Sequence[str] = ()
 
@@ -45,3 +52,10 @@ class SimulationHooks:
     def checks_items(self, kind: str) -> bool:
         """Return whether its own checkers decide when a peer may write items of this kind."""
         return False
+
+
+@cache
+def list_workloads() -> list[ExtensionWorkload]:
+    """Import the workload of each extension that has one."""
+    files = sorted(Path(__file__).parents[2].glob("extensions/*/simulation/workload.py"))
+    return [import_module(".".join(file.with_suffix("").parts[-5:])).WORKLOAD for file in files]

@@ -14,31 +14,24 @@ obscure it.
 
 from __future__ import annotations
 
-import gc
 import heapq
 from collections import Counter
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from peer.home.extension_points import list_hooks
 from peer.simulation import checkers, faults, joiners, workload
+from peer.simulation.agents.run import speed_up_peers
 from peer.simulation.drive import DRIVE_LAGS, walk_files
-from peer.simulation.hooks import SimulationHooks
+from peer.simulation.hooks import list_workloads
 from peer.simulation.instance import Instance
 from peer.simulation.plan import Plan
 from peer.simulation.results import RoundStats, RunResult
 from peer.simulation.world import InvariantViolation, World
-from soma_protocol.cache import enable_cache
 from soma_protocol.governance.documents import (
     LINK_ROLE_PREFIX,
 )
 from soma_protocol.signing import root_fingerprint
-
-MIN_CACHE_ENTRIES = 4_000
-GC_THRESHOLD = 50_000  # Allocations between garbage collections.
-CACHE_ENTRIES_PER_PEER = 10  # A heartbeat alone needs three: signature, parsed form, digest.
 
 Event = tuple[int, int, Callable[[], None]]
 
@@ -47,21 +40,6 @@ def run_simulation(plan: Plan) -> RunResult:
     """Simulate a network according to a plan, stopping at the first invariant violation."""
     with speed_up_peers(len(plan.list_peer_names())):
         return _run_worlds(plan)
-
-
-@contextmanager
-def speed_up_peers(peer_count: int) -> Iterator[None]:
-    """Share verification results between simulated peers, and collect garbage rarely.
-
-    All peers see the same bytes, and a simulation retains most of the objects that it creates.
-    """
-    thresholds = gc.get_threshold()
-    gc.set_threshold(GC_THRESHOLD, *thresholds[1:])
-    try:
-        with enable_cache(max(MIN_CACHE_ENTRIES, CACHE_ENTRIES_PER_PEER * peer_count)):
-            yield
-    finally:
-        gc.set_threshold(*thresholds)
 
 
 def _run_worlds(plan: Plan) -> RunResult:
@@ -107,8 +85,8 @@ def _run_worlds(plan: Plan) -> RunResult:
 def _create_networks(worlds: dict[str, World]) -> None:
     """Create the initial peers, link the bridges and sign each cluster's first roster."""
     for cluster, world in worlds.items():
-        for hooks in list_hooks(SimulationHooks):
-            hooks.set_up(world)
+        for extension in list_workloads():
+            extension.set_up(world)
         world.linked = {name: other for name, other in worlds.items() if name != cluster}
         for name in world.plan.list_peer_names():
             short_name, _, peer_cluster = name.partition("@")
@@ -142,8 +120,8 @@ def _assign_roles(world: World) -> dict[str, tuple[str, ...]]:
         name: (f"{LINK_ROLE_PREFIX}{remote_cluster}",)
         for name, (remote_cluster, _) in scenario.list_bridges(world.cluster).items()
     }
-    for hooks in list_hooks(SimulationHooks):
-        roles |= hooks.assign_roles(world)
+    for extension in list_workloads():
+        roles |= extension.assign_roles(world)
     return roles
 
 
@@ -164,8 +142,8 @@ def _run_round(world: World, number: int, rates: dict[str, int]) -> None:
         due.append((due_ms, len(due), partial(_run_slot, world, instance, rates)))
         actions = [
             action
-            for hooks in list_hooks(SimulationHooks)
-            for action in hooks.plan_actions(world, instance, rates)
+            for extension in list_workloads()
+            for action in extension.plan_actions(world, instance, rates)
         ]
         if not world.quiet and instance.is_member and instance.powered_on:
             actions += workload.plan_messages(world, instance)

@@ -13,10 +13,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, ClassVar, Literal
 
-from peer.home.extension_points import list_hooks
 from peer.home.text import UNITS_MS
 from peer.simulation import faults
-from peer.simulation.hooks import SimulationHooks
+from peer.simulation.hooks import list_workloads
 from peer.simulation.plan import (
     TRAFFIC_KINDS,
     Range,
@@ -63,7 +62,7 @@ def list_scenarios() -> list[str]:
 def find_scenario_files() -> dict[str, Path]:
     """Return the file of each built-in scenario, including those of extensions, by name."""
     folders = [Path(__file__).with_name("scenarios")]
-    folders += [Path(h.scenario_folder) for h in list_hooks(SimulationHooks) if h.scenario_folder]
+    folders += [extension.scenario_folder for extension in list_workloads()]
     return {file.stem: file for folder in folders for file in folder.glob("*.toml")}
 
 
@@ -108,8 +107,8 @@ def scenario_from_dict(value: dict[str, Any]) -> Scenario:
     except ValidationError as error:
         raise UsageError(f"{source}: {error}") from error
     kinds = list(TRAFFIC_KINDS)
-    for hooks in list_hooks(SimulationHooks):
-        kinds += [*hooks.traffic_kinds, *hooks.user_traffic_kinds]
+    for extension in list_workloads():
+        kinds += [*extension.traffic_kinds, *extension.user_traffic_kinds]
     if unknown := file.traffic.keys() - kinds:
         raise UsageError(f"{source}: unknown traffic {min(unknown)}; choose from {kinds}")
     rates = {} if file.faults == "random" else file.faults

@@ -13,9 +13,8 @@ from __future__ import annotations
 from functools import partial
 
 from peer.home.encryption.keyring import get_hold_reason
-from peer.home.extension_points import list_hooks
 from peer.home.storage import state_keys
-from peer.simulation.hooks import SimulationHooks, TimedAction
+from peer.simulation.hooks import TimedAction, list_workloads
 from peer.simulation.instance import Instance
 from peer.simulation.ledger import ALL
 from peer.simulation.plan import TRAFFIC_KINDS
@@ -35,7 +34,9 @@ def plan_messages(world: World, instance: Instance) -> list[TimedAction]:
         return []
     rng = world.make_rng("messages", instance.name, world.round)
     messages: list[TimedAction] = []
-    senders = {kind: hooks for hooks in list_hooks(SimulationHooks) for kind in hooks.traffic_kinds}
+    senders = {
+        kind: extension for extension in list_workloads() for kind in extension.traffic_kinds
+    }
     for kind, percent in world.plan.scenario.traffic.items():
         if kind not in (*TRAFFIC_KINDS, *senders):
             continue

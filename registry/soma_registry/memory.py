@@ -1,9 +1,8 @@
-"""An in-memory `Share` backend for tests and the simulator.
+"""An in-memory `Share` backend, on which `peer simulate` runs its clusters.
 
 Folders are dicts, files are bytes, and special files (links, FIFOs, sockets, devices) are None. It
 follows SHARE-1 to SHARE-15, and a stateful test in `tests/contract` checks
-that it matches the folder backend. It has no modes, space limits or power cuts;
-`peer.simulation.faults` injects such faults.
+that it matches the folder backend. It has no modes, space limits or power cuts.
 """
 
 from __future__ import annotations

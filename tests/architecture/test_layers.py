@@ -336,10 +336,7 @@ def test_modules_have_no_global_state_beyond_an_explicit_allowlist(
 ) -> None:
     """All state belongs in the home, because tests run many commands in one process."""
     global_state = {
-        source.path: names
-        for source in sources
-        if not source.path.startswith("peer/simulation/")
-        and (names := set(find_global_state(source.tree)))
+        source.path: names for source in sources if (names := set(find_global_state(source.tree)))
     }
     assert global_state == ALLOWED_GLOBAL_STATE
 

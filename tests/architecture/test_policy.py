@@ -20,7 +20,6 @@ ALLOWED_MODULES = {
         "trust/governance/squads",
         "trust/members",
         "knowledge/insights/visibility",
-        "code/simulation/workers",
         "tasks/lifecycle/methods",
         "tasks/policy/notifiers",
         "tasks/policy/permissions",

@@ -13,9 +13,9 @@ ALLOWED_MODULES = {
         "tasks/transfer/records",  # Another peer's task.
         "tasks/lifecycle/reviews",  # The review of a result.
     },
-    r"\bPreparedTasks\(": {"tasks/submission/prepare", "code/simulation/user"},
+    r"\bPreparedTasks\(": {"tasks/submission/prepare"},
     # The internal channel gives no warnings.
-    r"submit(\.| import .*)add_task\b": {"code/simulation/workers"},
+    r"submit(\.| import .*)add_task\b": set[str](),
 }
 
 

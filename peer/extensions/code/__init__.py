@@ -17,7 +17,6 @@ class Extension(Manifest):
         "AttemptHooks": "attempt_hooks:CodeAttemptHooks",
         "ResultHooks": "result_hooks:CodeResultHooks",
         "DemoHooks": "demo_hooks:CodeDemoHooks",
-        "SimulationHooks": "simulation_hooks:CodeSimulationHooks",
         "ServiceHooks": "service_hooks:CodeServiceHooks",
         "ViewHooks": "view_hooks:CodeViewHooks",
     }

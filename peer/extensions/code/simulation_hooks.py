@@ -2,16 +2,16 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from functools import partial
+from pathlib import Path
 
 from peer.extensions.code.simulation import faults, merge_queue, user, workers
 from peer.extensions.code.simulation.checkers import night, status, tasks
 from peer.extensions.code.simulation.state import ENGINE, TaskLedger
 from peer.extensions.engines.wire import LEVELS
 from peer.platform.shell import quote_posix
-from peer.simulation.hooks import SimulationHooks, TimedAction
+from peer.simulation.hooks import ExtensionWorkload, TimedAction
 from peer.simulation.instance import Instance
 from peer.simulation.world import World
 from soma_protocol.governance.documents import COORDINATOR_ROLE_PREFIX, SQUAD_ROLE_PREFIX
@@ -19,10 +19,10 @@ from soma_protocol.governance.documents import COORDINATOR_ROLE_PREFIX, SQUAD_RO
 REGISTERED_MODULES = (faults, night, status, tasks)
 
 
-class CodeSimulationHooks(SimulationHooks):
+class CodeWorkload(ExtensionWorkload):
     """Tasks from every peer to one squad, or the plans of one user for a repository."""
 
-    scenario_folder = os.path.join(os.path.dirname(__file__), "simulation", "scenarios")
+    scenario_folder = Path(__file__).with_name("scenarios")
     traffic_kinds = ("task",)
     user_traffic_kinds = ("plan", "command")
 
@@ -70,6 +70,9 @@ class CodeSimulationHooks(SimulationHooks):
     def checks_items(self, kind: str) -> bool:
         """Leave the items of tasks to `TaskChecker`."""
         return kind.startswith("task")
+
+
+WORKLOAD = CodeWorkload()
 
 
 def _has_tasks(world: World) -> bool:

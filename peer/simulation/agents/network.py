@@ -10,6 +10,7 @@ from peer.home.agent_config import AgentConfig, save_agent_config
 from peer.home.config.settings import build_settings
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, state_keys
+from peer.home.storage.database import Database
 from peer.home.storage.paths import Identity
 from peer.interfaces.api.turn import TurnFunction
 from peer.membership.join import register_peer
@@ -20,29 +21,78 @@ from peer.membership.stewards.admission import (
 )
 from peer.membership.stewards.charter_toml import CharterDraft
 from peer.membership.stewards.charters import sign_draft
-from peer.membership.stewards.signing import get_roster_and_draft
+from peer.membership.stewards.create_network import build_first_root, initialize_share
+from peer.membership.stewards.signing import SigningSession, get_roster_and_draft
 from peer.simulation.agents.scenario import START_MS, Cluster
-from peer.simulation.drive import Drive
-from peer.simulation.ledger import Ledger
-from peer.simulation.machine import ObservedDatabase, VirtualClock, restore_home
 from peer.simulation.rng import SeededRng
-from peer.simulation.steward import SimulatedSteward
 from soma_protocol.governance.documents import Goal
+from soma_protocol.governance.verify import StewardDocument, sign_document, verify_first_root
 from soma_protocol.records import replace
 from soma_protocol.signing import Signer, normalize_fingerprint, root_fingerprint
+from soma_registry.memory import MemoryShare
 
 MAX_OPEN_HOMES = 128  # Each takes 3 MB, and several times that in a large network.
 # Peers tick in rotation, so if their homes do not all fit, keeping many open gains nothing.
 ROTATING_HOMES = 24
+_STEWARD = "kay"
+_UPTIME_MS = 600_000  # At the start of a run.
 # A run must depend neither on this machine's time zone nor on its embedding model.
 _SETTINGS = build_settings({"schedule.zone": "UTC", "memory.inject": "words", "memory.learn": "no"})
 
 
-def create_clock(get_time_ms: Callable[[], int]) -> VirtualClock:
-    """Return a clock that shows `START_MS` plus the simulated time."""
-    clock = VirtualClock(get_time_ms)
-    clock.offset_ms = START_MS + get_time_ms() - clock.wall_ms()
-    return clock
+class SimulatedClock:
+    """The `Clock` of all peers. `get_time_ms` returns the time since the start of the run."""
+
+    def __init__(self, get_time_ms: Callable[[], int]) -> None:
+        self._get_time_ms = get_time_ms
+
+    def wall_ms(self) -> int:
+        """Return the simulated Unix time in milliseconds."""
+        return START_MS + self._get_time_ms()
+
+    def monotonic_ms(self) -> int:
+        """Return the simulated milliseconds since the machine started."""
+        return _UPTIME_MS + self._get_time_ms()
+
+    def boot_id(self) -> str:
+        """Return a constant, because a simulated machine never restarts."""
+        return "boot-1"
+
+
+class _ReportingShare(MemoryShare):
+    """A shared folder that passes the path of each written file to `on_write`."""
+
+    on_write: Callable[[str], None] | None = None
+
+    def write(self, path: str, data: bytes) -> None:
+        super().write(path, data)
+        if self.on_write is not None:
+            self.on_write(path)
+
+
+class _MemoryDatabase(Database):
+    """A home's database in memory, which is new or has the content that `serialize` returned."""
+
+    def __init__(self, image: bytes | None = None) -> None:
+        super().__init__(":memory:", create=True)
+        if image is not None:
+            self._connection.deserialize(image)
+
+    def serialize(self) -> bytes:
+        return self._connection.serialize()
+
+
+class _MemoryArchive:
+    """A steward's `DocumentArchive` in memory."""
+
+    def __init__(self) -> None:
+        self._documents: dict[str, bytes] = {}
+
+    def store(self, document: StewardDocument) -> None:
+        self._documents[document.hash] = document.data
+
+    def read_all(self) -> list[bytes]:
+        return list(self._documents.values())
 
 
 @dataclass(eq=False)
@@ -83,14 +133,14 @@ class HomePool:
     def _open(self, node: Node) -> None:
         if node in self._saved_nodes:
             self._saved_nodes.remove(node)
-            node.peer.home = restore_home((self._folder / node.peer.address).read_bytes())
+            node.peer.home = Home(_MemoryDatabase((self._folder / node.peer.address).read_bytes()))
         self._open_nodes.pop(node, None)
         self._open_nodes[node] = None
 
     def _save(self, node: Node) -> None:
         home = node.peer.home
-        assert isinstance(home.db, ObservedDatabase)
-        (self._folder / node.peer.address).write_bytes(home.db.serialize_image())
+        assert isinstance(home.db, _MemoryDatabase)
+        (self._folder / node.peer.address).write_bytes(home.db.serialize())
         home.close()
         del self._open_nodes[node]
         self._saved_nodes.add(node)
@@ -101,26 +151,42 @@ class SimulatedCluster:
     """A new network with one cluster, its steward and its charter.
 
     Attributes:
-        drive: The shared folder.
-        share: The view of it that all peers use.
+        share: The shared folder.
         nodes: The peers, by short name.
     """
 
-    def __init__(self, cluster: Cluster, clock: VirtualClock, seed: int) -> None:
+    def __init__(self, cluster: Cluster, clock: SimulatedClock, seed: int) -> None:
         self.name = cluster.name
         self.nodes: dict[str, Node] = {}
         self._clock = clock
         self._rng = SeededRng(seed, "cluster", cluster.name)
-        self.drive = Drive(clock.monotonic_ms, lambda duration_ms: None)
-        self.share = self.drive.mount("peers", self._rng)
-        view = self.drive.mount("steward", self._rng)
-        steward_seed = self._rng.randrange(2**53)
-        self._signing = SimulatedSteward(
-            view, clock, Ledger(), cluster.name, steward_seed, encrypted=True
-        ).signing
+        self.share = _ReportingShare()
+        self._signing = self._create_network()
         if cluster.goals or cluster.values:
             goals = tuple(Goal(id=key, text=text) for key, text in cluster.goals.items())
             sign_draft(self._signing, "*", CharterDraft(goals=goals, values=tuple(cluster.values)))
+
+    def _create_network(self) -> SigningSession:
+        """Write the first documents to the shared folder, and return the steward's session."""
+        entropy = SeededRng(self._rng.randrange(2**53), "steward")
+        signer = Signer(entropy.random_bytes(32))
+        now_ms = self._clock.wall_ms()
+        root = sign_document(build_first_root(_STEWARD, signer, now_ms), "", signer)
+        archive = _MemoryArchive()
+        initialize_share(self.share, archive, self.name, root, signer, now_ms)
+        network = verify_first_root(root).hash
+        identity = Identity(
+            name=_STEWARD, cluster=self.name, network=network, share="memory", key=signer.key
+        )
+        return SigningSession(
+            home="",
+            identity=identity,
+            archive=archive,
+            share=self.share,
+            clock=self._clock,
+            unlock=lambda: signer,
+            entropy=entropy,
+        )
 
     @property
     def root(self) -> str:
@@ -135,7 +201,7 @@ class SimulatedCluster:
         identity = Identity(
             name=name, cluster=self.name, network=network, share="memory", key=signer.key
         )
-        home = Home(ObservedDatabase())
+        home = Home(_MemoryDatabase())
         with home.transaction():
             home.state.begin_epoch(entropy.random_bytes)
             if config is not None:

@@ -10,6 +10,7 @@ The seed determines the keys, the order of simultaneous ticks and the `random` m
 
 from __future__ import annotations
 
+import gc
 import heapq
 import json
 import os
@@ -36,7 +37,7 @@ from peer.simulation.agents.functions import (
     hide_folder,
     install_function,
 )
-from peer.simulation.agents.network import HomePool, Node, SimulatedCluster, create_clock
+from peer.simulation.agents.network import HomePool, Node, SimulatedClock, SimulatedCluster
 from peer.simulation.agents.recorder import Recorder
 from peer.simulation.agents.results import SimulatedFault, SimulatedTurn, SimulationResult
 from peer.simulation.agents.scenario import (
@@ -53,7 +54,7 @@ from peer.simulation.agents.scenario import (
 )
 from peer.simulation.agents.scenario_file import open_scenario
 from peer.simulation.rng import SeededRng
-from peer.simulation.run import speed_up_peers
+from soma_protocol.cache import enable_cache
 from soma_protocol.errors import ShareError
 from soma_protocol.governance.documents import AGENT_ROLE_PREFIX, LINK_ROLE_PREFIX
 from soma_protocol.page import ALL
@@ -61,6 +62,9 @@ from soma_protocol.page import ALL
 DELIVERY_MS = 1_000  # From a write to the tick that it causes.
 BRIDGE_DELAY_MS = 60_000  # A bridge collects the publications of this time in one tick.
 REPUTATION_SAMPLES = 14
+MIN_CACHE_ENTRIES = 4_000
+GC_THRESHOLD = 50_000  # Allocations between garbage collections.
+CACHE_ENTRIES_PER_PEER = 10  # A heartbeat alone needs three: signature, parsed form, digest.
 # A publication of these kinds never starts a turn, and needs no prompt reaction.
 _PASSIVE_KINDS = frozenset(("insight", "endorsement", "dispute", "announcement", "relay"))
 _SCRIPTED_RANK = -1  # The scenario's events precede the ticks of the same time.
@@ -99,6 +103,21 @@ def simulate(
         with speed_up_peers(agent_count), closing(_Simulation(opened, seed, folder)) as simulation:
             simulation.set_up()
             return simulation.run(on_progress or (lambda fraction, turns: None))
+
+
+@contextmanager
+def speed_up_peers(peer_count: int) -> Iterator[None]:
+    """Share verification results between simulated peers, and collect garbage rarely.
+
+    All peers see the same bytes, and a simulation retains most of the objects that it creates.
+    """
+    thresholds = gc.get_threshold()
+    gc.set_threshold(GC_THRESHOLD, *thresholds[1:])
+    try:
+        with enable_cache(max(MIN_CACHE_ENTRIES, CACHE_ENTRIES_PER_PEER * peer_count)):
+            yield
+    finally:
+        gc.set_threshold(*thresholds)
 
 
 @contextmanager
@@ -141,7 +160,7 @@ class _Simulation:
     def set_up(self) -> None:
         """Create the clusters and links, and schedule the events."""
         scenario = self._scenario
-        clock = create_clock(lambda: self._now_ms)
+        clock = SimulatedClock(lambda: self._now_ms)
         for index, entry in enumerate(scenario.clusters):
             with locate_errors("clusters", index):
                 cluster = self._clusters[entry.name] = SimulatedCluster(entry, clock, self._seed)
@@ -226,7 +245,7 @@ class _Simulation:
 
     def _join(self, group: AgentGroup) -> None:
         cluster = self._clusters[group.cluster]
-        cluster.drive.store.gone = False  # Faults affect the agents, and not the scenario's script.
+        cluster.share.gone = False  # Faults affect the agents, and not the scenario's script.
         nodes = []
         for name in group.list_names():
             directory = Path(self._folder, f"{name}@{group.cluster}")
@@ -248,7 +267,7 @@ class _Simulation:
             self._homes.load(nodes[-1])
         cluster.admit(nodes, {})
         self._start([*nodes, cluster.nodes[OWNER]])
-        cluster.drive.store.gone = bool(self._outages[cluster.name])
+        cluster.share.gone = bool(self._outages[cluster.name])
 
     def _send(self, message: OwnerMessage) -> None:
         body = build_message_body(message.kind, message.text)
@@ -273,7 +292,7 @@ class _Simulation:
             targets = [fault.folder]
         self._outages.update(dict.fromkeys(targets, change))
         for cluster in self._clusters.values():
-            cluster.drive.store.gone = bool(self._outages[cluster.name])
+            cluster.share.gone = bool(self._outages[cluster.name])
             for node in cluster.nodes.values() if change < 0 else ():
                 if cluster.name in targets or node.peer.address in targets:
                     self._wake(node, 0)
@@ -308,7 +327,7 @@ class _Simulation:
         times_ms = [wall_ms - START_MS for wall_ms in wall_times_ms]
         return min([self._now_ms + self._heartbeat_ms, *(t for t in times_ms if t > self._now_ms)])
 
-    def _notice_write(self, cluster: SimulatedCluster, path: str, data: bytes) -> None:
+    def _notice_write(self, cluster: SimulatedCluster, path: str) -> None:
         match path.split("/"):
             case ["peers", name, "inbox", *_] if name in cluster.nodes:
                 self._wake(cluster.nodes[name], DELIVERY_MS)

@@ -13,8 +13,7 @@ from functools import cache
 from importlib import import_module
 from typing import NoReturn
 
-from peer.home.extension_points import list_hooks
-from peer.simulation.hooks import SimulationHooks
+from peer.simulation.hooks import list_workloads
 from peer.simulation.ledger import Message
 from peer.simulation.observer import Observer
 from peer.simulation.world import InvariantViolation, World
@@ -59,7 +58,7 @@ def load_checkers() -> dict[str, type[Checker]]:
     """Import all checker modules and return the checker classes, sorted by name."""
     for module in CHECKER_MODULES:
         import_module(f"{__name__}.{module}")
-    list_hooks(SimulationHooks)  # This imports the checkers of extensions.
+    list_workloads()  # This imports the checkers of extensions.
     return dict(sorted((checker.name, checker) for checker in Checker.__subclasses__()))
 
 

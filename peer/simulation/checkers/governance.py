@@ -6,10 +6,9 @@ from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import Any
 
-from peer.home.extension_points import list_hooks
 from peer.home.storage import Home
 from peer.simulation.checkers import Checker
-from peer.simulation.hooks import SimulationHooks
+from peer.simulation.hooks import list_workloads
 from peer.simulation.instance import Instance
 from peer.simulation.parsing import (
     CHARTER,
@@ -419,7 +418,7 @@ class AuthorizationChecker(Checker):
     def _check_automatic_item(self, instance: Instance, item_id: str, audience: str) -> None:
         """Fail unless an automatic item has one of the permitted causes."""
         item = instance.read_item(item_id)
-        if any(hooks.checks_items(item["kind"]) for hooks in list_hooks(SimulationHooks)):
+        if any(extension.checks_items(item["kind"]) for extension in list_workloads()):
             return
         if self.world.linked and audience == "all" and is_gossip_item(instance, item):
             return

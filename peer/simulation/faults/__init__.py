@@ -23,8 +23,7 @@ from collections.abc import Callable
 from functools import cache
 from importlib import import_module
 
-from peer.home.extension_points import list_hooks
-from peer.simulation.hooks import SimulationHooks
+from peer.simulation.hooks import list_workloads
 from peer.simulation.instance import Instance
 from peer.simulation.rng import SeededRng
 from peer.simulation.world import World
@@ -62,5 +61,5 @@ def load_faults() -> dict[str, FaultInjector]:
     """Import all fault modules and return the injectors, sorted by fault name."""
     for module in FAULT_MODULES:
         import_module(f"{__name__}.{module}")
-    list_hooks(SimulationHooks)  # This imports the faults of extensions.
+    list_workloads()  # This imports the faults of extensions.
     return dict(sorted(_injectors.items()))

@@ -21,7 +21,14 @@ from types import FunctionType, ModuleType
 from typing import Any, cast
 from unittest.mock import patch
 
-PRODUCT_PREFIXES = ("peer.", "soma_registry.", "soma_protocol.")
+# A planted function replaces the original in these modules: the product's and the simulator's.
+PATCHED_PREFIXES = (
+    "peer.",
+    "soma_registry.",
+    "soma_protocol.",
+    "tests.simulation.simulator.",
+    "tests.extensions.code.simulation.",
+)
 BUG_MODULES = (
     "sending",
     "batches",
@@ -149,7 +156,7 @@ def _compile_edited(original: Any, edits: list[Edit], namespace: dict[str, Any])
 def _replace_imported(old: FunctionType, new: FunctionType) -> None:
     """Replace every imported alias of a function and every table entry that refers to it."""
     for module in [
-        module for name, module in sys.modules.items() if name.startswith(PRODUCT_PREFIXES)
+        module for name, module in sys.modules.items() if name.startswith(PATCHED_PREFIXES)
     ]:
         for name, value in list(vars(module).items()):
             if value is old:
