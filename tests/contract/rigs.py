@@ -16,8 +16,6 @@ from typing import Protocol
 import pytest
 
 from peer.home.storage.paths import Identity
-from peer.simulation.batching import BatchingView
-from peer.simulation.drive import Drive
 from peer.simulation.rng import SeededRng
 from soma_protocol.file_encryption import make_cluster_key
 from soma_registry.encrypted import EncryptedShare
@@ -26,6 +24,8 @@ from soma_registry.interface import Share
 from soma_registry.memory import MemoryShare
 from soma_registry.platform import SUPPORTS_DIR_FD
 from tests.contract.git_rig import GitRig
+from tests.simulation.simulator.batching import BatchingView
+from tests.simulation.simulator.drive import Drive
 from tests.support.faulty_share import FaultyShare
 from tests.support.plaintext import AllKeys
 

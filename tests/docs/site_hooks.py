@@ -37,7 +37,7 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
     """Move the files of `docs/` below that directory, and add the pages outside it."""
     theme_files = [file for file in files if file.src_dir != config.docs_dir]
     paths = [f"docs/{file.src_uri}" for file in files if file.src_dir == config.docs_dir]
-    paths += ["LICENSE", "peer/simulation/README.md"]
+    paths += ["LICENSE", "tests/simulation/README.md"]
     paths += sorted(page.name for page in ROOT.glob("*.md"))
     own_files = [File(path, str(ROOT), config.site_dir, use_directory_urls=False) for path in paths]
     return Files(theme_files + own_files)

@@ -11,11 +11,11 @@ from typing import Any, cast
 import pytest
 
 from peer.home.shared_folder import MAX_STALL_MS, WatchdogShare
-from peer.simulation.machine import VirtualClock
 from soma_protocol.errors import MissingError, ShareError
 from soma_registry.folder import FolderShare
 from soma_registry.interface import Entry, Share, content_digest
 from soma_registry.memory import MemoryShare
+from tests.simulation.simulator.machine import VirtualClock
 from tests.support.network import FakeClock
 
 NAMES = [f"peers/{number:03}" for number in range(200)]

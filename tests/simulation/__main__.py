@@ -21,11 +21,11 @@ from typing import Any
 import click
 
 from peer.home.clock import SystemClock
-from peer.simulation.faults import load_faults
-from peer.simulation.plan import Plan
-from peer.simulation.results import RunResult
-from peer.simulation.run import run_simulation
-from peer.simulation.scenario import load_scenario, validate_fault_name
+from tests.simulation.simulator.faults import load_faults
+from tests.simulation.simulator.plan import Plan
+from tests.simulation.simulator.results import RunResult
+from tests.simulation.simulator.run import run_simulation
+from tests.simulation.simulator.scenario import load_scenario, validate_fault_name
 from tests.simulation.tools import replay
 from tests.simulation.tools.campaign import PlanResult, run_campaign
 from tests.simulation.tools.minimise import minimise_plan

@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 
 from peer.home.storage import Home
-from peer.simulation.checkers.governance import AuthorizationChecker
-from peer.simulation.results import Violation
-from peer.simulation.world import InvariantViolation
 from soma_protocol.governance import verify
 from soma_protocol.governance.documents import DocumentHead
 from soma_protocol.governance.trust import BODY_TYPES, StewardBody
+from tests.simulation.simulator.checkers.governance import AuthorizationChecker
+from tests.simulation.simulator.results import Violation
+from tests.simulation.simulator.world import InvariantViolation
 from tests.support import homes
 from tests.support.network import Network, make_network
 from tests.support.samples import (

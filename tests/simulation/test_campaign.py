@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from peer.simulation.plan import Plan
+from tests.simulation.simulator.plan import Plan
 from tests.simulation.tools.campaign import PlanResult, run_campaign, run_plan
 from tests.simulation.tools.fakes import (
     make_scenario,

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.simulation.run import run_simulation
+from tests.simulation.simulator.run import run_simulation
 from tests.simulation.tools import replay
 
 pytestmark = pytest.mark.integration

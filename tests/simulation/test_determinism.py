@@ -16,10 +16,10 @@ from pathlib import Path
 
 import pytest
 
-from peer.simulation.faults import load_faults
-from peer.simulation.plan import Plan
-from peer.simulation.run import run_simulation
-from peer.simulation.scenario import load_scenario
+from tests.simulation.simulator.faults import load_faults
+from tests.simulation.simulator.plan import Plan
+from tests.simulation.simulator.run import run_simulation
+from tests.simulation.simulator.scenario import load_scenario
 
 pytestmark = pytest.mark.slow
 

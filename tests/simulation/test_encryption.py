@@ -7,11 +7,11 @@ from dataclasses import replace
 import pytest
 
 from peer.membership.tickets import build_request
-from peer.simulation import joiners, run
-from peer.simulation.plan import CLUSTER, Plan
-from peer.simulation.scenario import load_scenario
-from peer.simulation.world import World
 from soma_protocol import DAY_MS
+from tests.simulation.simulator import joiners, run
+from tests.simulation.simulator.plan import CLUSTER, Plan
+from tests.simulation.simulator.scenario import load_scenario
+from tests.simulation.simulator.world import World
 
 
 @pytest.mark.slow

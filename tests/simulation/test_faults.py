@@ -10,14 +10,7 @@ from dataclasses import replace
 import pytest
 
 from peer.home.storage import state_keys
-from peer.simulation import faults, run
-from peer.simulation.drive import Killed, walk_files
-from peer.simulation.faults import files, membership
-from peer.simulation.instance import Instance
-from peer.simulation.plan import BATCH_FAULTS, Plan, Scenario
 from peer.simulation.rng import SeededRng
-from peer.simulation.scenario import parse_scenario
-from peer.simulation.world import World
 from soma_protocol.errors import (
     MissingError,
     ShareDeniedError,
@@ -26,6 +19,13 @@ from soma_protocol.errors import (
 )
 from soma_protocol.governance.documents import Order, find_active_halts
 from soma_registry import layout
+from tests.simulation.simulator import faults, run
+from tests.simulation.simulator.drive import Killed, walk_files
+from tests.simulation.simulator.faults import files, membership
+from tests.simulation.simulator.instance import Instance
+from tests.simulation.simulator.plan import BATCH_FAULTS, Plan, Scenario
+from tests.simulation.simulator.scenario import parse_scenario
+from tests.simulation.simulator.world import World
 from tests.simulation.tools.output import describe
 from tests.support import homes
 
@@ -65,7 +65,7 @@ def worlds(monkeypatch: pytest.MonkeyPatch) -> list[World]:
             created.append(self)
 
     monkeypatch.setattr(run, "World", RecordedWorld)
-    monkeypatch.setattr("peer.simulation.checkers.create_checkers", lambda world: [])
+    monkeypatch.setattr("tests.simulation.simulator.checkers.create_checkers", lambda world: [])
     return created
 
 

@@ -6,7 +6,6 @@ from collections.abc import Callable
 
 import pytest
 
-from peer.simulation.drive import Killed
 from soma_protocol.errors import (
     MissingError,
     ShareDeniedError,
@@ -16,6 +15,7 @@ from soma_protocol.errors import (
 )
 from soma_registry.interface import Share
 from soma_registry.memory import MemoryShare
+from tests.simulation.simulator.drive import Killed
 from tests.support.faulty_share import (
     CONFLICT_SUFFIX,
     FAULT_NAMES,

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from peer.simulation.plan import BATCH_FAULTS, Plan
-from peer.simulation.run import run_simulation
-from peer.simulation.scenario import load_scenario
+from tests.simulation.simulator.plan import BATCH_FAULTS, Plan
+from tests.simulation.simulator.run import run_simulation
+from tests.simulation.simulator.scenario import load_scenario
 
 
 @pytest.mark.slow

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from peer.simulation import run
-from peer.simulation.faults import load_faults
-from peer.simulation.plan import OPT_IN_FAULTS, Plan
-from peer.simulation.scenario import load_scenario
-from peer.simulation.world import World
 from soma_protocol import canonical
+from tests.simulation.simulator import run
+from tests.simulation.simulator.faults import load_faults
+from tests.simulation.simulator.plan import OPT_IN_FAULTS, Plan
+from tests.simulation.simulator.scenario import load_scenario
+from tests.simulation.simulator.world import World
 from tests.support import homes
 
 SCENARIO = "health-alerts"

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.simulation.plan import Plan
-from peer.simulation.results import RunResult
+from tests.simulation.simulator.plan import Plan
+from tests.simulation.simulator.results import RunResult
 from tests.simulation.tools.fakes import make_result, make_scenario, make_violation
 from tests.simulation.tools.minimise import ddmin, minimise_plan
 

@@ -8,15 +8,15 @@ from pathlib import Path
 
 import pytest
 
-from peer.simulation import scenario
-from peer.simulation.faults import load_faults
-from peer.simulation.plan import (
+from tests.simulation.simulator import scenario
+from tests.simulation.simulator.faults import load_faults
+from tests.simulation.simulator.plan import (
     OPT_IN_FAULTS,
     RATES_PERMILLE,
     Plan,
     Scenario,
 )
-from peer.simulation.results import Violation
+from tests.simulation.simulator.results import Violation
 from tests.simulation.tools import replay
 
 DRAWN = load_faults().keys() - set(OPT_IN_FAULTS)

@@ -8,10 +8,10 @@ from typing import Any
 import orjson
 import pytest
 
-from peer.simulation.checkers.bounds import QuiescenceChecker
-from peer.simulation.results import Violation
-from peer.simulation.world import InvariantViolation
 from soma_protocol import DAY_MS
+from tests.simulation.simulator.checkers.bounds import QuiescenceChecker
+from tests.simulation.simulator.results import Violation
+from tests.simulation.simulator.world import InvariantViolation
 
 PAGE, YOUNGER = (f"peers/core/outbox/feed/aaaaaaaa.{seq}.page" for seq in (1, 2))
 OWN = "a" * 64

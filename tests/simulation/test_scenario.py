@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from peer.simulation import faults, scenario
-from peer.simulation.plan import (
+from soma_protocol.errors import UsageError
+from tests.simulation.simulator import faults, scenario
+from tests.simulation.simulator.plan import (
     MAX_PEERS,
     Scenario,
 )
-from soma_protocol.errors import UsageError
 
 FULL_SCENARIO = """
 description = "Two, and little goes wrong."

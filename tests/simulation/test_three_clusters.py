@@ -6,9 +6,9 @@ from collections import Counter
 
 import pytest
 
-from peer.simulation.plan import Plan
-from peer.simulation.run import run_simulation
-from peer.simulation.scenario import load_scenario
+from tests.simulation.simulator.plan import Plan
+from tests.simulation.simulator.run import run_simulation
+from tests.simulation.simulator.scenario import load_scenario
 
 SCENARIO = load_scenario("three-clusters")
 

@@ -13,9 +13,9 @@ from dataclasses import replace
 
 import pytest
 
-from peer.simulation.plan import Plan
-from peer.simulation.run import run_simulation
-from peer.simulation.scenario import load_scenario
+from tests.simulation.simulator.plan import Plan
+from tests.simulation.simulator.run import run_simulation
+from tests.simulation.simulator.scenario import load_scenario
 
 YEAR = 4 * 365
 TOTAL_TICKS = YEAR * int(os.environ.get("MONTHS", "0")) // 12 or 400

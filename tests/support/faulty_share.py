@@ -19,7 +19,6 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Any, NamedTuple, TypeVar
 
-from peer.simulation.drive import Killed
 from soma_protocol.errors import (
     MissingError,
     ShareDeniedError,
@@ -28,6 +27,7 @@ from soma_protocol.errors import (
     ShareUnavailableError,
 )
 from soma_registry.interface import Entry, Rank, Share, read_sequentially
+from tests.simulation.simulator.drive import Killed
 
 T = TypeVar("T")
 

@@ -44,7 +44,6 @@ from peer.membership.stewards.store import FolderArchive
 from peer.membership.stewards.texts import TextKeys
 from peer.service.tick import routing
 from peer.service.tick.phases import run_tick
-from peer.simulation.drive import Killed
 from peer.trust.governance.verify_documents import verify_network_marker
 from soma_protocol import HOUR_MS, canonical, peer_documents
 from soma_protocol.effect import Effect
@@ -78,6 +77,7 @@ from soma_registry.encrypted import EncryptedShare
 from soma_registry.interface import Share
 from soma_registry.layout import PageName
 from soma_registry.memory import MemoryShare
+from tests.simulation.simulator.drive import Killed
 from tests.support import heartbeats, homes
 from tests.support.faulty_share import Fault, FaultyShare
 from tests.support.plaintext import AllKeys

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from peer.service.tick import process, routing
-from peer.simulation.drive import Killed
 from soma_protocol import canonical
 from soma_protocol.effect import Escalate
 from soma_protocol.messages import Question
 from soma_registry import layout
+from tests.simulation.simulator.drive import Killed
 from tests.support import homes
 from tests.support.faulty_share import Fault
 from tests.support.network import (

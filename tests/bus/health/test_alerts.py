@@ -10,12 +10,12 @@ import pytest
 from peer.bus.health import alerts
 from peer.interfaces.views.action_items import list_action_items
 from peer.membership.stewards.halts import sign_halt
-from peer.simulation.drive import Killed
 from peer.trust.approvals.mailbox import list_signed_requests
 from soma_protocol import canonical
 from soma_protocol.governance.documents import Rule
 from soma_protocol.health_issues import MAX_ALERTS, HealthIssue
 from soma_protocol.messages import Alert, Note
+from tests.simulation.simulator.drive import Killed
 from tests.support import homes
 from tests.support.network import Network, make_network
 

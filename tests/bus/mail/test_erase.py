@@ -17,12 +17,12 @@ from peer.home.storage.database import Database
 from peer.home.storage.hooks import StorageHooks
 from peer.home.storage.mail.blobs import MemoryBlobStore
 from peer.membership.stewards.halts import sign_halt
-from peer.simulation.drive import Killed
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, NotFoundError, UsageError
 from soma_protocol.messages import Alert, Body, Dispute, Endorsement, Erasure, Note, item_hash
 from soma_protocol.page import verify_page
 from soma_registry import layout
+from tests.simulation.simulator.drive import Killed
 from tests.support import homes
 from tests.support.faulty_share import Fault
 from tests.support.network import Network, fail_always, make_insight, make_network

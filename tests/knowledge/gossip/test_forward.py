@@ -18,7 +18,6 @@ from peer.bus.mail.trace import build_trace
 from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.membership.stewards.halts import sign_halt
-from peer.simulation.drive import Killed
 from soma_protocol import canonical
 from soma_protocol.governance.documents import Rule
 from soma_protocol.messages import (
@@ -31,6 +30,7 @@ from soma_protocol.messages import (
 )
 from soma_protocol.opinion import Opinion
 from soma_protocol.page import ALL
+from tests.simulation.simulator.drive import Killed
 from tests.support import homes
 from tests.support.faulty_share import Fault
 from tests.support.links import add_bridge, make_linked_clusters, run_all_rounds

@@ -19,13 +19,13 @@ from peer.membership.stewards.delegation import (
     sign_next_root,
 )
 from peer.membership.stewards.key_rotation import rotate_cluster_key
-from peer.simulation.drive import Killed
 from soma_protocol import canonical
 from soma_protocol.encrypted_fields import read_field_key_id
 from soma_protocol.errors import UnknownKeyError
 from soma_protocol.file_encryption import FileKey
 from soma_protocol.governance.documents import KeyState
 from soma_registry import layout
+from tests.simulation.simulator.drive import Killed
 from tests.support.faulty_share import Fault, FaultyShare
 from tests.support.governance.stewards import Stewards, get_path_and_digest
 from tests.support.network import CLUSTER, Network, load_cluster_keys

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from peer.membership.stewards.move_network import move_network
-from peer.simulation.drive import Killed
 from soma_registry.folder import FolderShare
+from tests.simulation.simulator.drive import Killed
 from tests.support.daemon_process import DaemonProcess, read_processed_texts, start_daemon
 from tests.support.network import FolderNetwork
 from tests.support.peer_cli import PeerCli, make_network

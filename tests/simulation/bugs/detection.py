@@ -12,11 +12,11 @@ from functools import cache
 from itertools import chain
 from typing import Any
 
-from peer.simulation.plan import Plan, Scenario
-from peer.simulation.results import Violation
-from peer.simulation.run import run_simulation
-from peer.simulation.scenario import load_scenario
 from tests.simulation.bugs import load_bugs, load_bugs_by_directory, plant_bug
+from tests.simulation.simulator.plan import Plan, Scenario
+from tests.simulation.simulator.results import Violation
+from tests.simulation.simulator.run import run_simulation
+from tests.simulation.simulator.scenario import load_scenario
 
 SAVED_RUNS_FILE = "kept.json"
 MAX_SEEDS = 40

@@ -17,8 +17,8 @@ from multiprocessing import connection, get_context
 from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
 
-from peer.simulation.plan import Plan
-from peer.simulation.results import RunResult, Violation
+from tests.simulation.simulator.plan import Plan
+from tests.simulation.simulator.results import RunResult, Violation
 
 Simulator = Callable[[Plan], RunResult]
 

@@ -6,12 +6,12 @@ import os
 import time
 from collections.abc import Sequence
 
-from peer.simulation import scenario
-from peer.simulation.plan import (
+from tests.simulation.simulator import scenario
+from tests.simulation.simulator.plan import (
     Plan,
     Scenario,
 )
-from peer.simulation.results import InjectedFault, RoundStats, RunResult, Violation
+from tests.simulation.simulator.results import InjectedFault, RoundStats, RunResult, Violation
 
 EVERY_MS = 21_600_000
 

@@ -16,9 +16,9 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TypeVar
 
-from peer.simulation.faults import load_faults
-from peer.simulation.plan import Plan
-from peer.simulation.results import RunResult, Violation
+from tests.simulation.simulator.faults import load_faults
+from tests.simulation.simulator.plan import Plan
+from tests.simulation.simulator.results import RunResult, Violation
 
 MAX_RUNS = 400
 _MAX_PASSES = 4

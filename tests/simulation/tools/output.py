@@ -7,9 +7,9 @@ from collections.abc import Iterator
 
 from peer.home.text import format_count
 from peer.interfaces.formatting import output
-from peer.simulation import checkers, faults, scenario
-from peer.simulation.results import RunResult, Violation
 from soma_protocol import DAY_MS, HOUR_MS
+from tests.simulation.simulator import checkers, faults, scenario
+from tests.simulation.simulator.results import RunResult, Violation
 
 
 def describe(definition: object) -> str:

@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Any
 
 from peer.home.version import NAME
-from peer.simulation.plan import Plan
-from peer.simulation.results import Violation
-from peer.simulation.scenario import scenario_from_dict
+from tests.simulation.simulator.plan import Plan
+from tests.simulation.simulator.results import Violation
+from tests.simulation.simulator.scenario import scenario_from_dict
 
 FOLDER = "failing-seeds"
 

@@ -8,8 +8,8 @@ from typing import Any
 
 from peer.home.storage import Home, create_home, state_keys
 from peer.home.storage.database import Database
-from peer.simulation.drive import Killed
 from soma_protocol.governance.verify import StewardDocument
+from tests.simulation.simulator.drive import Killed
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_rows
 
 

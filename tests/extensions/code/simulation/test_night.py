@@ -1,7 +1,7 @@
 """Tests that a night of repository tasks ends as merged code under simulated faults.
 
-The invariants are in `peer.extensions.code.simulation.checkers.night` and
-`peer.extensions.code.simulation.checkers.tasks`. `make sim` runs 100 seeds and `make test-slow`
+The invariants are in `tests.extensions.code.simulation.checkers.night` and
+`tests.extensions.code.simulation.checkers.tasks`. `make sim` runs 100 seeds and `make test-slow`
 runs 10. For 300:
 
     python -m tests.simulation soak --scenario night --seeds 300 --from 1
@@ -17,9 +17,9 @@ from collections import Counter
 import pytest
 
 from peer.extensions.tasks.replication import promotion
-from peer.simulation.plan import Plan
-from peer.simulation.run import run_simulation
-from peer.simulation.scenario import load_scenario
+from tests.simulation.simulator.plan import Plan
+from tests.simulation.simulator.run import run_simulation
+from tests.simulation.simulator.scenario import load_scenario
 
 BATCH = 10
 

@@ -1,6 +1,6 @@
 """Tests that squads finish each task exactly once under simulated faults.
 
-The invariants are in `peer.extensions.code.simulation.checkers.tasks`. `make sim` runs 100 seeds
+The invariants are in `tests.extensions.code.simulation.checkers.tasks`. `make sim` runs 100 seeds
 and `make test-slow` runs 10.
 """
 
@@ -12,9 +12,9 @@ from dataclasses import replace
 
 import pytest
 
-from peer.simulation.plan import Plan
-from peer.simulation.run import run_simulation
-from peer.simulation.scenario import load_scenario
+from tests.simulation.simulator.plan import Plan
+from tests.simulation.simulator.run import run_simulation
+from tests.simulation.simulator.scenario import load_scenario
 
 SCENARIO = "squad"
 BATCH = 10

@@ -24,9 +24,9 @@ from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import submit_tasks
 from peer.membership.join import leave_network
-from peer.simulation.drive import Killed
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError, UsageError
+from tests.simulation.simulator.drive import Killed
 from tests.support.daemon_loop import LoopHarness
 from tests.support.forge.fake import STRANGER, FakeForge
 from tests.support.forge.watcher import LABEL, Watcher

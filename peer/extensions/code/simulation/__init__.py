@@ -1,1 +1,0 @@
-"""Simulated workers, merge queues and users."""

@@ -1,1 +1,0 @@
-"""Deterministic simulation of a peer network with fault injection (see README.md)."""
