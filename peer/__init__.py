@@ -31,13 +31,13 @@ if TYPE_CHECKING:
     from peer.interfaces.views.models import Goal as Goal
     from peer.interfaces.views.models import Neighbour as Neighbour
     from peer.interfaces.views.models import Status as Status
-    from peer.simulation.agents.results import SimulationResult as SimulationResult
-    from peer.simulation.agents.run import simulate as simulate
-    from peer.simulation.agents.scenario import AgentGroup as AgentGroup
-    from peer.simulation.agents.scenario import Cluster as Cluster
-    from peer.simulation.agents.scenario import Fault as Fault
-    from peer.simulation.agents.scenario import OwnerMessage as OwnerMessage
-    from peer.simulation.agents.scenario import Scenario as Scenario
+    from peer.simulation.results import SimulationResult as SimulationResult
+    from peer.simulation.run import simulate as simulate
+    from peer.simulation.scenario import AgentGroup as AgentGroup
+    from peer.simulation.scenario import Cluster as Cluster
+    from peer.simulation.scenario import Fault as Fault
+    from peer.simulation.scenario import OwnerMessage as OwnerMessage
+    from peer.simulation.scenario import Scenario as Scenario
     from soma_protocol.errors import HomeError as HomeError
     from soma_protocol.errors import HumanNeededError as HumanNeededError
     from soma_protocol.errors import NotFoundError as NotFoundError
@@ -66,9 +66,9 @@ _MODULES = {
     "peer.bus.mail.save_attachments": ("Saved",),
     "peer.bus.mail.send": ("Sent",),
     "peer.bus.mail.trace": ("Event", "Trace"),
-    "peer.simulation.agents.results": ("SimulationResult",),
-    "peer.simulation.agents.run": ("simulate",),
-    "peer.simulation.agents.scenario": (
+    "peer.simulation.results": ("SimulationResult",),
+    "peer.simulation.run": ("simulate",),
+    "peer.simulation.scenario": (
         "AgentGroup",
         "Cluster",
         "Fault",

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from peer import AgentGroup, Cluster, Fault, OwnerMessage, Scenario, Turn, simulate
-from peer.simulation.agents import network
+from peer.simulation import network
 
 pytestmark = pytest.mark.integration
 

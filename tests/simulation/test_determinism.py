@@ -67,8 +67,8 @@ def test_simulation_digest_is_independent_of_verification_cache_size(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     with_cache = get_reference_digest()
-    monkeypatch.setattr("peer.simulation.agents.run.MIN_CACHE_ENTRIES", 1)
-    monkeypatch.setattr("peer.simulation.agents.run.CACHE_ENTRIES_PER_PEER", 0)
+    monkeypatch.setattr("peer.simulation.run.MIN_CACHE_ENTRIES", 1)
+    monkeypatch.setattr("peer.simulation.run.CACHE_ENTRIES_PER_PEER", 0)
     assert compute_digest() == with_cache
 
 

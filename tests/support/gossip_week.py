@@ -23,7 +23,7 @@ from random import Random
 from typing import NamedTuple
 
 from peer import Turn, simulate
-from peer.simulation.agents.scenario import START_MS, AgentGroup, Cluster, OwnerMessage, Scenario
+from peer.simulation.scenario import START_MS, AgentGroup, Cluster, OwnerMessage, Scenario
 from soma_protocol import DAY_MS
 
 CLUSTERS = ("north", "middle", "south")

@@ -20,7 +20,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from peer.simulation.agents.run import speed_up_peers
+from peer.simulation.run import speed_up_peers
 from soma_protocol.governance.documents import (
     LINK_ROLE_PREFIX,
 )

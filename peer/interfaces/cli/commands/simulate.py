@@ -17,10 +17,10 @@ from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.cli.progress import Progress
 from peer.interfaces.formatting import output
 from peer.interfaces.parameters import parse_path
-from peer.simulation.agents import report
-from peer.simulation.agents.functions import REPORT_INFIX
-from peer.simulation.agents.results import SimulationResult
-from peer.simulation.agents.run import simulate
+from peer.simulation import report
+from peer.simulation.functions import REPORT_INFIX
+from peer.simulation.results import SimulationResult
+from peer.simulation.run import simulate
 
 MAX_LISTED_ERRORS = 3
 

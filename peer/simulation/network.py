@@ -23,8 +23,8 @@ from peer.membership.stewards.charter_toml import CharterDraft
 from peer.membership.stewards.charters import sign_draft
 from peer.membership.stewards.create_network import build_first_root, initialize_share
 from peer.membership.stewards.signing import SigningSession, get_roster_and_draft
-from peer.simulation.agents.scenario import START_MS, Cluster
 from peer.simulation.rng import SeededRng
+from peer.simulation.scenario import START_MS, Cluster
 from soma_protocol.governance.documents import Goal
 from soma_protocol.governance.verify import StewardDocument, sign_document, verify_first_root
 from soma_protocol.records import replace

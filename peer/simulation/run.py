@@ -31,16 +31,17 @@ from peer.home.clock import seed_random_module
 from peer.interfaces.api.turn import Turn, TurnFunction, run_turn_in_process
 from peer.service.tick.phases import run_tick
 from peer.service.tick.question_schedule import get_follow_up_ms
-from peer.simulation.agents.functions import (
+from peer.simulation.functions import (
     check_function,
     format_traceback,
     hide_folder,
     install_function,
 )
-from peer.simulation.agents.network import HomePool, Node, SimulatedClock, SimulatedCluster
-from peer.simulation.agents.recorder import Recorder
-from peer.simulation.agents.results import SimulatedFault, SimulatedTurn, SimulationResult
-from peer.simulation.agents.scenario import (
+from peer.simulation.network import HomePool, Node, SimulatedClock, SimulatedCluster
+from peer.simulation.recorder import Recorder
+from peer.simulation.results import SimulatedFault, SimulatedTurn, SimulationResult
+from peer.simulation.rng import SeededRng
+from peer.simulation.scenario import (
     BRIDGE_PREFIX,
     OWNER,
     START_MS,
@@ -52,8 +53,7 @@ from peer.simulation.agents.scenario import (
     parse_time_ms,
     validate_scenario,
 )
-from peer.simulation.agents.scenario_file import open_scenario
-from peer.simulation.rng import SeededRng
+from peer.simulation.scenario_file import open_scenario
 from soma_protocol.cache import enable_cache
 from soma_protocol.errors import ShareError
 from soma_protocol.governance.documents import AGENT_ROLE_PREFIX, LINK_ROLE_PREFIX

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from peer.home.text import format_count
-from peer.simulation.agents.results import SimulatedTurn, SimulationResult
+from peer.simulation.results import SimulatedTurn, SimulationResult
 from soma_protocol.errors import UsageError
 
 MAX_ROWS = 200  # Per table. The JSON file has all rows.
@@ -106,7 +106,7 @@ def write_report(result: SimulationResult, title: str, path: Path) -> None:
 
     environment = Environment(autoescape=True, undefined=StrictUndefined, trim_blocks=True)
     environment.filters["time"] = format_time
-    source = files("peer.simulation.agents").joinpath("report.html").read_text(encoding="utf-8")
+    source = files("peer.simulation").joinpath("report.html").read_text(encoding="utf-8")
     failures: dict[str, list[SimulatedTurn]] = defaultdict(list)
     for turn in result.failed_turns:
         failures[turn.error].append(turn)

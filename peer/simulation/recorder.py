@@ -6,7 +6,7 @@ from collections import defaultdict
 
 from peer.home.local_peer import LocalPeer
 from peer.knowledge.reputation.scores import ReputationScorer
-from peer.simulation.agents.results import (
+from peer.simulation.results import (
     SimulatedInsight,
     SimulatedMessage,
     SimulatedReputation,

@@ -13,7 +13,7 @@ from difflib import get_close_matches
 from pathlib import Path
 from typing import Any
 
-from peer.simulation.agents.scenario import (
+from peer.simulation.scenario import (
     AgentGroup,
     Cluster,
     Fault,
