@@ -19,11 +19,16 @@ STORES = {"db", *(name for name in vars(Home) if name[0] != "_")} - {
 }
 STORE_USE = re.compile(rf"home(?:\[|\.(?:{'|'.join(STORES)})\b(?!\"))")
 SQL = re.compile(r"\b(?:SELECT .+ FROM|UPDATE \w+ SET|DELETE FROM|INSERT (?:OR \w+ )?INTO) ")
-# Exempt are the helpers, planted bugs (which quote product code) and tests of the storage itself.
+# Exempt are the helpers, the fault simulator, planted bugs (which quote product code) and tests of
+# the storage itself.
 EXEMPT = (
     "support/homes/",
     "support/servers/postgres.py",  # Its SQL is for PostgreSQL, not for a home.
     "simulation/bugs/",
+    "simulation/simulator/",
+    "extensions/code/simulation/checkers/",
+    *(f"extensions/code/simulation/{name}.py" for name in ("faults", "merge_queue", "user")),
+    *(f"extensions/code/simulation/{name}.py" for name in ("workers", "workload")),
     "crash/planted_bugs.py",
     "knowledge/test_full_text_search.py",
     "service/test_migration.py",

@@ -1,8 +1,7 @@
 """Scenarios: TOML descriptions of a simulated network, its traffic and its faults.
 
 A scenario is validated when it is loaded, so a typo never surfaces in the middle of a run.
-The faults themselves are in `tests.simulation.simulator.faults`, and the values drawn from the seed are in
-`tests.simulation.simulator.plan`.
+The faults themselves are in `faults`, and the values drawn from the seed are in `plan`.
 """
 
 from __future__ import annotations
