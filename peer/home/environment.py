@@ -15,7 +15,7 @@ A home has one record, in a file that only its owner can read. It has four kinds
 Scheduled ticks, the service, turns and workers all get the first two kinds. A value that a process
 has inherited from one of the user's shells is dropped unless the record has it too. A value that
 only a scheduler sets is kept. Agents never change the record.
-Extensions decide which variables form the account (`ServiceHooks.classify_variables`).
+Extensions decide which variables form the account (`EnvironmentHooks.classify_variables`).
 
 Every command loads this module, so it imports little.
 """
@@ -25,9 +25,9 @@ from __future__ import annotations
 import json
 import os
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from peer.home.caller import AGENT_MARKERS, PROGRAM_VARIABLE, is_called_by_agent
 from peer.home.extension_points import list_hooks
@@ -38,7 +38,6 @@ if TYPE_CHECKING:
     from subprocess import Popen
 
     from peer.home.local_peer import LocalPeer
-    from peer.service.hooks import ServiceHooks
 
 RECORD_FILE = "environment.json"  # In the home.
 # Each of these names a file or directory of certificates.
@@ -97,6 +96,23 @@ _TERMINAL_NAMES = ("TERM", "TMUX", "SHLVL", "PEER_NAME", "PEER_NETWORK", PROGRAM
 _MAX_SEEN_VALUES = 500
 # A fingerprint tells a user's few keys apart, but is too short to confirm a guessed one.
 _FINGERPRINT_DIGITS = 6
+# A `path` is a part of the account that names a file.
+VariableKind = Literal["general", "account", "path", "secret"]
+
+
+class EnvironmentHooks:
+    """An extension's part in recording the environment of the user's shell."""
+
+    def classify_variables(self, peer: LocalPeer | None) -> Mapping[str, VariableKind]:
+        """Return the kinds of this process's variables that are to be recorded for later work."""
+        return {}
+
+    def list_session_variables(self) -> Iterable[str]:
+        """Return the names of this process's variables that tie it to an agent's session."""
+        return ()
+
+    def record_environment(self, peer: LocalPeer, *, is_user_shell: bool) -> None:
+        """Store more of the environment of a command that no agent has started."""
 
 
 class Account(NamedTuple):
@@ -136,7 +152,7 @@ def record_user_environment(peer: LocalPeer) -> None:
         return
     previous = _load_record(home)
     is_user_shell = _is_user_shell(previous)
-    for hooks in _list_service_hooks():
+    for hooks in list_hooks(EnvironmentHooks):
         hooks.record_environment(peer, is_user_shell=is_user_shell)
     if not is_user_shell:
         return
@@ -355,21 +371,17 @@ def _split_environment(peer: LocalPeer) -> tuple[dict[str, str], Account]:
     return general, account
 
 
-def _list_service_hooks() -> Sequence[ServiceHooks]:
-    from peer.service.hooks import ServiceHooks
-
-    return list_hooks(ServiceHooks)
-
-
 def _classify_variables(peer: LocalPeer | None) -> dict[str, str]:
     kinds: dict[str, str] = {}
-    for hooks in _list_service_hooks():
+    for hooks in list_hooks(EnvironmentHooks):
         kinds |= hooks.classify_variables(peer)
     return {name: kind for name, kind in kinds.items() if name not in _GENERAL_NAMES}
 
 
 def _list_session_variables() -> list[str]:
-    return [name for hooks in _list_service_hooks() for name in hooks.list_session_variables()]
+    return [
+        name for hooks in list_hooks(EnvironmentHooks) for name in hooks.list_session_variables()
+    ]
 
 
 def _has_credentials(name: str, value: str) -> bool:

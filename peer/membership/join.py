@@ -46,6 +46,7 @@ from peer.membership.stewards.catalog import build_catalog
 from peer.membership.stewards.create_network import CreatedNetwork, create_cluster, create_network
 from peer.membership.stewards.signing import SigningSession
 from peer.membership.tickets import build_request
+from peer.platform.deletion import delete_tree
 from peer.platform.shell import quote_argument
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.pinning import (
@@ -63,6 +64,7 @@ from soma_protocol.errors import (
     RuleError,
     ShareError,
     ShareUnavailableError,
+    SomaError,
     UsageError,
     WrongShareError,
 )
@@ -334,11 +336,12 @@ def join_by_code(
     entropy: Entropy,
     on_wait: Callable[[str], object] = str,
     link: LinkedCluster | None = None,
+    on_discard: Callable[[str], object] = str,
 ) -> JoinResult:
     """Ask to join with an invitation code, and wait briefly if its admitter runs. Idempotent.
 
     The peer's first tick after its admission completes the join. Peers of this home whose earlier
-    codes were refused are deleted.
+    codes were refused are deleted; a bridge deletes only bridges.
 
     Args:
         home: The `PEER_HOME` directory.
@@ -348,6 +351,7 @@ def join_by_code(
         entropy: The source of randomness for the peer's key.
         on_wait: Receives a progress text while the function waits.
         link: For a bridge, the cluster from which it forwards.
+        on_discard: Receives the directory of each such peer before it is deleted, to end its ticks.
 
     Raises:
         UsageError: The code is malformed, or has another purpose.
@@ -363,9 +367,11 @@ def join_by_code(
         return replace(joined, admit_command=None)
     purpose: TicketPurpose = "bridge" if link else "machine"
     identity, _, signer = redeem_ticket(home, network, code, purpose, clock, entropy, link=link)
-    for refused in pending_join.list_refused_peers(home):
-        if refused[0] != folder:
-            pending_join.discard_peer(*refused)
+    for refused_folder, refused in pending_join.list_refused_peers(home):
+        if refused_folder != folder and (refused.for_link or not link):
+            with suppress(SomaError):  # `peer doctor` reports a job that is left behind.
+                on_discard(refused_folder)
+            delete_tree(refused_folder)
     peer = open_peer(folder, identity, clock=clock, entropy=entropy)
     with closing(peer.home):
         pending = pending_join.wait_for_admission(peer, on_wait)

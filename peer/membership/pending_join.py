@@ -20,8 +20,6 @@ from peer.home.storage import state_keys
 from peer.home.storage.join_files import REQUEST_FILE, is_joining, remove_mark
 from peer.home.storage.paths import Identity, list_identities, read_private
 from peer.membership.tickets import get_ticket_status, publish_request, withdraw_request
-from peer.platform.deletion import delete_tree
-from peer.service.scheduling.install import remove_schedule
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import refresh_documents
 from soma_protocol import canonical
@@ -264,10 +262,3 @@ def list_refused_peers(home: str) -> list[tuple[str, Identity]]:
                     if error.reason != "unknown" and not peer.home.state.has(state_keys.HEARTBEAT):
                         refused.append((folder, identity))
     return refused
-
-
-def discard_peer(folder: str, identity: Identity) -> None:
-    """Delete a peer from `list_refused_peers`, together with its schedule and its service."""
-    with suppress(SomaError):  # `peer doctor` reports a job that is left behind.
-        remove_schedule(folder)
-    delete_tree(folder)

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Literal, NamedTuple
+from collections.abc import Callable, Iterable, Sequence
+from typing import TYPE_CHECKING, NamedTuple
 
 from peer.home.findings import Finding
 from peer.home.storage.paths import Identity
@@ -11,8 +11,6 @@ from peer.home.storage.paths import Identity
 if TYPE_CHECKING:  # The supervisor must not load the peer's modules.
     from peer.home.local_peer import LocalPeer
 
-# A `path` is a part of the account that names a file. `peer.home.environment` explains the rest.
-VariableKind = Literal["general", "account", "path", "secret"]
 Identities = Sequence[tuple[str, Identity]]  # Each with its directory.
 
 
@@ -64,17 +62,6 @@ class ServiceHooks:
     background_commands: Sequence[str] = ()
     home_files: Sequence[str] = ()
     foreign_folders: Sequence[str] = ()
-
-    def classify_variables(self, peer: LocalPeer | None) -> Mapping[str, VariableKind]:
-        """Return the kinds of this process's variables that are to be recorded for later work."""
-        return {}
-
-    def list_session_variables(self) -> Iterable[str]:
-        """Return the names of this process's variables that tie it to an agent's session."""
-        return ()
-
-    def record_environment(self, peer: LocalPeer, *, is_user_shell: bool) -> None:
-        """Store more of the environment of a command that no agent has started."""
 
     def needs_service(self, peer: LocalPeer) -> bool:
         """Return whether a service that runs only on demand must run now."""

@@ -235,27 +235,14 @@ def _update_dead_problems(peer: LocalPeer, names: set[str]) -> None:
 
 
 def build_liveness_table(peer: LocalPeer, authorization: Authorization) -> list[dict[str, Any]]:
-    """Return one row per other member with its liveness and reputation.
-
-    `peer member list --json` prints these rows.
-    """
-    from peer.knowledge.reputation.scores import ReputationScorer  # Deferred: ticks do not need it.
-
-    reputation = ReputationScorer(peer.home, peer.address)
-    rows = _snapshot_liveness(read_clock(peer.clock), peer, authorization)()
-    for row in rows:
-        address = peer.full_address(row["name"])
-        row["reputation"] = round(reputation.get_reputation(address).expectation, 3)
-    return rows
+    """Return one row per other member with its liveness."""
+    return _snapshot_liveness(read_clock(peer.clock), peer, authorization)()
 
 
 def _snapshot_liveness(
     now: ClockReading, peer: LocalPeer, authorization: Authorization
 ) -> Callable[[], list[dict[str, Any]]]:
-    """Return a function that builds the current liveness table, even after the home is closed.
-
-    It omits reputation, whose cost grows with the number of opinions.
-    """
+    """Return a function that builds the current liveness table, even after the home is closed."""
     rows = peer.home.neighbours.all()
     is_complete = not peer.home.documents.list_withheld()
 

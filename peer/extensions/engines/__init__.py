@@ -16,6 +16,7 @@ class Extension(Manifest):
     hooks = {
         "DefinitionHooks": "turns.definition:EngineDefinitionHooks",
         "TurnHooks": "turn_hooks:EngineTurnHooks",
+        "EnvironmentHooks": "environment_hooks:EngineEnvironmentHooks",
         "ServiceHooks": "service_hooks:EngineServiceHooks",
     }
     jobs = {"retention": "jobs:RETENTION"}

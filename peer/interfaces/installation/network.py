@@ -32,6 +32,7 @@ from peer.membership.stewards.create_network import check_not_a_network, find_ma
 from peer.membership.stewards.steward_keys import discard_unused_entry, list_keychain_entries
 from peer.platform.deletion import delete_tree
 from peer.platform.shell import quote_argument
+from peer.service.scheduling.install import remove_schedule
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import refresh_documents
 from peer.trust.governance.ticket_codes import parse_code
@@ -242,7 +243,9 @@ def _enter_network(
             identity = join_network(home, share, name, identity.network, clock, entropy).identity
     elif choice.action == "join":
         _discard_unfinished_network(home)
-        identity = join_by_code(home, share, choice.code, clock, entropy, on_wait).identity
+        identity = join_by_code(
+            home, share, choice.code, clock, entropy, on_wait, on_discard=remove_schedule
+        ).identity
     else:
         _discard_unfinished_network(home)
         cluster = name_cluster("team" if is_local_share(home, share) else share, name)

@@ -20,6 +20,7 @@ from peer.interfaces.views.hooks import (
     refresh_views,
 )
 from peer.interfaces.views.models import ActionItem, AgentSummary, Goal, Neighbour, Status
+from peer.knowledge.reputation.scores import ReputationScorer
 from peer.membership.stewards.confirmations import collect_confirmations, describe_confirmations
 from peer.membership.stewards.verify import list_signed_goals, list_signed_halts
 from peer.trust.governance.authorization import get_authorization
@@ -170,6 +171,10 @@ def list_neighbours(peer: LocalPeer) -> list[Neighbour]:
 
 def _list_neighbour_rows(peer: LocalPeer, outage: ActionItem | None) -> list[Row]:
     rows = liveness.build_liveness_table(peer, get_authorization(peer))
+    scorer = ReputationScorer(peer.home, peer.address)
+    for row in rows:
+        reputation = scorer.get_reputation(peer.full_address(row["name"]))
+        row["reputation"] = round(reputation.expectation, 3)
     if outage:  # Without the shared folder, no peer is known to be alive.
         return [row | {"state": "unknown"} if row["state"] == "alive" else row for row in rows]
     return rows

@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
-from peer.bus.health import liveness
 from peer.bus.mail.replies import resolve_opinion_target, send_reply
 from peer.home.item_kinds import load_stored_item
 from peer.interfaces.views.reputation import (
     describe_reputation,
     list_reputations,
 )
+from peer.interfaces.views.status import list_neighbours
 from peer.knowledge.questions.track_record import UNTRIED_SCORE
 from peer.knowledge.reputation.scores import (
     REASON_FORMER_HOLDER,
@@ -21,7 +21,6 @@ from peer.knowledge.reputation.scores import (
 )
 from peer.service.tick import effects
 from peer.service.tick.process import MAX_LOOKUPS_PER_HOUR
-from peer.trust.governance.authorization import get_authorization
 from soma_protocol import HOUR_MS, canonical
 from soma_protocol.effect import Send
 from soma_protocol.errors import NotFoundError, UsageError
@@ -89,10 +88,7 @@ def test_own_rating_of_an_insight_overrules_other_peers_ratings_which_are_only_l
     names = [entry.name for entry in list_reputations(network.peers["core"])]
     assert names == ["scout", "smith"]
     core = network.peers["core"]
-    table = {
-        row["name"]: row["reputation"]
-        for row in liveness.build_liveness_table(core, get_authorization(core))
-    }
+    table = {neighbour.name: neighbour.reputation for neighbour in list_neighbours(core)}
     assert table == {"scout": row.reputation, "smith": 0.5}
     with pytest.raises(NotFoundError):
         describe_reputation(core, "nobody")

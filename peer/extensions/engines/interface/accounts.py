@@ -9,8 +9,8 @@ from peer.extensions.engines.catalog import list_programs
 from peer.extensions.engines.sandbox.account_paths import list_path_variables
 from peer.extensions.engines.sandbox.environment import select_variables
 from peer.extensions.engines.settings import WORK
+from peer.home.environment import VariableKind
 from peer.home.local_peer import LocalPeer
-from peer.service.hooks import VariableKind
 
 _KINDS: dict[str, VariableKind] = {
     **{name: "path" for name, _ in list_path_variables()},

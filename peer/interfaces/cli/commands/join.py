@@ -26,6 +26,7 @@ from peer.interfaces.formatting import output
 from peer.interfaces.parameters import parse_name
 from peer.membership.join import JoinResult, join_by_code, join_network, request_new_key
 from peer.membership.pending_join import check_join
+from peer.service.scheduling.install import remove_schedule
 from peer.trust.governance.ticket_codes import is_code
 from soma_protocol import wire
 from soma_protocol.errors import HomeError, ShareError, UsageError, WrongShareError
@@ -152,7 +153,13 @@ def _join_by_code(invocation: Invocation, share: str, code: str, every: str | No
     text = read_code(code)
     with Progress() as progress:
         joined = join_by_code(
-            invocation.home, share, text, SystemClock(), SystemEntropy(), progress.update
+            invocation.home,
+            share,
+            text,
+            SystemClock(),
+            SystemEntropy(),
+            progress.update,
+            on_discard=remove_schedule,
         )
     print_git_notes(joined.identity.share)
     output.print_warning(joined.warning)
