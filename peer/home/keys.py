@@ -22,7 +22,7 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Literal
 
 from peer.home.clock import Entropy
-from peer.home.secrets.formats import KEY_PREFIX
+from peer.home.secret_formats import KEY_PREFIX
 from peer.home.storage.paths import read_private, write_private
 from peer.platform.files import replace_file
 from soma_protocol import canonical, limits

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from peer.home.secrets.formats import locate_formats
+from peer.home.secret_formats import locate_formats
 from peer.home.text import UNITS_MS
 from soma_protocol import limits
 from soma_protocol.errors import RuleError, UsageError

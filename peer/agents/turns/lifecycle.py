@@ -24,7 +24,7 @@ from peer.agents.turns.result import CANCELLED, TurnResult
 from peer.agents.turns.routines.reminders import set_follow_up
 from peer.agents.turns.states import UNFINISHED_REQUEST_STATES, apply_event
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import mask_secrets
+from peer.home.secrets import mask_secrets
 from peer.home.storage import state_keys, statistics
 from peer.home.storage.turns import Cause, TurnRecord
 from peer.home.text import one_line, truncate

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from peer.bus.delivery.hooks import DeliveryHooks, may_disclose
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import find_secret, mask_secrets
+from peer.home.secrets import find_secret, mask_secrets
 from peer.home.storage import state_keys
 from peer.home.storage.usage import Usage, UsageStore
 from peer.trust.governance.authorization import get_authorization

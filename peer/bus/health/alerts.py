@@ -13,7 +13,7 @@ from __future__ import annotations
 from peer.bus.health.self_checks import CheckResult, run_check
 from peer.home.agent_config import is_agent_home
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import mask_secrets
+from peer.home.secrets import mask_secrets
 from peer.home.storage.problems import Problem
 from peer.home.tick_report import TickReport
 from peer.trust.governance.authorization import get_authorization

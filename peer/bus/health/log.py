@@ -17,7 +17,7 @@ from typing import Any
 
 from peer.home import lock
 from peer.home.clock import Clock
-from peer.home.secrets.detection import mask_own_secrets
+from peer.home.secrets import mask_own_secrets
 from peer.home.storage.paths import make_private_folder, open_private
 from peer.platform.dates import format_utc
 from peer.platform.locks import lock_for_append

@@ -16,8 +16,8 @@ from hashlib import sha256
 
 from peer.home.caller import get_agent_name
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import SecretDetector
-from peer.home.secrets.formats import KEY_PREFIX
+from peer.home.secret_formats import KEY_PREFIX
+from peer.home.secrets import SecretDetector
 from peer.home.storage.mail.blobs import CHUNK_BYTES
 from peer.platform.files import O_BINARY, O_NONBLOCK
 from peer.trust.governance.secret_screening import refuse_closed_path, refuse_secrets

@@ -17,7 +17,7 @@ from peer.bus.mail.send import ItemOptions, compose_item
 from peer.home import ingest
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import SecretDetector
+from peer.home.secrets import SecretDetector
 from peer.trust.approvals import signed
 from peer.trust.approvals.store import ApprovalStore
 from peer.trust.governance import charter_rules

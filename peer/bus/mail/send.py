@@ -46,7 +46,7 @@ from peer.home.agent_config import exports_insights
 from peer.home.extension_points import list_hooks
 from peer.home.item_kinds import find_refusal
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import SecretDetector
+from peer.home.secrets import SecretDetector
 from peer.home.shared_folder import DEFAULT_STALL_HINT
 from peer.home.storage import state_keys
 from peer.home.storage.mail.messages import StoredMessage

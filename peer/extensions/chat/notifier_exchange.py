@@ -37,7 +37,7 @@ from peer.home.caller import get_agent_name
 from peer.home.config.settings import Settings, load_settings
 from peer.home.encryption.decryption import decrypt_pairwise_field
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.files import read_secret
+from peer.home.secret_files import read_secret
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import find_encryption_key
 from peer.trust.governance.squads import list_own_squads, list_squad_members

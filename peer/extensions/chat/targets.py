@@ -17,9 +17,9 @@ from urllib.parse import unquote_to_bytes, urlsplit
 from peer.extensions.chat.content import Notification
 from peer.extensions.chat.delivery import Channel, SendError
 from peer.extensions.chat.notifier_exchange import identify_target
+from peer.home.http import HttpRequestError, send_request
 from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely
-from peer.home.secrets.http import HttpRequestError, send_request
 from peer.home.text import truncate
 
 TIMEOUT_S = 15

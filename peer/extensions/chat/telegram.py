@@ -33,9 +33,9 @@ from peer.extensions.chat.state_keys import (
 from peer.extensions.chat.wire import TelegramBot
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.home.clock import sleep_ms
+from peer.home.http import HttpRequestError, post_json
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import mask_secrets
-from peer.home.secrets.http import HttpRequestError, post_json
+from peer.home.secrets import mask_secrets
 from soma_protocol.errors import SomaError
 
 CHAT_CHANNEL = "telegram-chat"  # The subject of a problem with reading the chat.

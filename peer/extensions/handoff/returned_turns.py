@@ -30,7 +30,7 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import CONVERSATION, FILES, get_task_dir
 from peer.home.agent_programs import PROGRAM_NAMES
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import MASK, mask_secrets
+from peer.home.secrets import MASK, mask_secrets
 from peer.home.untrusted import quote_untrusted
 from peer.platform.shell import quote_argument
 

@@ -33,7 +33,7 @@ from peer.extensions.memory.markdown.files import locate_program_directory
 from peer.extensions.sessions.runtime.notices import contains_wake_notice, remove_quotations
 from peer.extensions.sessions.state_keys import PROGRAM_DIRECTORY
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import MASK
+from peer.home.secrets import MASK
 from peer.home.text import format_count
 from soma_protocol.errors import SomaError
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import SecretHooks
+from peer.home.secrets import SecretHooks
 
 
 class SessionSecretHooks(SecretHooks):

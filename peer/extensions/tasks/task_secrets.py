@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from peer.extensions.tasks.task_paths import WORKSPACE, get_task_dir
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import SecretDetector
+from peer.home.secrets import SecretDetector
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.storage.rows import Task

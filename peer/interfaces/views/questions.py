@@ -10,7 +10,7 @@ from peer.home.agent_config import is_agent_home
 from peer.home.caller import TURN_PROGRAM, format_author
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import mask_secrets
+from peer.home.secrets import mask_secrets
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import format_count, format_timestamp, one_line
 from peer.interfaces.views.models import ActionItem

@@ -10,7 +10,7 @@ from __future__ import annotations
 from hashlib import sha256
 
 from peer.home.clock import Clock, Entropy
-from peer.home.secrets.formats import TOKEN_PREFIX
+from peer.home.secret_formats import TOKEN_PREFIX
 from peer.home.storage import Home, state_keys
 from soma_protocol import DAY_MS, canonical
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import mask_secrets
+from peer.home.secrets import mask_secrets
 from peer.home.text import one_line
 from peer.knowledge.insights.beliefs import ANNOUNCEMENT_ACTIVE_DAYS
 from peer.knowledge.insights.overlap import MAX_OVERLAPS, measure_overlap

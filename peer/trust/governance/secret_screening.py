@@ -20,7 +20,7 @@ from peer.home.agent_access import is_closed_in_any_home
 from peer.home.caller import Caller, get_agent_name
 from peer.home.extension_points import list_kinds_with
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import SecretDetector
+from peer.home.secrets import SecretDetector
 from soma_protocol.errors import HumanNeededError, SecretError
 from soma_protocol.messages import Body, Insight
 from soma_protocol.records import replace

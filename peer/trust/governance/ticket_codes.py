@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from hashlib import sha256
 
-from peer.home.secrets.formats import CODE_PREFIX
+from peer.home.secret_formats import CODE_PREFIX
 from peer.trust.governance.pinning import format_root_fingerprint
 from soma_protocol import canonical, names
 from soma_protocol.errors import RuleError, UsageError

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.home.secrets.detection import SecretDetector
+from peer.home.secrets import SecretDetector
 from tests.support.network import send_note
 from tests.support.peer_cli import make_network
 from tests.support.repositories import run_git
@@ -27,7 +27,7 @@ def shop(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def without_git(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("peer.home.secrets.detection.query_git", lambda *_, **__: "")
+    monkeypatch.setattr("peer.home.secrets.query_git", lambda *_, **__: "")
 
 
 @pytest.mark.usefixtures("without_git")

@@ -9,7 +9,7 @@ import pytest
 
 from peer.bus.mail.attachments import AttachmentSource
 from peer.home.caller import UNREGISTERED, Caller
-from peer.home.secrets.detection import MASK, find_secret, mask_secrets
+from peer.home.secrets import MASK, find_secret, mask_secrets
 from peer.knowledge.insights.feedback import MAX_REASON_CHARS, send_feedback
 from soma_protocol.errors import SecretError
 from soma_protocol.messages import (

@@ -23,7 +23,7 @@ from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.home import lock
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import find_secret
+from peer.home.secrets import find_secret
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.locator import Locator
 from peer.interfaces.web import pages

@@ -13,7 +13,7 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata
 from peer.extensions.tasks.submission import submit
 from peer.home.config.settings_editor import update_settings
-from peer.home.secrets.http import HttpRequestError, post_json
+from peer.home.http import HttpRequestError, post_json
 from soma_protocol import wire
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network

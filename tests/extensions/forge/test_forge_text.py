@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from peer.extensions.forge.clients.text import clean_incoming, clean_log, screen_outgoing
-from peer.home.secrets.detection import SecretDetector
+from peer.home.secrets import SecretDetector
 
 
 @pytest.mark.parametrize(

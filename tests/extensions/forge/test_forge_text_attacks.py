@@ -6,7 +6,7 @@ import pytest
 
 from peer.extensions.code.merging.self_running import classify_name
 from peer.extensions.forge.clients.text import clean_incoming, screen_outgoing
-from peer.home.secrets.detection import SecretDetector
+from peer.home.secrets import SecretDetector
 
 CI_FILES = """
     buildkite.yml appveyor.yaml .appveyor.yaml .build.yaml cloudbuild.json cloudbuild-pr.yaml

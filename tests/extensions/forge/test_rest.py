@@ -17,7 +17,7 @@ from peer.extensions.forge.clients.errors import (
 )
 from peer.extensions.forge.clients.gitea import GiteaForge
 from peer.extensions.forge.clients.records import ForgeLocation
-from peer.home.secrets.http import HttpConnectionError, HttpResponse
+from peer.home.http import HttpConnectionError, HttpResponse
 
 TOKEN = "token-of-the-test"
 

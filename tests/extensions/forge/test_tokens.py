@@ -21,7 +21,7 @@ from peer.extensions.forge.clients.tokens import (
     store_token,
 )
 from peer.home.agent_access import SECRET_FILES
-from peer.home.secrets.detection import mask_own_secrets
+from peer.home.secrets import mask_own_secrets
 from tests.support.forge.fake import FakeForge
 
 TOKEN = "0123456789" * 4

@@ -11,7 +11,7 @@ from peer.extensions.forge.clients.errors import RefusedError
 from peer.extensions.forge.clients.github.adapter import GitHubForge
 from peer.extensions.forge.clients.records import Comment, ForgeLocation
 from peer.extensions.forge.clients.uploads import MAX_IMAGE_BYTES, list_files
-from peer.home.secrets.http import HttpResponse
+from peer.home.http import HttpResponse
 
 FORGE = GitHubForge(ForgeLocation("github", "https://github.com", "team", "app"), "token")
 URL = "https://github.com/user-attachments/assets/12ab"

@@ -23,7 +23,7 @@ from peer.extensions.tasks.submission.plan_file import read_plan
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import submit_tasks
-from peer.home.secrets.http import send_request
+from peer.home.http import send_request
 from tests.support.forge.fake import BOT, MAINTAINER, STRANGER
 from tests.support.forge.gitea import GiteaProject, GiteaServer
 from tests.support.homes import tasks as homes

@@ -99,7 +99,7 @@ def test_flood_is_cut_at_a_line_and_secrets_are_masked(
 ) -> None:
     """HANDOFF-40."""
     token = "copper" * 6
-    monkeypatch.setattr("peer.home.secrets.detection.list_stored_tokens", lambda _: [token])
+    monkeypatch.setattr("peer.home.secrets.list_stored_tokens", lambda _: [token])
     watch.write(f"token {token}\n" * 5_000 + "end\n")
     watch.request()
     log = watch.read()

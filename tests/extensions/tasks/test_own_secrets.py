@@ -8,7 +8,7 @@ import pytest
 
 from peer.extensions.tasks.worker.attempt import open_task_log
 from peer.home.clock import SystemClock, SystemEntropy
-from peer.home.secrets.detection import find_secret
+from peer.home.secrets import find_secret
 from peer.home.storage import open_home_in
 from peer.interfaces.web.auth import issue_login_token
 from soma_protocol.errors import SecretError

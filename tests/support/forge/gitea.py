@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 
 from peer.extensions.forge.clients.records import CheckState, ForgeLocation, ReviewVerdict
-from peer.home.secrets.http import HttpConnectionError, HttpResponse, send_request
+from peer.home.http import HttpConnectionError, HttpResponse, send_request
 from tests.support.forge.fake import BOT, MAINTAINER, STRANGER
 from tests.support.polling import wait_until
 from tests.support.servers.ports import find_free_port

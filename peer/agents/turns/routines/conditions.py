@@ -14,7 +14,7 @@ from peer.agents.turns.routines.checks import get_event_folder
 from peer.agents.turns.routines.runs import MAX_EVENT_BYTES, add_event
 from peer.home.child_process import kill_leftover_processes, locate_group_records
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import mask_secrets
+from peer.home.secrets import mask_secrets
 from peer.home.storage.paths import make_private_folder, open_private
 from peer.home.storage.routines import StoredRoutine
 from peer.home.subprocesses import kill_process_tree, wait_for_exit

@@ -17,7 +17,7 @@ from peer.bus.mail.sender import load_readable_head
 from peer.home.journal import find_calling_turn, record_action, replay_action
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import describe_schedule, load_zone, parse_schedule
-from peer.home.secrets.detection import mask_secrets
+from peer.home.secrets import mask_secrets
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.storage.routines import StoredRoutine
 from peer.home.storage.turns import TurnRecord

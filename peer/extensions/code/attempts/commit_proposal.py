@@ -9,7 +9,7 @@ from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.task_secrets import open_detector
 from peer.extensions.tasks.worker.attempt import Attempt
-from peer.home.secrets.detection import mask_secrets
+from peer.home.secrets import mask_secrets
 from peer.home.text import one_line
 from peer.home.untrusted import quote_untrusted
 

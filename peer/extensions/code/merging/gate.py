@@ -53,7 +53,7 @@ from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.tasks.task_secrets import open_detector
 from peer.extensions.tasks.transfer.artifacts import unpack_received
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import SecretDetector
+from peer.home.secrets import SecretDetector
 from peer.home.text import format_count
 from soma_protocol.errors import HumanNeededError, UsageError
 

@@ -31,7 +31,7 @@ from peer.extensions.tasks.task_paths import WORKSPACE
 from peer.extensions.tasks.workspace.hints import describe_refusals
 from peer.extensions.tasks.workspace.runner import CheckBlockedError, Step, StepResult
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import mask_secrets
+from peer.home.secrets import mask_secrets
 from peer.platform.shell import join_posix
 from peer.platform.untrusted_files import open_untrusted_file
 from soma_protocol.errors import UsageError

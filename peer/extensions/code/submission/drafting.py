@@ -28,7 +28,7 @@ from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.wire.tasks import AGENT
 from peer.home.config.toml_source import parse_toml
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import mask_secrets
+from peer.home.secrets import mask_secrets
 from peer.home.text import one_line
 from peer.home.untrusted import quote_untrusted
 from soma_protocol.errors import SomaError, UsageError

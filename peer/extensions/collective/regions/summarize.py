@@ -28,7 +28,7 @@ from peer.home.clock import read_clock
 from peer.home.effective_documents import parse_readable_body
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import mask_secrets
+from peer.home.secrets import mask_secrets
 from peer.home.storage import state_keys, statistics
 from peer.home.text import one_line
 from peer.knowledge.insights.visibility import (

@@ -21,7 +21,7 @@ from peer.extensions.engines.interface.engine import EngineEvent
 from peer.extensions.engines.providers import Provider
 from peer.extensions.engines.sandbox.launch import Launch
 from peer.home.caller import RUN_VARIABLES
-from peer.home.secrets.files import read_secret
+from peer.home.secret_files import read_secret
 
 _MAX_ARGUMENT_CHARS = 10_000  # The worker would not answer an overlong line.
 

@@ -24,7 +24,7 @@ from peer.extensions.engines.interface.reset_times import find_reset_time
 from peer.extensions.engines.json_fields import get_field, get_text, list_objects, parse_object
 from peer.extensions.engines.providers import Provider
 from peer.home.clock import SystemClock, sleep_ms
-from peer.home.secrets.http import (
+from peer.home.http import (
     HttpConnectionError,
     HttpRequestError,
     HttpResponse,

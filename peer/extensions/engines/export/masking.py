@@ -14,7 +14,7 @@ from itertools import chain
 from peer.extensions.engines.export.reader import FilePart, read_lines
 from peer.extensions.engines.omissions import Omission
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import (
+from peer.home.secrets import (
     SecretDetector,
     is_distinctive,
     mask_home_directory,

@@ -26,7 +26,7 @@ from threading import Thread
 from typing import TYPE_CHECKING, Any
 
 from peer.extensions.engines.gateway.gateway_client import MAX_MESSAGE_BYTES, build_error_result
-from peer.home.secrets.detection import SecretDetector
+from peer.home.secrets import SecretDetector
 
 if TYPE_CHECKING:
     from mcp import Client

@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import Literal, NamedTuple, get_args
 
 from peer.extensions.engines.file_names import TRANSCRIPT
-from peer.home.secrets.detection import mask_own_secrets
+from peer.home.secrets import mask_own_secrets
 from peer.home.text import one_line
 
 MAX_ENTRY_CHARS = 6_000

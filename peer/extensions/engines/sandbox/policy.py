@@ -44,7 +44,7 @@ from peer.extensions.engines.sandbox.secret_sources import list_secret_sources
 from peer.extensions.engines.sandbox.startup import build_link_script, build_startup_script
 from peer.extensions.engines.settings import WORK
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.files import remove_stored_tokens
+from peer.home.secret_files import remove_stored_tokens
 from peer.home.storage.paths import (
     SANDBOX_FOLDER_PREFIX,
     get_default_home,

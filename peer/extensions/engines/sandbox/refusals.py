@@ -35,7 +35,7 @@ from peer.extensions.engines.wire import (
     RefusalKind,
 )
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import find_secret
+from peer.home.secrets import find_secret
 from peer.platform.programs import find_program
 
 _MAX_LINES = 500

@@ -13,7 +13,7 @@ from peer.home.caller import TASK_VARIABLE
 from peer.home.child_process import TaskProcess, check_wrap_command
 from peer.home.config.settings import strip_privileged_variables
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.files import remove_stored_tokens
+from peer.home.secret_files import remove_stored_tokens
 from peer.platform.programs import resolve_command, restrict_search_path
 from peer.platform.shell import split_command
 

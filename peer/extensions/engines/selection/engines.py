@@ -25,7 +25,7 @@ from peer.extensions.engines.selection.status import format_cooldown_name
 from peer.extensions.engines.settings import ACP_AGENTS, CUSTOM_ENGINES, WORK
 from peer.home.environment import override_environment
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.files import remove_stored_tokens
+from peer.home.secret_files import remove_stored_tokens
 from peer.home.text import one_line
 
 _PLACEHOLDER = "{}"  # Some of the variables are parsed as JSON.

@@ -9,7 +9,7 @@ from peer.extensions.engines.interface.transcript import (
     TranscriptEntry,
     shorten_text,
 )
-from peer.home.secrets.detection import SecretDetector
+from peer.home.secrets import SecretDetector
 
 MAX_JOURNAL_CHARS = 2_000
 # A secret that the first cut splits lies in the part that the second one leaves out.

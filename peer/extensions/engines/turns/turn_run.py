@@ -26,7 +26,7 @@ from peer.extensions.engines.turns import conversations
 from peer.extensions.engines.turns.tool_journal import ToolJournal
 from peer.home.caller import GATEWAY_VARIABLE, TURN_VARIABLE
 from peer.home.child_process import TaskProcess, locate_group_records
-from peer.home.secrets.detection import mask_own_secrets
+from peer.home.secrets import mask_own_secrets
 from peer.home.storage.paths import make_private_folder
 from peer.home.text import one_line
 from peer.home.version import PEER_COMMAND

@@ -36,7 +36,7 @@ from peer.extensions.forge.clients.rest import (
     send,
 )
 from peer.extensions.forge.clients.uploads import download_image
-from peer.home.secrets.http import HttpResponse
+from peer.home.http import HttpResponse
 from soma_protocol.records import replace
 
 _PAGE_SIZE = 50  # A server may return fewer.

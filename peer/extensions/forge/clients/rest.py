@@ -25,7 +25,7 @@ from peer.extensions.forge.clients.errors import (
 )
 from peer.extensions.forge.clients.records import ForgeLocation
 from peer.home.clock import SystemClock
-from peer.home.secrets.http import HttpRequestError, HttpResponse, send_request
+from peer.home.http import HttpRequestError, HttpResponse, send_request
 from peer.home.text import one_line
 
 MAX_PAGES = 200

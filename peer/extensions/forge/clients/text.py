@@ -16,7 +16,7 @@ from collections import Counter
 
 from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.git.message_text import BOT_COMMAND, remove_directives, remove_invisible
-from peer.home.secrets.detection import MASK, SecretDetector, mask_secrets
+from peer.home.secrets import MASK, SecretDetector, mask_secrets
 
 # The group is the address.
 IMAGE_TAG = r"""(?i:<img(?:"[^"<]*+"|[^<>"])*?\ssrc\s*+=\s*+["']?([^\s"'<>]++)[^<>]*+>?)"""

@@ -17,7 +17,7 @@ from dataclasses import asdict, field
 
 from peer.extensions.forge.clients.errors import BadTokenError
 from peer.extensions.forge.clients.records import ForgeKind, ForgeLocation
-from peer.home.secrets.files import list_token_files
+from peer.home.secret_files import list_token_files
 from peer.home.storage.paths import make_private_folder, read_private, write_private
 from soma_protocol.records import record
 

@@ -25,7 +25,7 @@ from peer.extensions.forge.clients.tokens import find_token
 from peer.extensions.forge.clients.uploads import list_files
 from peer.extensions.forge.polling import feedback_rules as rules
 from peer.extensions.forge.polling.context import PollContext
-from peer.home.secrets.detection import SecretDetector
+from peer.home.secrets import SecretDetector
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import wire
 from soma_protocol.errors import HumanNeededError

@@ -22,7 +22,7 @@ from peer.extensions.tasks.git.saved_work import FOLLOW_UP
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.task_secrets import list_task_directories
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import SecretDetector
+from peer.home.secrets import SecretDetector
 
 
 class BranchConflictError(MergeError):

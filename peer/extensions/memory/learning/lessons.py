@@ -21,7 +21,7 @@ from peer.extensions.memory.learning.failures import is_retry
 from peer.extensions.memory.storage.lesson_cues import LessonCue, LessonCueStore
 from peer.home.local_peer import LocalPeer
 from peer.home.repository import find_repository
-from peer.home.secrets.detection import mask_home_directory
+from peer.home.secrets import mask_home_directory
 from peer.home.untrusted import quote_untrusted
 from soma_protocol import limits
 from soma_protocol.messages import Insight, InsightTriggers

@@ -7,7 +7,7 @@ import re
 from peer.extensions.memory.triggers.errors import find_error_pattern
 from peer.extensions.memory.triggers.lookup import find_triggered
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import (
+from peer.home.secrets import (
     SecretDetector,
     list_labelled_values,
     mask_home_directory,

@@ -42,7 +42,7 @@ from peer.extensions.memory.storage.imports import (
 from peer.home.caller import require_user
 from peer.home.local_peer import LocalPeer
 from peer.home.repository import find_repository, identify_repository
-from peer.home.secrets.detection import SecretDetector
+from peer.home.secrets import SecretDetector
 from peer.home.text import JsonModel, one_line
 from peer.home.validation import convert_to_topic
 from peer.knowledge.insights.scope import describe_repository

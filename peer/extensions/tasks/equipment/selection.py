@@ -29,7 +29,7 @@ from peer.extensions.tasks.wire.task_messages import Lack
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS, SHELL
 from peer.home.environment import load_account
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import mask_own_secrets
+from peer.home.secrets import mask_own_secrets
 from peer.home.storage.paths import make_private_folder, write_private
 from peer.trust.policy import Action, list_own_machines
 

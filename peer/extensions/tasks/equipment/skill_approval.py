@@ -12,7 +12,7 @@ import unicodedata
 
 from peer.extensions.engines.skill_format import SKILL_FILE, SkillError, parse_skill
 from peer.extensions.tasks.wire import tasks
-from peer.home.secrets.detection import find_secret
+from peer.home.secrets import find_secret
 from peer.home.validation import validate_name
 from peer.membership.stewards.charters import get_base_charter, sign_skills
 from peer.membership.stewards.signing import SigningSession

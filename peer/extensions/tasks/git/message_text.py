@@ -14,7 +14,7 @@ import unicodedata
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from peer.home.secrets.detection import mask_secrets
+from peer.home.secrets import mask_secrets
 
 TRAILER = "Peer-Task"  # In a commit message, it names the commit's task.
 MAX_PROPOSAL_BYTES = 4_000

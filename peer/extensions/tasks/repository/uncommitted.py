@@ -19,7 +19,7 @@ from peer.extensions.tasks.git.working_tree import (
     snapshot_working_tree,
 )
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import SecretDetector
+from peer.home.secrets import SecretDetector
 from peer.home.storage.paths import get_home_root
 from peer.home.text import format_count
 from peer.platform.encoding import decode_losslessly

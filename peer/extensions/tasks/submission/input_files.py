@@ -17,7 +17,7 @@ from peer.extensions.engines.sandbox.policy import list_private_paths
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.repository.uncommitted import ENVIRONMENT_FILE
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import SecretDetector
+from peer.home.secrets import SecretDetector
 from peer.platform.untrusted_files import copy_untrusted_file
 from peer.trust.governance.secret_screening import refuse_closed_path, refuse_secrets
 from soma_protocol import limits

@@ -63,7 +63,7 @@ from peer.home.environment import record_user_environment
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.repository import find_repository
-from peer.home.secrets.detection import SecretDetector
+from peer.home.secrets import SecretDetector
 from peer.home.validation import check_utf8
 from peer.trust.governance.refresh import read_local_documents
 from peer.trust.governance.secret_screening import refuse_closed_path, refuse_secrets

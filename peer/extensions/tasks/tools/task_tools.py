@@ -51,7 +51,7 @@ from peer.extensions.tasks.turns.task_records import find_task_depth
 from peer.extensions.tasks.views.task_notes import format_note
 from peer.home.caller import TASK_VARIABLE, CallingTask
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.detection import mask_secrets
+from peer.home.secrets import mask_secrets
 from peer.home.storage.knowledge.graph import KnowledgeNode
 from peer.home.untrusted import UNTRUSTED_NOTICE
 from peer.home.validation import validate_text

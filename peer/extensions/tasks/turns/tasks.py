@@ -39,7 +39,7 @@ from peer.home.agent_config import load_agent_config
 from peer.home.journal import find_calling_turn, record_action, replay_action
 from peer.home.local_peer import LocalPeer
 from peer.home.repository import identify_repository
-from peer.home.secrets.detection import mask_secrets
+from peer.home.secrets import mask_secrets
 from peer.home.storage.turns import Cause, TurnRecord
 from peer.home.text import Row, one_line, truncate
 from peer.home.validation import validate_text

@@ -48,7 +48,7 @@ from peer.home.child_process import TaskProcess
 from peer.home.clock import sleep_ms
 from peer.home.departure import is_departing
 from peer.home.local_peer import LocalPeer, load_announced_interval_ms
-from peer.home.secrets.detection import mask_own_secrets
+from peer.home.secrets import mask_own_secrets
 from peer.home.storage import state_keys
 from peer.home.storage.paths import get_home_root, make_private_folder
 from peer.platform.deletion import delete_tree

@@ -18,7 +18,7 @@ from peer.extensions.engines.api.client import ModelClient, ModelError
 from peer.extensions.engines.api.history import Message
 from peer.extensions.engines.providers import list_providers
 from peer.home.config.settings import build_settings
-from peer.home.secrets.http import HttpConnectionError, send_request
+from peer.home.http import HttpConnectionError, send_request
 from peer.platform.shell import split_command
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.support.servers.ports import find_free_port

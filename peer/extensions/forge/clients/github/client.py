@@ -23,7 +23,7 @@ from peer.extensions.forge.clients.errors import (
 )
 from peer.extensions.forge.clients.records import ForgeLocation
 from peer.home.clock import SystemClock
-from peer.home.secrets.http import HttpResponse
+from peer.home.http import HttpResponse
 from peer.home.text import one_line
 
 Json = dict[str, Any]

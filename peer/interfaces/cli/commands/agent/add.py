@@ -15,7 +15,7 @@ from peer.home.caller import require_user
 from peer.home.environment import record_user_environment
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets.formats import locate_formats
+from peer.home.secret_formats import locate_formats
 from peer.home.storage.paths import list_identities
 from peer.home.text import format_count
 from peer.interfaces.cli.arguments import parse_directory

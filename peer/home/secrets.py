@@ -4,7 +4,7 @@ A secret is one of these:
 
 1. A key, invitation code or access token of this software (SECRET-2). A model may drop the prefix,
    so the home's keys and tokens are also matched literally, and codes by their shape.
-2. A credential in a format of `peer.home.secrets.formats`.
+2. A credential in a format of `peer.home.secret_formats`.
 3. The value of a credential in this process's environment.
 4. The value of a credential in an environment file, such as `.env`, of the caller's repository or
    of a directory that the exit names. A value is public if the last commit has it in that file, or
@@ -33,8 +33,8 @@ from peer.home.agent_access import list_identity_folders
 from peer.home.agent_config import find_host_folder, load_agent_config
 from peer.home.extension_points import list_hooks
 from peer.home.repository import list_working_trees, query_git
-from peer.home.secrets.files import list_stored_tokens
-from peer.home.secrets.formats import OWN_FORMAT, locate_formats
+from peer.home.secret_files import list_stored_tokens
+from peer.home.secret_formats import OWN_FORMAT, locate_formats
 from peer.home.storage.paths import get_home_root
 from soma_protocol import canonical
 from soma_protocol.errors import HomeError, UsageError

@@ -1,4 +1,4 @@
-"""The formats of credentials that `peer.home.secrets.detection` recognises.
+"""The formats of credentials that `peer.home.secrets` recognises.
 
 Only formats with a distinctive prefix or structure are recognised, so that commit ids, hashes and
 prose cause no false alarms.

@@ -12,7 +12,7 @@ from http import HTTPStatus
 from typing import Any
 
 from peer.home import version
-from peer.home.secrets.detection import SecretDetector
+from peer.home.secrets import SecretDetector
 from peer.home.text import one_line
 from soma_protocol.records import record
 
