@@ -27,7 +27,7 @@ from peer.bus.delivery.read_receipts import apply_receipt
 from peer.bus.delivery.send import build_pages, send_to_member
 from peer.bus.delivery.store_pages import store_page
 from peer.home import keys
-from peer.home.encryption.decryption import decrypt_pairwise_field
+from peer.home.encryption.keyring import decrypt_pairwise_field
 from peer.home.item_kinds import load_stored_item, parse_extension_bodies
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys

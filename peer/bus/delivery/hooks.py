@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Literal
 
-from peer.home.extension_points import list_hooks
+from peer.home.extension_points import ExtensionPoint, list_hooks
+from peer.home.local_peer import LocalPeer
+from soma_protocol.messages import Item
 
 if TYPE_CHECKING:
-    from peer.home.local_peer import LocalPeer
     from peer.home.storage.usage import Usage
 
 # The names under which usage is reported, or the handling of received messages.
 Disclosure = Literal["usage names", "progress"]
+# A receiver gets a valid item and its audience, inside the transaction that marks the item as
+# processed. It returns the problem to report if it refuses the item.
+ITEM_RECEIVERS = ExtensionPoint[Callable[[LocalPeer, Item, str], str | None]]("item_receivers")
 
 
 class DeliveryHooks:

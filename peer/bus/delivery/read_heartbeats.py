@@ -5,16 +5,19 @@ never decrease within an epoch, and an ended epoch never returns.
 
 During a key rotation, a heartbeat's private fields can be omitted or need a key that has not
 arrived. The last known values then stay, and the file is read again once the key is there (HB-10).
+
+If a member runs another minor version, a problem names the machine to upgrade (FORMAT-31).
 """
 
 from __future__ import annotations
 
+import re
 from contextlib import suppress
 from itertools import chain
 from operator import attrgetter
 from typing import Any, NamedTuple
 
-from peer.bus.delivery import remote_epochs, spending, versions
+from peer.bus.delivery import remote_epochs, spending
 from peer.bus.delivery.heartbeat_age import date_heartbeat, measure_heartbeat_age_ms
 from peer.bus.delivery.heartbeat_sections import (
     CAPACITY_SECTION,
@@ -23,6 +26,7 @@ from peer.bus.delivery.heartbeat_sections import (
 )
 from peer.bus.delivery.pool_heartbeats import restrict_heartbeat, unwrap_heartbeat_key
 from peer.bus.delivery.store_pages import freeze_stream, record_fork
+from peer.home import version
 from peer.home.clock import ClockReading, read_clock
 from peer.home.encryption.keyring import find_cluster_key
 from peer.home.local_peer import LocalPeer
@@ -44,6 +48,7 @@ from soma_registry import layout, peer_folder
 from soma_registry.interface import content_digest
 
 _get_heads = attrgetter("heads")
+OTHER_VERSION = "other_version"  # The kind of problem. Its subject is the member's name.
 
 
 class _Reading(NamedTuple):
@@ -73,7 +78,7 @@ def read_member_heartbeats(
     # A heartbeat can announce the very roster that holds its key.
     if unlocked := frozenset(row.name for row in changed if _has_key_arrived(peer, row)):
         _read_heartbeats(peer, get_authorization(peer), unlocked, report)
-    report.problems += versions.report_versions(peer, names)
+    report.problems += report_versions(peer, names)
     return [neighbour.name for neighbour in changed]
 
 
@@ -99,7 +104,7 @@ def _read_heartbeats(
                 if reading is not None:
                     heartbeats.append(reading.heartbeat)
                     _apply_feed_head(peer, reading.heartbeat, data)
-                    versions.compare_version(peer, member, reading.heartbeat)
+                    compare_version(peer, member, reading.heartbeat)
                     private_fields.store(member.name, reading, neighbour)
                     changed.append(
                         _build_neighbour(peer, member.name, reading, data, neighbour, now)
@@ -416,3 +421,32 @@ def _find_announcer(digest: str, heartbeats: list[Heartbeat]) -> str:
         if any(isinstance(fields, dict) and fields.get("hash") == digest for fields in signed):
             return heartbeat.author.partition("@")[0]
     return "an unknown peer"
+
+
+def compare_version(peer: LocalPeer, member: Member, heartbeat: Heartbeat) -> None:
+    """Open or resolve the problem about a member's version, inside a transaction."""
+    own, other = _parse_version(version.NAME), _parse_version(heartbeat.software)
+    problems, name = peer.home.problems, member.name
+    # An agent runs the version of its host, which is named instead.
+    if other and other != own and not member.host and heartbeat.lifecycle != "left":
+        text = f"{name} runs version {other[0]}.{other[1]}, and this machine {version.VERSION}"
+        machine = f"the machine of {name}" if other < own else f"this machine ({peer.name})"
+        remedy = f"upgrade soma-network on {machine}"
+        problems.open_or_update(OTHER_VERSION, "warn", text, remedy, peer.clock.wall_ms(), name)
+    elif name in problems.get_subjects(OTHER_VERSION):
+        problems.resolve(OTHER_VERSION, peer.clock.wall_ms(), name)
+
+
+def report_versions(peer: LocalPeer, members: frozenset[str]) -> list[str]:
+    """Return a line for each of the members that has another version, and forget former members."""
+    problems = peer.home.problems
+    if problems.get_subjects(OTHER_VERSION) - members:
+        with peer.home.transaction(durable=False):
+            problems.resolve_all(OTHER_VERSION, peer.clock.wall_ms(), keep=members)
+    return [f"{problem.text!s}; {problem.remedy}" for problem in problems.list_open(OTHER_VERSION)]
+
+
+def _parse_version(software: str) -> tuple[int, ...]:
+    """Return the major and minor version of this software, or () for another implementation."""
+    match = re.match(r"soma-network ([0-9]{1,4})\.([0-9]{1,4})\.", software)
+    return tuple(map(int, match.groups())) if match else ()

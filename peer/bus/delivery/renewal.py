@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from itertools import accumulate
 
-from peer.bus.delivery.item_receivers import ITEM_RECEIVERS
+from peer.bus.delivery.hooks import ITEM_RECEIVERS
 from peer.home import ingest
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys

@@ -35,7 +35,7 @@ from peer.extensions.tasks.state_keys import (
 )
 from peer.home.caller import get_agent_name
 from peer.home.config.settings import Settings, load_settings
-from peer.home.encryption.decryption import decrypt_pairwise_field
+from peer.home.encryption.keyring import decrypt_pairwise_field
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import read_secret
 from peer.trust.governance.authorization import get_authorization

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from peer.extensions.collective.regions.summaries import exchange_summaries
 from peer.home.local_peer import LocalPeer
-from peer.knowledge.gossip.hooks import GossipHooks
+from peer.knowledge.gossip.bridge_tick import GossipHooks
 
 
 class CollectiveGossipHooks(GossipHooks):

@@ -38,7 +38,7 @@ class TaskKnowledgeHooks(KnowledgeHooks):
         """Yield the stored results and failures with any of the words, best and newest first."""
         from peer.extensions.tasks.storage.store import TaskStore
         from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
-        from peer.knowledge.insights.overlap import strip_ending
+        from peer.knowledge.insights.team_work import strip_ending
 
         records = []
         for task in home[TaskStore].list_by_state(("done", "review", "failed")):

@@ -25,8 +25,8 @@ from peer.home.config.setting_checks import (
     one_of,
 )
 from peer.home.config.setting_sections import Section, SettingValue, define_setting
-from peer.home.config.settings_file import read_settings_text
 from peer.home.extension_points import ExtensionPoint
+from peer.platform.encoding import open_text
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
 
@@ -35,6 +35,7 @@ SETTINGS_LOCK = "settings.lock"
 _EXTENSION_SECTIONS = ExtensionPoint[Section[Any]]("settings")
 T = TypeVar("T")
 Origin = Literal["default", "file", "environment"]
+_DEFAULT_ORIGIN: Origin = "default"
 
 
 @record(kw_only=True)
@@ -136,7 +137,6 @@ _CORE_SECTIONS: dict[str, Section[Any]] = {
     "checks": Section("checks", CheckSettings),
 }
 _DEFAULTS = Settings()
-_DEFAULT_ORIGIN: Origin = "default"
 
 
 class ResolvedSetting(NamedTuple):
@@ -401,3 +401,21 @@ def _suggest_setting(name: str) -> str:
         by_key[key] for key in get_close_matches(name.rpartition(".")[2], by_key, 1, 0.65)
     ]
     return f"did you mean {similar[0]}?" if similar else ""
+
+
+def read_settings_text(path: str) -> str:
+    """Read a settings file, or return "" if it does not exist.
+
+    Raises:
+        UsageError: The file is unreadable or is not UTF-8.
+    """
+    try:
+        # Keep the editor's line endings.
+        with open_text(path, newline="") as file:
+            return file.read()
+    except FileNotFoundError:
+        return ""
+    except UnicodeDecodeError as error:
+        raise UsageError(f"{path} is not UTF-8", "save the file as UTF-8 or remove it") from error
+    except OSError as error:
+        raise UsageError(f"cannot read {path} ({error})", "fix or remove that file") from error

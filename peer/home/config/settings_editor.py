@@ -12,7 +12,7 @@ from typing import Any
 
 from peer.home.config import settings
 from peer.home.config.setting_sections import SettingValue
-from peer.home.config.settings_file import read_settings_text
+from peer.home.config.settings import read_settings_text
 from peer.home.lock import wait_for_lock
 from peer.home.storage.paths import write_private
 from peer.platform.shell import split_command

@@ -20,8 +20,17 @@ from peer.home.effective_documents import (
     load_signed_roster,
     summarize_documents,
 )
+from peer.home.encryption.key_holder import KeyHolder
+from soma_protocol import canonical
 from soma_protocol.errors import HomeError
-from soma_protocol.file_encryption import DecryptionKey, FileKey, derive_decryption_key
+from soma_protocol.file_encryption import (
+    DecryptionKey,
+    FileKey,
+    decrypt_file,
+    derive_decryption_key,
+    find_pairwise_key,
+    read_key_id,
+)
 from soma_protocol.governance.cluster_keys import (
     find_removed_holders,
     list_expired_rosters,
@@ -200,3 +209,22 @@ def find_member_key(peer: KeyHolder, name: str) -> str | None:
 def list_own_keys(peer: KeyHolder) -> list[DecryptionKey]:
     """Return the peer's private keys: that of its signer, then the pending and retired ones."""
     return list(_get_keyring(peer).own_keys.values())
+
+
+def decrypt_pairwise_field(peer: KeyHolder, context: bytes, ciphertext: str) -> bytes | None:
+    """Decrypt a field that is encrypted with a pairwise key.
+
+    Args:
+        peer: The local peer.
+        context: The context under which it was encrypted.
+        ciphertext: The field in base64url.
+
+    Returns:
+        The plaintext, or None if the field is meant for none of the peer's keys.
+
+    Raises:
+        RuleError: The field is damaged or has another context.
+    """
+    data = canonical.decode_base64(ciphertext)
+    key = find_pairwise_key(read_key_id(data), list_own_keys(peer))
+    return None if key is None else decrypt_file(key, context, data)

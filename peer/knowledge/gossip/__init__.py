@@ -4,10 +4,8 @@ A *bridge* is a pair of identities in one home that are members of two different
 signed pages from one cluster to the other inside `Relay` items, so every receiver can verify the
 original author's signature.
 
-- `forward` gossips published knowledge, within a budget. `selection` orders it, with the evidence
-  from `appraisal`.
+- `forward` gossips published knowledge and its erasures, within a budget. `selection` orders it.
 - `routing` forwards direct messages hop by hop.
-- `erasure` forwards erasures.
 - `ingest` accepts the items that a bridge has forwarded.
 - `status` creates links and reports their state, and `bridges` signs them.
 """

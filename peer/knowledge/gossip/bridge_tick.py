@@ -22,7 +22,6 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.sent import UnsentMonitor
 from peer.home.tick_report import TickReport
 from peer.knowledge.gossip.forward import forward_knowledge
-from peer.knowledge.gossip.hooks import GossipHooks
 from peer.knowledge.gossip.link import open_linked_identity, refresh_linked_documents
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import HumanNeededError, ShareUnavailableError, SomaError
@@ -112,3 +111,11 @@ def _forward_and_deliver(peer: LocalPeer, report: TickReport) -> None:
             if report.published > published_before or build_sections(peer) != sections_before:
                 report.seq = publish_current_heartbeat(peer, halted=authorization.halted)
     report.problems[:] = dict.fromkeys(report.problems)  # A failed delivery was tried twice.
+
+
+class GossipHooks:
+    """An extension's additions to the work of a bridge."""
+
+    def finish_round(self, peer: LocalPeer) -> list[str]:
+        """Write further files to the peer's cluster, even during a halt, and return problems."""
+        return []

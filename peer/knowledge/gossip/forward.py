@@ -9,7 +9,7 @@ queueing all stored insights (backfill). `peer.knowledge.gossip.selection` then 
 cross.
 
 Forwarded items and the scan position are committed in one transaction. Neither identity forwards
-while the other one is halted or paused.
+while the other one is halted or paused. An erasure follows its item to every cluster that has it.
 """
 
 from __future__ import annotations
@@ -20,7 +20,6 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.knowledge.graph import KnowledgeNode
 from peer.home.tick_report import TickReport
-from peer.knowledge.gossip.erasure import forward_erasures
 from peer.knowledge.gossip.link import (
     Link,
     get_target_id,
@@ -32,8 +31,9 @@ from peer.knowledge.gossip.routing import route_messages
 from peer.knowledge.gossip.selection import BATCH_ITEMS, Selection
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import publish_remote_rosters
+from soma_protocol import limits
 from soma_protocol.errors import HomeError, ShareError, UsageError
-from soma_protocol.messages import KNOWLEDGE_KINDS, Insight, Relay
+from soma_protocol.messages import KNOWLEDGE_KINDS, Erasure, Insight, Relay
 from soma_protocol.relay import (
     OPINION_KINDS,
     cluster_of,
@@ -176,3 +176,44 @@ def _is_forwardable(link: Link, node: KnowledgeNode) -> bool:
     """Return whether an item is unerased knowledge from outside the destination cluster."""
     is_local = cluster_of(node.author) == link.peer.identity.cluster
     return node.kind in KNOWLEDGE_KINDS and not is_local and has_body(node)
+
+
+def forward_erasures(link: Link) -> int:
+    """Erase this bridge's forwarded copies of items that their author has erased.
+
+    The whole relay (the wrapper that carried the item between clusters) is erased. Its other items
+    are published again in new relays.
+
+    Returns:
+        The number of relays erased.
+    """
+    home = link.peer.home
+    cursor_key = state_keys.LINK_ERASURE_DAY[link.source]
+    today = link.remote.home.state.age_days
+    erased_ids = set(
+        link.remote.home.erasures.list_erased_since(min(home.state.get(cursor_key), today))
+    )
+    erased_ids -= {
+        node.id
+        for node in link.remote.home.knowledge.get_many(erased_ids).values()
+        if has_body(node)
+    }
+    relays = home.relays.find_relays(erased_ids, link.peer.address) if erased_ids else []
+    if relays or home.state.get(cursor_key) != today:
+        surviving_ids = {
+            item_id for relay in relays for item_id in home.relays.list_relay_items(relay)
+        } - erased_ids
+        nodes = link.remote.home.knowledge.get_many(surviving_ids).values()
+        bundles = link.build_relays(node.item for node in nodes if has_body(node))
+        hashes = [
+            digest for relay_id in relays if (digest := home.erasures.get_item_hash(relay_id))
+        ]
+        with home.transaction():
+            for start in range(0, len(hashes), limits.erased_max):
+                batch = tuple(hashes[start : start + limits.erased_max])
+                erasure = link.compose(Erasure(items=batch))
+                link.publish(bundles, [erasure] if erasure else [])
+                bundles = []
+            home.erasures.erase(link.peer.address, hashes, home.state.age_days, is_local=True)
+            home.state.put(cursor_key, today)
+    return len(relays)

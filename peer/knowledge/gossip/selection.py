@@ -11,30 +11,42 @@ The eligible items then share the link's budget in this order:
    half of the budget unused, so that it never blocks new items.
 
 Disputes and the items of step 2, except questions, may exceed the budget by half.
-`peer.knowledge.gossip.priority` limits each member's use of that and of step 2, and reserves half
-of the budget for established authors. Nothing here writes to a home;
-`peer.knowledge.gossip.forward` commits the result.
+Each member's use of that and of step 2 is limited, and half of the budget is reserved for
+established authors (LINK-28). The evidence about an insight is gathered here for the rules in
+`soma_protocol.relay`. Nothing here writes to a home; `peer.knowledge.gossip.forward` commits the
+result.
 """
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
+from functools import cached_property
+from math import ceil
 from typing import NamedTuple
 
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
 from peer.home.storage.knowledge.graph import KnowledgeNode
 from peer.home.storage.knowledge.relays import PendingForward
-from peer.knowledge.gossip.appraisal import Appraiser, is_outdated
 from peer.knowledge.gossip.link import Link, get_target_id, has_body
-from peer.knowledge.gossip.priority import PriorityQuota, Reserve
+from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.visibility import filter_visible
 from peer.knowledge.questions.history import find_closed_ids
+from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import list_muted
 from peer.trust.policy import Action, allows
-from soma_protocol import DAY_MS
+from soma_protocol import DAY_MS, canonical
 from soma_protocol.knowledge import OPINION_EDGES, EdgeKind, IncomingEdge
 from soma_protocol.messages import Answer, Dispute, Endorsement, Insight, Question, Retraction
-from soma_protocol.relay import NO_SUPPORT, OPINION_KINDS, Support, cluster_of
+from soma_protocol.relay import (
+    NO_SUPPORT,
+    OPINION_KINDS,
+    Support,
+    cluster_of,
+    compute_support,
+    is_held,
+)
 
 BATCH_ITEMS = 1_000
 # A deferred item is dropped after this time. An insight that only lacks budget joins the backlog.
@@ -52,6 +64,12 @@ _EDGE_BY_KIND: dict[str, EdgeKind] = {
     Dispute.kind: "refutes",
     Retraction.kind: "retracts",
 }
+_OPPOSING_EDGES = ("refutes", "supersedes")
+PERIOD_DAYS = 8  # The budget counts today and the seven days before.
+MIN_ITEMS_PER_MEMBER = 5
+_SHARES_PER_BUDGET = 8
+_NEWCOMERS = ""
+_HISTORY_DAYS = 30  # An author that has been silent for longer is no longer established.
 
 
 class _Candidate(NamedTuple):
@@ -323,3 +341,163 @@ def _rank_candidates(candidates: list[_Candidate]) -> list[_Candidate]:
         turns[group] += 1
         keys[entry.id] = not entry.is_backlog, entry.support, -turns[group], -entry.row_id
     return sorted(candidates, key=lambda entry: keys[entry.id], reverse=True)
+
+
+class Appraiser:
+    """Judges insights as the bridge's identity in their source cluster sees them, for one tick."""
+
+    def __init__(self, peer: LocalPeer) -> None:
+        self._knowledge = peer.home.knowledge
+        self._beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
+        stewards = map(peer.full_address, get_authorization(peer).mailboxes)
+        self._address = peer.address
+        self._stewards = set(stewards)
+
+    def should_hold(
+        self, insight: KnowledgeNode, edges: list[IncomingEdge], bridges: list[str]
+    ) -> bool:
+        """Return whether an insight's disputes or its author's reputation keep it from crossing.
+
+        Args:
+            insight: The insight.
+            edges: The opinions on it.
+            bridges: The bridges that brought it from a third cluster, if any.
+        """
+        author = insight.author
+        evidence = self._beliefs.evidence
+        expectation = evidence.get_author_reputation(author).expectation
+        if bridges:
+            best = max(evidence.get_author_reputation(bridge).expectation for bridge in bridges)
+            expectation = min(expectation, best)
+        overall = min(
+            self._beliefs.get_reputation(author).expectation,
+            evidence.get_reputation(author).expectation,
+        )
+        disputes = [edge for edge in edges if edge.link in _OPPOSING_EDGES]
+        # Agents make mistakes, so one agent's dispute only accompanies the insight.
+        is_doubted = len(disputes) > 1 or any(map(self._is_deliberate, disputes))
+        support = self.measure_support(author, edges) if is_doubted else NO_SUPPORT
+        return is_held(expectation, overall, self.get_trust(author, insight.id), support)
+
+    def _is_deliberate(self, opinion: IncomingEdge) -> bool:
+        """Return whether an opinion comes from the bridge or from a person."""
+        node = self._knowledge.get(opinion.id)
+        return opinion.author == self._address or (node is not None and node.item.head.is_by_user)
+
+    def measure_support(self, author: str, edges: list[IncomingEdge]) -> Support:
+        """Weigh other peers' opinions on an author's insight.
+
+        The opinions that one bridge forwarded count once on each side, and no more than that bridge
+        (LINK-6). Those with an unverified author do not count.
+        """
+        opinions = [edge for edge in edges if edge.author != author and edge.link != "retracts"]
+        if not opinions:
+            return NO_SUPPORT
+        bridges = self._knowledge.get_bridges([edge.id for edge in opinions])
+        endorsers: dict[str, float] = defaultdict(float)
+        disputers: dict[str, float] = defaultdict(float)
+        for edge in opinions:
+            if self._beliefs.forwarded_authors.is_unverified(edge.id, edge.author):
+                continue
+            member = next(iter(bridges[edge.id]), edge.author)
+            trust = min(self.get_trust(member, edge.id), self.get_trust(edge.author, edge.id))
+            side = disputers if edge.link in _OPPOSING_EDGES else endorsers
+            side[member] = max(side[member], trust)
+        return compute_support(endorsers.values(), disputers.values())
+
+    def get_trust(self, address: str, item_id: str) -> float:
+        """Return the trust in the peer that wrote or forwarded an item, from 0 to 1."""
+        return 1.0 if self._is_fully_trusted(address, item_id) else self._beliefs.get_trust(address)
+
+    def _is_fully_trusted(self, address: str, item_id: str) -> bool:
+        """Return whether an item comes from the bridge, or from a steward in person."""
+        node = self._knowledge.get(item_id) if address in self._stewards else None
+        return address == self._address or (node is not None and node.item.head.is_by_user)
+
+
+def is_outdated(node: KnowledgeNode, edges: list[IncomingEdge], now_ms: int) -> bool:
+    """Return whether an item has expired, or one of its edges shows that its author revised it."""
+    item = node.item
+    valid_until = item.body.valid_until if isinstance(item.body, Insight) else None
+    return any(
+        end is not None and end <= now_ms for end in (valid_until, item.head.expires)
+    ) or any(edge.link == "supersedes" and edge.author == node.author for edge in edges)
+
+
+class PriorityQuota:
+    """The number of items that each member has given priority on one link in this period.
+
+    An item from a third cluster is charged to the bridge that brought it, because that bridge or
+    that cluster could invent any number of authors.
+    """
+
+    def __init__(self, link: Link) -> None:
+        self._state = link.peer.home.state
+        self._knowledge = link.remote.home.knowledge
+        self._key = state_keys.LINK_PRIORITY_COUNTS[link.source]
+        self._period = str(self._state.age_days // PERIOD_DAYS)
+        self._limit = max(MIN_ITEMS_PER_MEMBER, link.budget // _SHARES_PER_BUDGET)
+
+    @cached_property
+    def _counts(self) -> Counter[str]:
+        by_period = canonical.decode(self._state.get(self._key) or b"{}")
+        return Counter[str](by_period.get(self._period))
+
+    def try_charge(self, item_id: str, author: str) -> bool:
+        """Charge the member responsible for an item, or return False if its quota is used up."""
+        member = next(iter(self._knowledge.get_bridges([item_id])[item_id]), author)
+        if self._counts[member] >= self._limit:
+            return False
+        self._counts[member] += 1
+        return True
+
+    def save_counts(self) -> None:
+        """Store the charges. Must be called inside a transaction."""
+        if self._counts:
+            self._state.put(self._key, canonical.encode({self._period: dict(self._counts)}))
+
+
+class Reserve:
+    """The second half of a link's budget, which its established authors share equally.
+
+    An author is established if an item of its own crossed before the day on which the first half
+    ran out. On a link without such a history, any item in the first half is enough. All other
+    authors together get one share, so identities that are created for a flood count as one.
+    """
+
+    def __init__(self, link: Link) -> None:
+        self._link = link
+        self._today = link.peer.home.state.age_days
+        self._chosen: list[str] = []
+        self._remaining: dict[str, int] = {}  # By author. It is filled when first needed.
+
+    def record(self, author: str) -> None:
+        """Note that an author's item crosses in this tick."""
+        self._chosen.append(author)
+        if self._remaining:
+            self._remaining[self._get_holder(author)] -= 1
+
+    def has_room(self, author: str, used: int) -> bool:
+        """Return whether an author has a share left, when `used` items of the reserve are gone."""
+        if not self._remaining:
+            self._load_shares(used)
+        return self._remaining[self._get_holder(author)] > 0
+
+    def _get_holder(self, author: str) -> str:
+        return author if author in self._remaining else _NEWCOMERS
+
+    def _load_shares(self, used: int) -> None:
+        link = self._link
+        history = link.peer.home.relays.list_forwarded_authors(
+            link.peer.address, link.source, self._today - _HISTORY_DAYS
+        )
+        history += [(author, self._today) for author in self._chosen]
+        boundary = max(len(history) - used, 0)
+        earlier = history[:boundary]
+        busy_day = earlier[-1][1] if earlier else self._today
+        authors = {author for author, day in earlier if day < busy_day} or dict(earlier).keys()
+        size = link.budget // 2
+        self._remaining = {author: ceil(size / len(authors)) for author in authors}
+        self._remaining[_NEWCOMERS] = size // (len(authors) + 1)
+        for author, _ in history[boundary:]:
+            self._remaining[self._get_holder(author)] -= 1

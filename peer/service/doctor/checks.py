@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import closing
 
 from peer.bus.delivery.key_state import CLONE_FIX
-from peer.bus.delivery.versions import OTHER_VERSION
+from peer.bus.delivery.read_heartbeats import OTHER_VERSION
 from peer.home import keys, lock
 from peer.home.clock import Clock
 from peer.home.config import settings

@@ -7,8 +7,12 @@ import re
 from collections.abc import Iterator
 from typing import Any, NamedTuple
 
-from peer.home.config.settings import SETTINGS_FILE, find_definition, validate_setting
-from peer.home.config.settings_file import read_settings_text
+from peer.home.config.settings import (
+    SETTINGS_FILE,
+    find_definition,
+    read_settings_text,
+    validate_setting,
+)
 from peer.home.config.toml_editor import TomlError, parse_toml, update_toml
 from soma_protocol.errors import UsageError
 

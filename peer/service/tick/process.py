@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import islice
 
-from peer.bus.delivery.item_receivers import ITEM_RECEIVERS
+from peer.bus.delivery.hooks import ITEM_RECEIVERS
 from peer.home.agent_config import is_agent_home
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer

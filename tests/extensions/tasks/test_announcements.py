@@ -9,7 +9,7 @@ from peer.extensions.tasks.dispatch.team_work import find_overlapping_work, list
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import commands, submit
 from peer.home.config import settings
-from peer.knowledge.insights.overlap import measure_overlap
+from peer.knowledge.insights.team_work import measure_overlap
 from soma_protocol import canonical
 from soma_protocol.governance.documents import Rule
 from soma_registry import peer_folder

@@ -43,7 +43,7 @@ from peer.home.secrets import mask_secrets
 from peer.home.storage.turns import Cause, TurnRecord
 from peer.home.text import Row, one_line, truncate
 from peer.home.validation import validate_text
-from peer.knowledge.insights.overlap import measure_overlap
+from peer.knowledge.insights.team_work import measure_overlap
 from peer.platform.shell import quote_argument
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_run_policy
