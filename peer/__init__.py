@@ -13,6 +13,7 @@ TYPE_CHECKING = False  # Avoids the cost of importing `typing`.
 if TYPE_CHECKING:
     from typing import Any
 
+    from peer.agents.turn import Turn as Turn
     from peer.agents.turns.briefing import TurnBriefing as TurnBriefing
     from peer.agents.turns.briefing import TurnMessage as TurnMessage
     from peer.agents.turns.routines.status import RoutineStatus as RoutineStatus
@@ -25,7 +26,6 @@ if TYPE_CHECKING:
     from peer.bus.mail.trace import Trace as Trace
     from peer.home.tick_report import TickReport as TickReport
     from peer.interfaces.api.peer import Peer as Peer
-    from peer.interfaces.api.turn import Turn as Turn
     from peer.interfaces.views.models import ActionItem as ActionItem
     from peer.interfaces.views.models import AgentSummary as AgentSummary
     from peer.interfaces.views.models import Goal as Goal
@@ -50,7 +50,7 @@ if TYPE_CHECKING:
 
 _MODULES = {
     "peer.interfaces.api.peer": ("Peer",),
-    "peer.interfaces.api.turn": ("Turn",),
+    "peer.agents.turn": ("Turn",),
     "peer.agents.turns.briefing": ("TurnBriefing", "TurnMessage"),
     "peer.agents.turns.routines.status": ("RoutineStatus",),
     "peer.bus.mail.cancel": ("Cancelled",),

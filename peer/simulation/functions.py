@@ -16,8 +16,8 @@ from contextlib import chdir, contextmanager
 from fnmatch import fnmatch
 from pathlib import Path
 
+from peer.agents.turn import Turn, TurnFunction, load_function
 from peer.home.safe_call import call_safely
-from peer.interfaces.api.turn import Turn, TurnFunction, load_function
 from soma_protocol.errors import UsageError
 
 MAX_DIRECTORY_BYTES = 20_000_000

@@ -6,13 +6,13 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from peer.agents.turn import TurnFunction
 from peer.home.agent_config import AgentConfig, save_agent_config
 from peer.home.config.settings import build_settings
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, state_keys
 from peer.home.storage.database import Database
 from peer.home.storage.paths import Identity
-from peer.interfaces.api.turn import TurnFunction
 from peer.membership.join import register_peer
 from peer.membership.stewards.admission import (
     apply_card,

@@ -22,13 +22,13 @@ from functools import partial
 from itertools import count
 from pathlib import Path
 
+from peer.agents.turn import Turn, TurnFunction, run_turn_in_process
 from peer.agents.turns.directory import CHECKLIST_FILE
 from peer.agents.turns.lifecycle import may_begin_turn
 from peer.bus.mail.send import build_message_body, send_items
 from peer.home.agent_config import AgentConfig
 from peer.home.caller import AGENT_MARKERS
 from peer.home.clock import seed_random_module
-from peer.interfaces.api.turn import Turn, TurnFunction, run_turn_in_process
 from peer.service.tick.phases import run_tick
 from peer.service.tick.question_schedule import get_follow_up_ms
 from peer.simulation.functions import (

@@ -12,11 +12,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Literal
 
+from peer.agents.turn import TurnFunction
 from peer.agents.turns.routines.runs import HEARTBEAT
 from peer.home.agent_config import Routine
 from peer.home.schedule import parse_optional_schedule, parse_schedule
 from peer.home.validation import parse_duration_ms, validate_goal_ids, validate_text
-from peer.interfaces.api.turn import TurnFunction
 from soma_protocol import limits, names
 from soma_protocol.errors import RuleError, UsageError
 

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from peer import Turn
+from peer.agents.turn import run_turn_in_process
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage.paths import select_identity
-from peer.interfaces.api.turn import run_turn_in_process
 from peer.trust.policy import Action, allows
 from tests.support.peer_cli import PeerCli
 

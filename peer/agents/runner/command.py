@@ -24,7 +24,7 @@ def run_command(turn: RunningTurn) -> TurnResult:
     """
     config = turn.config
     if config.function:
-        command = [*python_command("peer.agents.runner.function"), config.function]
+        command = [*python_command("peer.interfaces.api.function"), config.function]
     else:
         command = build_shell_command(config.command)
     # The command must find `peer`, even if the user runs that by its path.

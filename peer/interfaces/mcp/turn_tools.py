@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from datetime import timedelta
 from typing import Literal
 
+from peer.agents.turn import Turn
 from peer.agents.turns.briefing import decode_briefing
 from peer.bus.mail.send import Sent
 from peer.home.caller import TURN_VARIABLE
@@ -18,7 +19,6 @@ from peer.home.text import one_line
 from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.home.validation import parse_duration_ms
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.api.turn import Turn
 from peer.interfaces.formatting.output import ID_CHARS
 
 _MAX_HIT_CHARS = 2_000

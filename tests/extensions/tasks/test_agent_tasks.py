@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 from peer import AgentGroup, OwnerMessage, Peer, Scenario, Turn, simulate
+from peer.agents.turn import run_turn_in_process
 from peer.agents.turns.launcher import is_tick_needed
 from peer.agents.turns.limits import compute_daily_cost, find_obstacle, resume_agent
 from peer.agents.turns.states import MAX_CHAIN_TURNS
@@ -31,7 +32,6 @@ from peer.extensions.tasks.worker.loop import run_slot
 from peer.home.agent_config import Routine, load_agent_config
 from peer.home.caller import TURN_VARIABLE, UNREGISTERED, Caller
 from peer.home.local_peer import LocalPeer
-from peer.interfaces.api.turn import run_turn_in_process
 from peer.interfaces.views.agents import list_agent_items, list_agents
 from peer.membership.stewards.charter_toml import CharterDraft
 from peer.membership.stewards.charters import add_goal, retire_goal, sign_draft

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from peer import Turn
-from peer.interfaces.api.turn import TurnFunction, run_turn_in_process
+from peer.agents.turn import TurnFunction, run_turn_in_process
 from peer.interfaces.web.models import PageRequest
 from peer.interfaces.web.server import POLL_INTERVAL_S, stream_changes
 from peer.interfaces.web.team import build_team_page

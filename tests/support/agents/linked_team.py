@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from typing import Any
 
 from peer import Turn
+from peer.agents.turn import TurnFunction, run_turn_in_process
 from peer.bus.mail.send import send_items
 from peer.home.agent_config import AgentConfig, save_agent_config
 from peer.home.text import Row
-from peer.interfaces.api.turn import TurnFunction, run_turn_in_process
 from soma_protocol.messages import Body, Endorsement, Insight
 from tests.support.links import add_bridge
 from tests.support.network import Network

@@ -6,8 +6,8 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable
 
+from peer.agents.turn import run_turn_in_process
 from peer.home.local_peer import LocalPeer
-from peer.interfaces.api.turn import run_turn_in_process
 from peer.trust.policy import Action, Party, classify, is_allowed
 from soma_protocol.encrypted_fields import PUBLIC_FIELDS
 from soma_protocol.messages import Insight, Question

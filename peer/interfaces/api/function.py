@@ -1,4 +1,4 @@
-"""Call an agent's Python function: `python -m peer.agents.runner.function FILE:FUNCTION`.
+"""Call an agent's Python function: `python -m peer.interfaces.api.function FILE:FUNCTION`.
 
 The function's return value is written to stdout. Anything that it prints goes to the log.
 """
@@ -8,10 +8,10 @@ from __future__ import annotations
 import os
 import sys
 
+from peer.agents.turn import Turn, load_function
 from peer.agents.turns.briefing import decode_briefing
 from peer.home.caller import TURN_VARIABLE
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.api.turn import Turn, load_function
 
 
 def main(reference: str) -> None:
