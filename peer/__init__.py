@@ -13,7 +13,7 @@ TYPE_CHECKING = False  # Avoids the cost of importing `typing`.
 if TYPE_CHECKING:
     from typing import Any
 
-    from peer.agents.turn import Turn as Turn
+    from peer.agents import turn
     from peer.agents.turns.briefing import TurnBriefing as TurnBriefing
     from peer.agents.turns.briefing import TurnMessage as TurnMessage
     from peer.agents.turns.routines.status import RoutineStatus as RoutineStatus
@@ -26,13 +26,13 @@ if TYPE_CHECKING:
     from peer.bus.mail.trace import Trace as Trace
     from peer.home.tick_report import TickReport as TickReport
     from peer.interfaces.api.peer import Peer as Peer
+    from peer.interfaces.api.simulate import simulate as simulate
     from peer.interfaces.views.models import ActionItem as ActionItem
     from peer.interfaces.views.models import AgentSummary as AgentSummary
     from peer.interfaces.views.models import Goal as Goal
     from peer.interfaces.views.models import Neighbour as Neighbour
     from peer.interfaces.views.models import Status as Status
     from peer.simulation.results import SimulationResult as SimulationResult
-    from peer.simulation.run import simulate as simulate
     from peer.simulation.scenario import AgentGroup as AgentGroup
     from peer.simulation.scenario import Cluster as Cluster
     from peer.simulation.scenario import Fault as Fault
@@ -47,6 +47,8 @@ if TYPE_CHECKING:
     from soma_protocol.errors import TimedOutError as TimedOutError
     from soma_protocol.errors import UsageError as UsageError
     from soma_protocol.errors import WrongShareError as WrongShareError
+
+    Turn = turn.Turn[Peer]
 
 _MODULES = {
     "peer.interfaces.api.peer": ("Peer",),
@@ -67,7 +69,7 @@ _MODULES = {
     "peer.bus.mail.send": ("Sent",),
     "peer.bus.mail.trace": ("Event", "Trace"),
     "peer.simulation.results": ("SimulationResult",),
-    "peer.simulation.run": ("simulate",),
+    "peer.interfaces.api.simulate": ("simulate",),
     "peer.simulation.scenario": (
         "AgentGroup",
         "Cluster",

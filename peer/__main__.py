@@ -8,6 +8,7 @@ objects.
 from __future__ import annotations
 
 import gc
+import os
 import sys
 
 gc.set_threshold(50_000, 20, 100)
@@ -16,6 +17,11 @@ _LARGE_THRESHOLD = 150_000  # Some commands' imports alone would trigger a colle
 
 def main() -> int:
     """Run the command in `sys.argv` and return its exit code."""
+    if sys.argv[1:-1] == ["--call"] and "PEER_TURN" in os.environ:
+        from peer.interfaces.api.function import call_function
+
+        call_function(sys.argv[-1])
+        return 0
     try:
         if _try_fast_command(sys.argv[1:]):
             return 0

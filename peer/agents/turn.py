@@ -17,7 +17,7 @@ import runpy
 import sys
 from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Any, Generic, Literal, Protocol, TypeVar, cast
 
 from peer.agents.turns import lifecycle
 from peer.agents.turns.briefing import TurnBriefing, TurnMessage, build_briefing
@@ -32,26 +32,52 @@ from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely
 from peer.home.storage.turns import TurnRecord
 from peer.home.text import Row
-from peer.interfaces import reading
-from peer.interfaces.api.peer import Peer
 from peer.knowledge.reputation.scores import ReputationScorer
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
+    from peer.agents.turns.team import Announced
+    from peer.bus.mail.message import Message
+    from peer.bus.mail.send import Kind, Sent
+    from peer.knowledge.insights.feedback import Verdict
+    from peer.knowledge.insights.recall import RecallResult
     from soma_protocol.messages import Severity
 
 MAX_FOLLOW_UP = timedelta(days=90)
 _MAX_HITS = 20
 
 
-class Turn:
+class _Operations(Protocol):
+    """The methods of `Peer` through which a turn acts, so that it passes a command's checks."""
+
+    @property
+    def local(self) -> LocalPeer: ...
+    def send(self, to: str, text: str, *, kind: Kind = ...) -> Sent: ...
+    def ask(self, text: str) -> Sent: ...
+    def reply(self, id: str, text: str, *, fyi: bool) -> Sent: ...
+    def message(self, id: str) -> Message: ...
+    def mark_read(self, messages: Iterable[Message]) -> None: ...
+    def share(
+        self, text: str, *, topics: Iterable[str], confidence: float, everywhere: bool
+    ) -> Sent: ...
+    def recall(self, query: str, *, limit: int) -> RecallResult: ...
+    def rate(self, id: str, verdict: Verdict, *, reason: str) -> Sent: ...
+    def alert(self, text: str, *, severity: Severity) -> Sent: ...
+    def announce(self, text: str, *, goals: Iterable[str]) -> Announced: ...
+
+
+# Users see `Turn[Peer]`. The class `Peer` lies above this package, so the callers supply it.
+PeerT = TypeVar("PeerT")
+
+
+class Turn(Generic[PeerT]):
     """One turn of an agent: its briefing, and the tools with which it acts.
 
     A tool that fails raises a `SomaError` whose message suggests a fix. Every id may be shortened.
 
     Attributes:
-        peer: The agent's peer, with which the APIs of extensions act for this turn.
+        peer: The agent's `Peer`, with which the APIs of extensions act for this turn.
         agent: The agent's name.
         now: The time at which the turn began.
         messages: The new messages: any question, then the others, oldest first.
@@ -60,8 +86,9 @@ class Turn:
         prompt: The briefing as text for a model.
     """
 
-    def __init__(self, peer: Peer, briefing: TurnBriefing, prompt: str = "") -> None:
+    def __init__(self, peer: PeerT, briefing: TurnBriefing, prompt: str = "") -> None:
         self.peer = peer
+        self._operations = cast(_Operations, peer)
         self.agent = briefing.agent
         self.now = datetime.fromisoformat(briefing.now)
         self.messages = briefing.messages
@@ -71,7 +98,7 @@ class Turn:
 
     def send(self, to: str, text: str) -> str:
         """Send a note to the peer with a name, or to `all`, and return its id."""
-        return self.peer.send(to, text).ids[0]
+        return self._operations.send(to, text).ids[0]
 
     def ask(self, to: str, text: str) -> str:
         """Ask the peer with a name, or the likeliest expert with `all`; return the question's id.
@@ -79,7 +106,11 @@ class Turn:
         A later turn continues this one with the answers to all of its questions. The `re` of an
         answer is this id.
         """
-        sent = self.peer.ask(text) if to == "all" else self.peer.send(to, text, kind="question")
+        sent = (
+            self._operations.ask(text)
+            if to == "all"
+            else self._operations.send(to, text, kind="question")
+        )
         return sent.ids[0]
 
     def reply(self, message: TurnMessage | str, text: str, *, fyi: bool = False) -> str:
@@ -92,17 +123,19 @@ class Turn:
                 recipient's question.
         """
         message_id = message if isinstance(message, str) else message.id
-        return self.peer.reply(message_id, text, fyi=fyi).ids[0]
+        return self._operations.reply(message_id, text, fyi=fyi).ids[0]
 
     def read(self, message_id: str) -> str:
         """Return the complete text of a message, which the briefing may have cut."""
-        message = reading.get_message(self.peer, message_id)
-        reading.mark_read(self.peer, [message])
+        message = self._operations.message(message_id)
+        self._operations.mark_read([message])
         return message.text
 
     def share(self, text: str, *, topics: Iterable[str] = (), confidence: float = 0.5) -> str:
         """Publish an insight with a confidence from 0 to 1, and return its id."""
-        return self.peer.share(text, topics=topics, confidence=confidence, everywhere=True).ids[0]
+        return self._operations.share(
+            text, topics=topics, confidence=confidence, everywhere=True
+        ).ids[0]
 
     def search(self, query: str) -> list[Row]:
         """Search the team's knowledge, and the summaries of the agent's own turns.
@@ -111,10 +144,10 @@ class Turn:
             Up to twenty hits, best first, with `id`, `kind`, `from`, `at` and `text`. The kind of a
             summary is `turn`. A hit from a linked cluster also has its author's `score`.
         """
-        scorer = ReputationScorer(self.peer.home, self.peer.address)
+        scorer = ReputationScorer(self._operations.local.home, self._operations.local.address)
         rows: list[Row] = [
             {"id": hit.id, "kind": hit.kind, "from": hit.sender, "at": hit.at, "text": hit.text}
-            for hit in self.peer.recall(query, limit=_MAX_HITS).hits
+            for hit in self._operations.recall(query, limit=_MAX_HITS).hits
         ]
         for row in rows:
             if "@" in row["from"]:
@@ -123,11 +156,11 @@ class Turn:
 
     def rate(self, insight_id: str, verdict: Literal["helped", "wrong"], reason: str = "") -> None:
         """Report that another peer's insight has helped, or give the reason why it is wrong."""
-        self.peer.rate(insight_id, verdict, reason=reason)
+        self._operations.rate(insight_id, verdict, reason=reason)
 
     def alert(self, text: str, severity: Severity = "critical") -> str:
         """Publish an alert, and return its id. A critical one starts a turn of each teammate."""
-        return self.peer.alert(text, severity=severity).ids[0]
+        return self._operations.alert(text, severity=severity).ids[0]
 
     def announce(self, text: str, *, goals: Iterable[str] = ()) -> list[Row]:
         """Announce the agent's current work to the team, with the goals that it serves.
@@ -135,7 +168,7 @@ class Turn:
         Returns:
             Up to three pieces of teammates' work that overlap it, with `id`, `from` and `text`.
         """
-        return self.peer.announce(text, goals=goals).overlaps
+        return self._operations.announce(text, goals=goals).overlaps
 
     def add_routine(
         self, text: str, *, at: datetime | timedelta | str = "", every: str = ""
@@ -157,11 +190,11 @@ class Turn:
         if isinstance(at, timedelta):
             at = f"{-(-at // timedelta(minutes=1))}m"
         at = at if isinstance(at, str) else at.isoformat()
-        return reminders.add_own_routine(self.peer.local, text, at=at, every=every)
+        return reminders.add_own_routine(self._operations.local, text, at=at, every=every)
 
     def list_routines(self) -> list[RoutineStatus]:
         """Return the agent's routines and reminders, including those that its owner has set."""
-        return list_routines(self.peer.local)
+        return list_routines(self._operations.local)
 
     def remove_routine(self, name: str) -> None:
         """Remove a routine or reminder that the agent has set.
@@ -170,7 +203,7 @@ class Turn:
             NotFoundError: None has this name.
             HumanNeededError: The owner has set it.
         """
-        reminders.remove_own_routine(self.peer.local, name)
+        reminders.remove_own_routine(self._operations.local, name)
 
     def finish(self, summary: str, follow_up: timedelta | None = None) -> None:
         """Set the turn's summary, and optionally a reminder of it after a delay.
@@ -181,10 +214,11 @@ class Turn:
         if follow_up is not None and not timedelta() <= follow_up <= MAX_FOLLOW_UP:
             raise UsageError(f"a follow-up must be within the next {MAX_FOLLOW_UP.days} days")
         delay_ms = None if follow_up is None else follow_up // timedelta(milliseconds=1)
-        lifecycle.record_summary(self.peer.local, summary, delay_ms)
+        lifecycle.record_summary(self._operations.local, summary, delay_ms)
 
 
-TurnFunction = Callable[[Turn], str | None]
+TurnFunction = Callable[[Turn[Any]], str | None]
+PeerFactory = Callable[[LocalPeer], _Operations]
 
 
 def load_function(reference: str, directory: str) -> TurnFunction:
@@ -206,8 +240,15 @@ def load_function(reference: str, directory: str) -> TurnFunction:
     return function
 
 
-def run_turn_in_process(agent: LocalPeer, function: TurnFunction) -> TurnRecord | None:
+def run_turn_in_process(
+    agent: LocalPeer, function: TurnFunction, make_peer: PeerFactory
+) -> TurnRecord | None:
     """Take a turn of an agent in this process if one is due, as the simulator does.
+
+    Args:
+        agent: The agent.
+        function: Its function.
+        make_peer: Returns `Turn.peer`, given the agent. This is `Peer.from_local`.
 
     Returns:
         The ended turn, or None if none was due. An exception in the function fails the turn.
@@ -216,13 +257,15 @@ def run_turn_in_process(agent: LocalPeer, function: TurnFunction) -> TurnRecord 
         turn = lifecycle.begin_turn(agent) if acquired else None
         if turn is None:
             return None
-        _call_function(agent, turn, function)
+        _call_function(agent, turn, function, make_peer)
     return agent.home.turns.get_last_turn()
 
 
-def _call_function(agent: LocalPeer, turn: TurnRecord, function: TurnFunction) -> None:
+def _call_function(
+    agent: LocalPeer, turn: TurnRecord, function: TurnFunction, make_peer: PeerFactory
+) -> None:
     briefing = fit_briefing(agent, build_briefing(agent, turn))
-    peer = Peer.from_local(replace(agent, caller=Caller(UNREGISTERED, program=TURN_PROGRAM)))
+    peer = make_peer(replace(agent, caller=Caller(UNREGISTERED, program=TURN_PROGRAM)))
     outcome: str | BaseException | None
     try:
         outcome = call_safely(function, Turn(peer, briefing, format_briefing(agent, briefing)))

@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from contextlib import chdir, contextmanager
 from fnmatch import fnmatch
 from pathlib import Path
+from typing import Any
 
 from peer.agents.turn import Turn, TurnFunction, load_function
 from peer.home.safe_call import call_safely
@@ -36,7 +37,7 @@ def install_function(function: str | TurnFunction, directory: Path) -> TurnFunct
     if isinstance(function, str):
         _copy_directory(Path(function.rpartition(":")[0]).absolute().parent, directory)
 
-    def take_turn(turn: Turn) -> str | None:
+    def take_turn(turn: Turn[Any]) -> str | None:
         with chdir(directory):
             if not isinstance(function, str):
                 return function(turn)

@@ -21,8 +21,9 @@ from contextlib import closing, contextmanager, suppress
 from functools import partial
 from itertools import count
 from pathlib import Path
+from typing import Any
 
-from peer.agents.turn import Turn, TurnFunction, run_turn_in_process
+from peer.agents.turn import PeerFactory, Turn, TurnFunction, run_turn_in_process
 from peer.agents.turns.directory import CHECKLIST_FILE
 from peer.agents.turns.lifecycle import may_begin_turn
 from peer.bus.mail.send import build_message_body, send_items
@@ -72,35 +73,23 @@ _SCRIPTED_RANK = -1  # The scenario's events precede the ticks of the same time.
 ProgressCallback = Callable[[float, int], None]
 
 
-def simulate(
+def run_scenario(
     scenario: Scenario | str | os.PathLike[str],
-    *,
-    seed: int = 1,
-    on_progress: ProgressCallback | None = None,
+    make_peer: PeerFactory,
+    seed: int,
+    on_progress: ProgressCallback | None,
 ) -> SimulationResult:
-    """Run Python agents as real peers on a simulated clock, and return the run's record.
-
-    The functions run in this process, without a sandbox. An exception in one, including
-    `SystemExit`, is a failed turn. The peers exist only in memory and in temporary files. During
-    the call, the working directory, the `PEER_` variables and the state of `random` belong to the
-    simulation, so do not run two in one process at once.
-
-    Args:
-        scenario: A scenario, or the path of its TOML file.
-        seed: The same scenario and seed give the same result.
-        on_progress: Called repeatedly with the completed fraction of the time, from 0 to 1, and the
-            number of turns so far.
-
-    Raises:
-        UsageError: The scenario is invalid. For a file, the message starts with `FILE:LINE`.
-    """
+    """Run a scenario as `peer.simulate` describes. `make_peer` returns each `Turn.peer`."""
     with _isolate_process(seed) as folder, open_scenario(scenario) as opened:
         validate_scenario(opened)
         for index, group in enumerate(opened.agents):
             with locate_errors("agents", index, "function"):
                 check_function(group.function, Path(folder, "trials", str(index)))
         agent_count = sum(len(group.list_names()) for group in opened.agents)
-        with speed_up_peers(agent_count), closing(_Simulation(opened, seed, folder)) as simulation:
+        with (
+            speed_up_peers(agent_count),
+            closing(_Simulation(opened, make_peer, seed, folder)) as simulation,
+        ):
             simulation.set_up()
             return simulation.run(on_progress or (lambda fraction, turns: None))
 
@@ -140,7 +129,8 @@ def _isolate_process(seed: int) -> Iterator[str]:
 class _Simulation:
     """The clusters and the pending events of one run."""
 
-    def __init__(self, scenario: Scenario, seed: int, folder: str) -> None:
+    def __init__(self, scenario: Scenario, make_peer: PeerFactory, seed: int, folder: str) -> None:
+        self._make_peer = make_peer
         self._scenario = scenario
         self._seed = seed
         self._folder = folder
@@ -372,7 +362,7 @@ class _Simulation:
         agent = node.peer
         tracebacks = []
 
-        def call(turn: Turn) -> str | None:
+        def call(turn: Turn[Any]) -> str | None:
             try:
                 with seed_random_module(f"{self._seed} {agent.address} {self._now_ms}"):
                     return function(turn)
@@ -380,7 +370,8 @@ class _Simulation:
                 tracebacks.append(format_traceback(error, self._folder))
                 raise
 
-        if not may_begin_turn(agent) or (turn := run_turn_in_process(agent, call)) is None:
+        turn = run_turn_in_process(agent, call, self._make_peer) if may_begin_turn(agent) else None
+        if turn is None:
             return
         self._turns.append(
             SimulatedTurn(

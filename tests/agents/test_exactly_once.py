@@ -14,7 +14,7 @@ import pytest
 from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
-from peer import Turn
+from peer import Peer, Turn
 from peer.agents.turn import run_turn_in_process
 from peer.agents.turns import lifecycle
 from peer.agents.turns.launcher import START_TIMEOUT_MS
@@ -124,7 +124,7 @@ class Shop:
             patch.object(send, "_write_batch", write_or_die),
             suppress(Killed),
         ):
-            run_turn_in_process(agent, self.take_turn)
+            run_turn_in_process(agent, self.take_turn, Peer.from_local)
 
     def finish(self) -> None:
         """Let all agents work without faults until nothing is left."""

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.costly
 
 def test_oldest_cause_gets_the_free_slot(make_team, monkeypatch: pytest.MonkeyPatch) -> None:
     started = []
-    monkeypatch.setattr(launcher, "_launch", lambda peer, turn: started.append(peer.name))
+    monkeypatch.setattr(launcher, "_launch", lambda peer, *_: started.append(peer.name))
     team = make_team(early=lambda turn: None, late=lambda turn: None)
     monkeypatch.setattr(launcher, "MAX_RUNNING_TURNS", 0)
     for name in ("early", "late"):

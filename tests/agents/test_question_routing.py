@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from peer import Turn
+from peer import Peer, Turn
 from peer.agents.turn import run_turn_in_process
 from peer.agents.turns.limits import pause_agent
 from peer.bus.mail.replies import resolve_opinion_target
@@ -81,7 +81,7 @@ class Team:
             for name, peer in self.network.peers.items():
                 self.network.tick(name)
                 if name in self.results and name not in self.stalled:
-                    run_turn_in_process(peer, partial(self._take_turn, name))
+                    run_turn_in_process(peer, partial(self._take_turn, name), Peer.from_local)
             self.network.clock.advance(30 * 60_000)
 
     def ask(self, name: str, text: str = QUESTION, *first: str, repository: str = "") -> str:

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from peer import Turn
+from peer import Peer, Turn
 from peer.agents.turn import run_turn_in_process
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage.paths import select_identity
@@ -61,14 +61,14 @@ class Machine(PeerCli):
 
         self("tick")
         with self.open(name) as agent:
-            run_turn_in_process(agent, read_messages)
+            run_turn_in_process(agent, read_messages, Peer.from_local)
         return texts
 
 
 def create_laptop(base: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     """Return the machine of the steward kay. No machine gets a job or starts a turn's process."""
     monkeypatch.setattr("peer.service.scheduling.install.list_schedulers", list)
-    monkeypatch.setattr("peer.agents.turns.launcher.start_turn", lambda peer: None)
+    monkeypatch.setattr("peer.agents.turns.launcher.start_turn", lambda *_: None)
     laptop = Machine(base / "laptop")
     laptop.base.mkdir()
     laptop(

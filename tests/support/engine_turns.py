@@ -153,5 +153,5 @@ class EngineAgent:
             process
             for process in psutil.process_iter(["cmdline"])
             # The fork server pads a command line with empty arguments.
-            if list(filter(None, process.info["cmdline"] or []))[-3:] == arguments
+            if list(filter(None, process.info["cmdline"] or []))[-4:-1] == arguments
         ]

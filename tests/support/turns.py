@@ -79,7 +79,7 @@ class Team:
             self.clock.advance(step_ms)
             for name in self.functions:
                 self.network.tick(name)
-                if run_turn_in_process(self[name], self._record(name)):
+                if run_turn_in_process(self[name], self._record(name), Peer.from_local):
                     self.network.tick(name)
             self.network.tick(OWNER)
 

@@ -1,8 +1,8 @@
-"""Entry point of a turn's process: `python -m peer.agents.runner FOLDER TURN`.
+"""Entry point of a turn's process: `python -m peer.agents.runner FOLDER TURN [TICKER]`.
 
 FOLDER is the agent's identity directory. If the process dies, the next tick records the failure.
-After the turn it ticks the agents of its machine, so that a conversation between them does not wait
-for the scheduler. Nor does the repetition of a failed turn.
+After the turn it ticks the agents of its machine through TICKER, so that a conversation between
+them does not wait for the scheduler. Nor does the repetition of a failed turn.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from contextlib import suppress
 
 from peer.agents.runner.command import run_command
 from peer.agents.runner.context import RunningTurn
+from peer.agents.runner.ticker import Ticker, load_ticker
 from peer.agents.turns import launcher
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.result import TurnResult
@@ -34,7 +35,7 @@ _LOCK_RETRY_MS = 20
 _MAX_RETRY_WAIT_MS = 15_000
 
 
-def main(folder: str, turn_id: int) -> None:
+def main(folder: str, turn_id: int, ticker_module: str = "") -> None:
     """Run a turn that a tick has begun, unless it has been given up in the meantime."""
     peer = open_peer(folder, read_identity(folder))
     with open_host(peer) as host:
@@ -42,19 +43,23 @@ def main(folder: str, turn_id: int) -> None:
             with lock.try_acquire(folder, launcher.TURN_LOCK) as acquired:
                 if acquired:
                     if launcher.confirm_start(peer, turn_id):
-                        _end_turn(peer, turn_id, _run_turn(RunningTurn(peer, host, turn_id)))
+                        turn = RunningTurn(peer, host, turn_id, ticker_module)
+                        _end_turn(peer, turn_id, _run_turn(turn))
                     break
             sleep_ms(_LOCK_RETRY_MS)
         for hooks in list_hooks(TurnHooks):
             hooks.follow_turn(peer, host)
-        from peer.service.tick.agents import tick_agent, tick_unattended_agents
+        if ticker_module:
+            _tick_after_turn(peer, host, load_ticker(ticker_module))
 
-        host.raw_share = peer.raw_share = start_watchdog(peer.raw_share, peer.clock)
-        with suppress(SomaError):  # The next scheduled tick reports it.
-            tick_agent(peer)
-            tick_unattended_agents(host)
-            if not lock.is_held(host.folder, lock.DAEMON_LOCK) and _wait_for_retry(peer):
-                tick_agent(peer)
+
+def _tick_after_turn(peer: LocalPeer, host: LocalPeer, ticker: Ticker) -> None:
+    host.raw_share = peer.raw_share = start_watchdog(peer.raw_share, peer.clock)
+    with suppress(SomaError):  # The next scheduled tick reports it.
+        ticker.tick_agent(peer)
+        ticker.tick_unattended_agents(host)
+        if not lock.is_held(host.folder, lock.DAEMON_LOCK) and _wait_for_retry(peer):
+            ticker.tick_agent(peer)
 
 
 def _wait_for_retry(peer: LocalPeer) -> bool:
@@ -89,4 +94,4 @@ def _end_turn(peer: LocalPeer, turn_id: int, result: TurnResult) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], int(sys.argv[2]))
+    main(sys.argv[1], int(sys.argv[2]), *sys.argv[3:])

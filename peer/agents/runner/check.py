@@ -1,4 +1,4 @@
-"""Entry point of a routine's check: `python -m peer.agents.runner.check FOLDER ROUTINE`.
+"""Entry point of a routine's check: `python -m peer.agents.runner.check FOLDER ROUTINE [TICKER]`.
 
 FOLDER is the agent's identity directory. Afterwards it ticks the agent if there is news, so that an
 event does not wait for the scheduler.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import sys
 from contextlib import suppress
 
+from peer.agents.runner.ticker import load_ticker
 from peer.agents.turns.routines import checks
 from peer.agents.turns.routines.conditions import poll_condition
 from peer.agents.turns.routines.files import collect_files, record_copy_failure
@@ -18,7 +19,6 @@ from peer.home.environment import use_user_environment
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.shared_folder import start_watchdog
 from peer.home.storage.paths import read_identity
-from peer.service.tick.agents import tick_agent
 from peer.trust.governance.home_peers import open_host
 from soma_protocol.errors import HomeError, SomaError
 
@@ -26,7 +26,7 @@ _LOCK_ATTEMPTS = 10  # Ticks hold the lock briefly to test it.
 _LOCK_RETRY_MS = 20
 
 
-def main(folder: str, name: str) -> None:
+def main(folder: str, name: str, ticker_module: str = "") -> None:
     """Run the check of a routine, unless another process does."""
     peer = open_peer(folder, read_identity(folder))
     for _ in range(_LOCK_ATTEMPTS):
@@ -35,11 +35,11 @@ def main(folder: str, name: str) -> None:
                 _check_routine(peer, name)
                 break
         sleep_ms(_LOCK_RETRY_MS)
-    routine = peer.home.routines.find(name)
+    routine = peer.home.routines.find(name) if ticker_module else None
     if routine and (routine.watch or routine.notice or peer.home.turns.list_causes("pending")):
         peer.raw_share = start_watchdog(peer.raw_share, peer.clock)
         with suppress(SomaError):  # The next scheduled tick reports it.
-            tick_agent(peer)
+            load_ticker(ticker_module).tick_agent(peer)
 
 
 def _check_routine(peer: LocalPeer, name: str) -> None:
@@ -59,4 +59,4 @@ def _check_routine(peer: LocalPeer, name: str) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1], sys.argv[2])
+    main(*sys.argv[1:])

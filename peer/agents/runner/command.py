@@ -9,7 +9,7 @@ from collections import deque
 from peer.agents.runner.context import RunningTurn
 from peer.agents.turns.result import TurnResult
 from peer.home.child_process import TaskProcess
-from peer.home.version import python_command
+from peer.home.version import PEER_COMMAND
 from peer.platform.shell import build_shell_command
 
 EXIT_UNAVAILABLE = 75  # EX_TEMPFAIL in sysexits.h.
@@ -24,7 +24,7 @@ def run_command(turn: RunningTurn) -> TurnResult:
     """
     config = turn.config
     if config.function:
-        command = [*python_command("peer.interfaces.api.function"), config.function]
+        command = [*PEER_COMMAND, "--call", config.function]
     else:
         command = build_shell_command(config.command)
     # The command must find `peer`, even if the user runs that by its path.

@@ -6,6 +6,7 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 
+from peer.agents.runner.ticker import load_ticker
 from peer.agents.turns import launcher
 from peer.agents.turns.limits import PAUSED_BY_USER
 from peer.agents.turns.result import CANCELLED, TurnResult
@@ -41,7 +42,9 @@ class RunningTurn:
         variables: The environment variables with which `peer` acts as the agent.
     """
 
-    def __init__(self, peer: LocalPeer, host: LocalPeer, turn_id: int) -> None:
+    def __init__(
+        self, peer: LocalPeer, host: LocalPeer, turn_id: int, ticker_module: str = ""
+    ) -> None:
         assert peer.folder is not None
         self.peer = peer
         self.host = host
@@ -58,6 +61,7 @@ class RunningTurn:
         }
         self._started_ms = self._checked_ms = peer.clock.monotonic_ms()
         self._next_fetch_ms = self._started_ms + _FIRST_TICK_MS
+        self._ticker_module = ticker_module
         self._is_announced = False
         self._log_bytes = 0
 
@@ -114,7 +118,7 @@ class RunningTurn:
             if now_ms >= self._next_fetch_ms:
                 self._next_fetch_ms = now_ms + _FETCH_INTERVAL_MS
                 self._contact_folder()
-            if lock.is_held(peer.folder, launcher.WAITING_LOCK):
+            if self._ticker_module and lock.is_held(peer.folder, launcher.WAITING_LOCK):
                 self._tick_teammates()
         if not get_authorization(peer).may_act:
             return TurnResult(error="it was halted or removed", is_stopped=True)
@@ -122,20 +126,21 @@ class RunningTurn:
 
     def _tick_teammates(self) -> None:
         """Let the agents that the turn waits for take their turns, also without the service."""
-        from peer.service.tick.agents import tick_unattended_agents
-
         deadline_ms = self.host.clock.monotonic_ms() + _FETCH_INTERVAL_MS
-        tick_unattended_agents(self.host.with_deadline(deadline_ms))
+        load_ticker(self._ticker_module).tick_unattended_agents(
+            self.host.with_deadline(deadline_ms)
+        )
 
     def _contact_folder(self) -> None:
         from peer.bus.delivery.between_ticks import fetch_orders
-        from peer.service.tick.agents import tick_agent
 
-        if self._is_announced:
+        if self._is_announced or not self._ticker_module:
             fetch_orders(self.peer)
         else:
             self._is_announced = True
-            tick_agent(self.peer.with_deadline(self.peer.clock.monotonic_ms() + _FETCH_INTERVAL_MS))
+            ticker = load_ticker(self._ticker_module)
+            deadline_ms = self.peer.clock.monotonic_ms() + _FETCH_INTERVAL_MS
+            ticker.tick_agent(self.peer.with_deadline(deadline_ms))
 
     def follow_output(
         self, process: TaskProcess, on_line: Callable[[str], None]

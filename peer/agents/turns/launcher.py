@@ -26,6 +26,7 @@ from peer.home import lock
 from peer.home.agent_config import find_host_folder, list_agent_folders, load_agent_config
 from peer.home.caller import TOOL_PROCESS_SUFFIX, TURN_VARIABLE
 from peer.home.clock import sleep_ms
+from peer.home.environment import start_user_process
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely
@@ -218,9 +219,14 @@ def confirm_start(peer: LocalPeer, turn_id: int) -> bool:
     return True
 
 
-def start_turn(peer: LocalPeer) -> None:
-    """Start the processes of the turn and the checks that are due. They outlive this process."""
-    start_checks(peer)
+def start_turn(peer: LocalPeer, ticker_module: str = "") -> None:
+    """Start the processes of the turn and the checks that are due. They outlive this process.
+
+    Args:
+        peer: The agent.
+        ticker_module: The module through which they tick; see `peer.agents.runner.ticker`.
+    """
+    start_checks(peer, ticker_module)
     _started[:] = [process for process in _started if process.poll() is None]
     host_folder = find_host_folder(peer.folder)
     if host_folder is None or peer.folder is None or (since_ms := _find_queue_time(peer)) is None:
@@ -237,7 +243,7 @@ def start_turn(peer: LocalPeer) -> None:
             return
         write_private(os.path.join(peer.folder, _STARTING_FILE), b"")
     try:  # No message may stop the tick that serves all agents of the machine.
-        error = call_safely(_launch, peer, turn)
+        error = call_safely(_launch, peer, turn, ticker_module)
     except HomeError as home_error:
         error = home_error
     if error is not None:
@@ -247,10 +253,11 @@ def start_turn(peer: LocalPeer) -> None:
         )
 
 
-def _launch(peer: LocalPeer, turn: TurnRecord) -> None:
+def _launch(peer: LocalPeer, turn: TurnRecord, ticker_module: str) -> None:
     assert peer.folder is not None
     _write_briefing(peer, turn, get_turn_folder(peer.folder, turn.id))
-    _started.append(_start_process(peer, turn))
+    command = [*python_command("peer.agents.runner"), peer.folder, str(turn.id), ticker_module]
+    _started.append(start_user_process(get_home_root(peer.folder), command, peer.folder))
 
 
 def _write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:
@@ -266,11 +273,3 @@ def _write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:
     briefing = fit_briefing(peer, build_briefing(peer, turn, os.path.join(folder, INPUTS_FOLDER)))
     write_private(os.path.join(folder, DATA_FILE), briefing.encode())
     write_private(os.path.join(folder, BRIEFING_FILE), format_briefing(peer, briefing).encode())
-
-
-def _start_process(peer: LocalPeer, turn: TurnRecord) -> subprocess.Popen[bytes]:
-    from peer.home.environment import start_user_process
-
-    assert peer.folder is not None
-    command = [*python_command("peer.agents.runner"), peer.folder, str(turn.id)]
-    return start_user_process(get_home_root(peer.folder), command, peer.folder)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter, defaultdict
+from typing import TYPE_CHECKING, NamedTuple
 
 from peer.agents.turns.hooks import TurnHooks
 from peer.home.extension_points import list_hooks
@@ -24,12 +25,31 @@ from soma_protocol.governance.documents import LINK_ROLE_PREFIX
 from soma_protocol.knowledge import extract_topics
 from soma_protocol.relay import LOCAL_TOPIC
 
+if TYPE_CHECKING:
+    from peer.bus.mail.send import Sent
+    from soma_protocol.governance.effective import GoalWarning
+
 MAX_TEAMMATES = 20
 MAX_TOPICS = 3
 NO_TOPIC = "general"
 _LINE_CHARS = 120
 _SCANNED_ITEMS = 200
 _COUNTS = ("insights", "answers", "helped", "wrong")
+
+
+class Announced(NamedTuple):
+    """The outcome of announcing work.
+
+    Attributes:
+        sent: The item and its delivery state.
+        goal_warning: "no-goal" if goals exist and the work serves none of them, or "unknown-goal"
+            if a given goal is not in effect. The item is published in both cases.
+        overlaps: Up to three similar pieces of teammates' work, with `id`, `from` and `text`.
+    """
+
+    sent: Sent
+    goal_warning: GoalWarning | None
+    overlaps: list[Row]
 
 
 def list_team(peer: LocalPeer) -> tuple[list[Row], int]:

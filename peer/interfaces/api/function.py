@@ -1,5 +1,6 @@
-"""Call an agent's Python function: `python -m peer.interfaces.api.function FILE:FUNCTION`.
+"""Call an agent's Python function: `peer --call FILE:FUNCTION`, which only a turn runs.
 
+It presents a turn to a function, as `peer mcp` does to an engine.
 The function's return value is written to stdout. Anything that it prints goes to the log.
 """
 
@@ -14,7 +15,7 @@ from peer.home.caller import TURN_VARIABLE
 from peer.interfaces.api.peer import Peer
 
 
-def main(reference: str) -> None:
+def call_function(reference: str) -> None:
     """Run the function that `FILE:FUNCTION` names on the turn in the environment."""
     with open(os.environ[TURN_VARIABLE], "rb") as file:
         briefing = decode_briefing(file.read())
@@ -24,7 +25,3 @@ def main(reference: str) -> None:
             turn = Turn(peer, briefing, sys.stdin.buffer.read().decode())
             text = load_function(reference, os.getcwd())(turn)
         stdout.write("" if text is None else str(text))
-
-
-if __name__ == "__main__":
-    main(sys.argv[1])

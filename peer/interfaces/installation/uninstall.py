@@ -172,8 +172,8 @@ def _find_processes(home: str) -> list[int]:
             case [name, "--home", path, *_] if name in names and paths.is_same_path(path, home):
                 pids.append(pid)
         match command:
-            case [*_, "peer.agents.runner", path, _] if paths.is_same_path(
-                paths.get_home_root(path), home
+            case [*_, "peer.agents.runner", path, _] | [*_, "peer.agents.runner", path, _, _] if (
+                paths.is_same_path(paths.get_home_root(path), home)
             ):
                 pids.append(pid)
     return pids

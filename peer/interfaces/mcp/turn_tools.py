@@ -24,7 +24,7 @@ from peer.interfaces.formatting.output import ID_CHARS
 _MAX_HIT_CHARS = 2_000
 
 
-def open_turn(peer: Peer) -> Turn:
+def open_turn(peer: Peer) -> Turn[Peer]:
     """Return the turn that PEER_TURN names."""
     with open(os.environ[TURN_VARIABLE], "rb") as file:
         return Turn(peer, decode_briefing(file.read()))

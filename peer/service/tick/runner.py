@@ -42,6 +42,7 @@ from soma_protocol.records import replace
 
 MAX_LOGGED_PROBLEMS = 100
 STALLED = "Stalled"
+AGENT_TICKER = "peer.service.tick.agents"  # The `Ticker` of the processes that a tick starts.
 COUNTER_NAMES = ("received", "processed", "quarantined", "delivered", "published")
 
 
@@ -69,7 +70,7 @@ def run_monitored_tick(
         if report.state != "paused" and is_agent_home(peer.home):
             from peer.agents.turns.launcher import start_turn
 
-            start_turn(peer)
+            start_turn(peer, AGENT_TICKER)
     finally:
         _start_background_work(Tick(peer, report, is_alone=is_alone))
     return report

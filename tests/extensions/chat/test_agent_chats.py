@@ -53,7 +53,7 @@ class Chat:
 @pytest.fixture
 def make_chat(make_team, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., Chat]]:
     monkeypatch.setenv("TELEGRAM_TOKEN", "123:abc")
-    monkeypatch.setattr(launcher, "start_turn", lambda peer: None)  # The team runs the turns.
+    monkeypatch.setattr(launcher, "start_turn", lambda *_: None)  # The team runs the turns.
     with ExitStack() as stack:
 
         def make(**functions: Any) -> Chat:

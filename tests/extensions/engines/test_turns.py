@@ -104,7 +104,7 @@ def rig(make_team: Callable[..., Team], monkeypatch: pytest.MonkeyPatch) -> Rig:
     monkeypatch.setattr(turn_run, "start_process", rig.start_process)
     monkeypatch.setattr(turn_run, "tie_process_tree", nullcontext)
     monkeypatch.setattr(RunningTurn, "check_interrupt", lambda turn: None)
-    monkeypatch.setattr(launcher, "start_turn", lambda peer: None)
+    monkeypatch.setattr(launcher, "start_turn", lambda *_: None)
     return rig
 
 

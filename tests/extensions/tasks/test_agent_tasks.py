@@ -66,7 +66,7 @@ def act(team: Team, action: Callable[[Turn], object]) -> Any:
 
     team.api().send(AGENT, "Go on.")
     team.network.tick(AGENT)
-    run_turn_in_process(team[AGENT], take_turn)
+    run_turn_in_process(team[AGENT], take_turn, Peer.from_local)
     return results[0]
 
 

@@ -450,6 +450,7 @@ def test_exported_names_resolve_and_match_type_checking_imports() -> None:
         public.nothing  # noqa: B018
     text = (ROOT / "peer" / "__init__.py").read_text()
     typed = set(re.findall(r"import (\w+) as \1$", text, re.MULTILINE))
+    typed |= set(re.findall(r"(\w+) = \w+\.\1\[Peer\]$", text, re.MULTILINE))
     assert typed == set(public.__all__), "type checkers see the same names"
 
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from peer import Turn
+from peer import Peer, Turn
 from peer.agents.turn import TurnFunction, run_turn_in_process
 from peer.interfaces.web.models import PageRequest
 from peer.interfaces.web.server import POLL_INTERVAL_S, stream_changes
@@ -32,7 +32,7 @@ def take_turn(machine: Machine, name: str, function: TurnFunction, micro_usd: in
     """Let an agent take its due turn, and publish the result."""
     machine("tick")
     with machine.open(name) as agent:
-        assert run_turn_in_process(agent, function)
+        assert run_turn_in_process(agent, function, Peer.from_local)
         homes.charge_last_turn(agent, "stub", 1, micro_usd)
     machine("tick")
 
@@ -119,7 +119,7 @@ def test_event_stream_reports_a_turn_of_an_agent_but_not_a_page_view(laptop: Mac
         await asyncio.sleep(2 * POLL_INTERVAL_S)
         assert not waiting.done()
         with laptop.open("writing") as agent:
-            assert run_turn_in_process(agent, lambda turn: "Done.")
+            assert run_turn_in_process(agent, lambda turn: "Done.", Peer.from_local)
         assert await asyncio.wait_for(waiting, 30)
 
     asyncio.run(listen())

@@ -6,7 +6,7 @@ import os
 from collections.abc import Sequence
 from typing import Any
 
-from peer import Turn
+from peer import Peer, Turn
 from peer.agents.turn import TurnFunction, run_turn_in_process
 from peer.bus.mail.send import send_items
 from peer.home.agent_config import AgentConfig, save_agent_config
@@ -58,7 +58,7 @@ class LinkedTeam:
     def take_turn(self, name: str, text: str, function: TurnFunction) -> None:
         self.lab.send("core", name, text)
         self.lab.tick(name)
-        turn = run_turn_in_process(self.lab.peers[name], function)
+        turn = run_turn_in_process(self.lab.peers[name], function, Peer.from_local)
         assert turn is not None
         assert (turn.outcome, turn.error) == ("done", "")
         self.sync()

@@ -6,6 +6,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable
 
+from peer import Peer
 from peer.agents.turn import run_turn_in_process
 from peer.home.local_peer import LocalPeer
 from peer.trust.policy import Action, Party, classify, is_allowed
@@ -49,7 +50,9 @@ class Trial:
             world.parents[body.kind] = world.send_on_current_share(USER, ALL, body).ids[0]
         self.deliver()
         world.tick_on_current_share(AGENT)
-        run_turn_in_process(world.peers[AGENT], lambda turn: None)  # The question has woken it.
+        run_turn_in_process(
+            world.peers[AGENT], lambda turn: None, Peer.from_local
+        )  # The question has woken it.
 
     def _send_notes(self) -> str:
         """Write to each party, or to a teammate instead of a pool worker; return the last id."""

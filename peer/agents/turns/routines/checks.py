@@ -72,8 +72,8 @@ def list_due_checks(peer: LocalPeer, *, lists_folders: bool = True) -> list[Stor
     return due if due and may_check(peer) else []
 
 
-def start_checks(peer: LocalPeer) -> None:
-    """Start the process of each check that is due. It outlives this process."""
+def start_checks(peer: LocalPeer, ticker_module: str) -> None:
+    """Start the process of each check that is due, as `start_turn` describes."""
     _started[:] = [process for process in _started if process.poll() is None]
     if peer.folder is None:
         return
@@ -81,7 +81,12 @@ def start_checks(peer: LocalPeer) -> None:
     for routine in list_due_checks(peer):
         with peer.home.transaction(durable=False):
             store.update(routine.name, check_started_at=peer.clock.wall_ms())
-        command = [*python_command("peer.agents.runner.check"), peer.folder, routine.name]
+        command = [
+            *python_command("peer.agents.runner.check"),
+            peer.folder,
+            routine.name,
+            ticker_module,
+        ]
         try:
             _started.append(start_user_process(get_home_root(peer.folder), command, peer.folder))
         except OSError as error:

@@ -12,6 +12,7 @@ from pathlib import Path
 import click
 
 from peer.home.text import format_count, one_line
+from peer.interfaces.api.simulate import simulate
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand
 from peer.interfaces.cli.progress import Progress
@@ -20,7 +21,6 @@ from peer.interfaces.parameters import parse_path
 from peer.simulation import report
 from peer.simulation.functions import REPORT_INFIX
 from peer.simulation.results import SimulationResult
-from peer.simulation.run import simulate
 
 MAX_LISTED_ERRORS = 3
 

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Annotated, NamedTuple
+from typing import TYPE_CHECKING, Annotated
 
-from peer.bus.mail.send import Sent, build_announcement, send_items
+from peer.bus.mail.send import build_announcement, send_items
 from peer.home.local_peer import LocalPeer
-from peer.home.text import Row
 from peer.home.untrusted import quote_untrusted
 from peer.interfaces.formatting.output import sanitize_line
 from peer.interfaces.operation import Note, Result, Tool, operation
@@ -16,27 +15,12 @@ from peer.interfaces.sending import VerbatimNote, report_sent
 from soma_protocol.page import ALL
 
 if TYPE_CHECKING:
-    from soma_protocol.governance.effective import GoalWarning
+    from peer.agents.turns.team import Announced
 
 _GOAL_WARNINGS = {
     "no-goal": "the work serves none of the goals; `peer charter show` lists them",
     "unknown-goal": "a given goal is not in effect; `peer charter show` lists the goals",
 }
-
-
-class Announced(NamedTuple):
-    """The outcome of announcing work.
-
-    Attributes:
-        sent: The item and its delivery state.
-        goal_warning: "no-goal" if goals exist and the work serves none of them, or "unknown-goal"
-            if a given goal is not in effect. The item is published in both cases.
-        overlaps: Up to three similar pieces of teammates' work, with `id`, `from` and `text`.
-    """
-
-    sent: Sent
-    goal_warning: GoalWarning | None
-    overlaps: list[Row]
 
 
 @operation(
@@ -66,7 +50,7 @@ def announce(
         topics: A topic of the work.
         goals: A goal that the work serves.
     """
-    from peer.agents.turns.team import list_team_work
+    from peer.agents.turns.team import Announced, list_team_work
     from peer.knowledge.insights.team_work import select_overlapping_work
     from peer.trust.governance.authorization import get_authorization
 
