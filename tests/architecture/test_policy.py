@@ -27,7 +27,7 @@ ALLOWED_MODULES = {
         "tasks/replication/replica",
         "tasks/replication/standby",
         "tasks/replication/takeover",
-        "tasks/tools/team_tools",
+        "delegation/tools/team_tools",
     },
     # These add parties that no roster lists, or label and word a decision of the policy.
     r"\bParty\.[A-Z]|\bOWNERS\b": {

@@ -7,13 +7,13 @@ from collections.abc import Iterable, Iterator
 from peer.extensions.code.merging.diff import TaskDiff, read_task_diff, read_unmerged_diff
 from peer.extensions.code.merging.merge import select_tasks
 from peer.extensions.code.views.diff import format_diff, format_patches, summarize_diff
+from peer.extensions.delegation.tools.task_access import TaskAccess
+from peer.extensions.delegation.tools.task_views import TaskViewer, format_page
 from peer.extensions.tasks.formatting.tasks import describe_task_state
 from peer.extensions.tasks.hooks import can_open_pull_requests
 from peer.extensions.tasks.operations.task import get_task
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.tools.task_access import TaskAccess
-from peer.extensions.tasks.tools.task_views import TaskViewer, format_page
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES
 from peer.home.text import format_count
 from peer.interfaces.api.peer import Peer

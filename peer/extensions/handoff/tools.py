@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from peer.extensions.delegation.tools.outcomes import OutcomeFormatter
+from peer.extensions.delegation.tools.task_access import TaskAccess
+from peer.extensions.delegation.tools.team_tools import format_state
 from peer.extensions.handoff.actions import submit_prepared_handoff
 from peer.extensions.handoff.prepare import prepare_handoff
 from peer.extensions.handoff.returned_turns import format_returned_turns
@@ -11,9 +14,6 @@ from peer.extensions.sessions.tools.mail_tools import MAX_PART_CHARS
 from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.tools.outcomes import OutcomeFormatter
-from peer.extensions.tasks.tools.task_access import TaskAccess
-from peer.extensions.tasks.tools.team_tools import format_state
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.home.untrusted import quote_untrusted
 from peer.interfaces.api.peer import Peer

@@ -28,7 +28,7 @@ class TaskKnowledgeHooks(KnowledgeHooks):
         """Return the history of the calling task's base commit."""
         if caller.task is None:
             return None
-        from peer.extensions.tasks.learning.file_history import open_task_history
+        from peer.extensions.delegation.file_history import open_task_history
         from peer.extensions.tasks.storage.store import TaskStore
 
         peer = open_peer()

@@ -120,7 +120,7 @@ class TaskViewHooks(ViewHooks):
         """Return the tasks that the calling session has submitted."""
         if not has_tasks(peer):
             return ()
-        from peer.extensions.tasks.views.session_tasks import list_session_tasks
+        from peer.extensions.delegation.briefing import list_session_tasks
 
         entries = []
         for task, state in list_session_tasks(peer):

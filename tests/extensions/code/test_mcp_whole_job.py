@@ -10,6 +10,7 @@ import pytest
 
 from peer import Peer
 from peer.bus.mail.updates import flush_outbox
+from peer.extensions.delegation.tools.task_views import LOG_PAGE_BYTES, format_page
 from peer.extensions.engines.connect.config_files import build_skill
 from peer.extensions.engines.connect.permissions import PRE_APPROVED_TOOLS, PROMPTED_TOOLS
 from peer.extensions.sessions.hooks.hooks import handle_hook
@@ -23,7 +24,6 @@ from peer.extensions.tasks.operations.task import cancel_task, get_task, list_ta
 from peer.extensions.tasks.policy.user_review import load_reviewed_commits
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.task_paths import LOG, get_task_dir
-from peer.extensions.tasks.tools.task_views import LOG_PAGE_BYTES, format_page
 from peer.home import lock
 from peer.interfaces.views.briefing import MAX_ENTRIES, build_briefing
 from tests.support.agents.mcp_client import connect_session, run_async

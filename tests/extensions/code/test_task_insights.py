@@ -9,7 +9,7 @@ import pytest
 
 from peer.bus.mail.replies import retract_item
 from peer.bus.mail.send import build_insight, send_items
-from peer.extensions.tasks.worker.tool_insights import TaskInsights
+from peer.extensions.delegation.insights import TaskInsights
 from peer.home.config.settings_editor import update_settings
 from peer.home.local_peer import LocalPeer
 from peer.service.tick.phases import run_tick

@@ -11,6 +11,8 @@ from typing import Any
 import pytest
 
 from peer import Peer
+from peer.extensions.delegation.tools.task_access import TaskAccess
+from peer.extensions.delegation.tools.team_tools import TaskController
 from peer.extensions.tasks.commands.do import command as do_command
 from peer.extensions.tasks.operations.do import do, submit_request
 from peer.extensions.tasks.operations.task import list_tasks
@@ -19,9 +21,7 @@ from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission import prepare, submit
 from peer.extensions.tasks.submission.request import NewTask
-from peer.extensions.tasks.tools.task_access import TaskAccess
 from peer.extensions.tasks.tools.task_tools import AttemptTools
-from peer.extensions.tasks.tools.team_tools import TaskController
 from peer.extensions.tasks.web.tasks import submit_task
 from peer.interfaces.cli.invocation import Invocation
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError

@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING
 
+from peer.extensions.delegation.file_history import open_task_history
 from peer.extensions.engines.wire import MAX_QUESTION_CHARS
 from peer.extensions.memory.embedding.postgres import open_shared_index
 from peer.extensions.memory.embedding.search import ModelSearch
@@ -26,7 +27,6 @@ from peer.extensions.sessions.tools.mail_tools import format_sent, send_message
 from peer.extensions.tasks.git.message_text import MAX_PROPOSAL_BYTES, limit_proposal
 from peer.extensions.tasks.git.saved_work import find_message_secret
 from peer.extensions.tasks.learning import feedback
-from peer.extensions.tasks.learning.file_history import open_task_history
 from peer.extensions.tasks.lifecycle.context_files import collect_context_files
 from peer.extensions.tasks.lifecycle.evidence import qualify_state
 from peer.extensions.tasks.policy import confinement

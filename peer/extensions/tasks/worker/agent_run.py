@@ -13,6 +13,7 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 
+from peer.extensions.delegation.insights import TaskInsights
 from peer.extensions.engines.acp.permissions import collect_answers
 from peer.extensions.engines.api.engine import ApiEngine
 from peer.extensions.engines.interface.engine import (
@@ -48,7 +49,6 @@ from peer.extensions.tasks.wire.tasks import Lifecycle
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.equipment import EquipmentError, install_equipment
 from peer.extensions.tasks.worker.prompt import build_opening_prompt, build_prompt, join_sections
-from peer.extensions.tasks.worker.tool_insights import TaskInsights
 from peer.home.child_process import TaskProcess, locate_group_records
 from peer.home.departure import is_departing
 from peer.home.local_peer import LocalPeer

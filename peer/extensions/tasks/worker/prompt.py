@@ -13,6 +13,7 @@ from collections.abc import Iterator, Sequence
 from itertools import takewhile
 from pathlib import Path
 
+from peer.extensions.delegation.file_history import open_task_history
 from peer.extensions.engines.interface.transcript import (
     TranscriptEntry,
     read_transcript,
@@ -25,7 +26,6 @@ from peer.extensions.memory.selection.situation import Situation, identify_task_
 from peer.extensions.memory.settings import MEMORY
 from peer.extensions.memory.storage.shown_insights import ShownInsightStore
 from peer.extensions.tasks.learning.feedback import LESSON_PREFIX, record_shown_insights
-from peer.extensions.tasks.learning.file_history import open_task_history
 from peer.extensions.tasks.lifecycle.context_files import (
     CHECK_OUTPUT,
     REVIEWED_EVIDENCE,

@@ -12,6 +12,8 @@ from typing import Literal, get_args
 
 from click import unstyle
 
+from peer.extensions.delegation.tools.outcomes import format_sync_warning
+from peer.extensions.delegation.tools.task_access import TaskAccess
 from peer.extensions.sessions.runtime.registry import is_woken
 from peer.extensions.sessions.tools.mail_tools import MAX_PART_CHARS
 from peer.extensions.tasks.formatting.tasks import describe_task_state
@@ -21,8 +23,6 @@ from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.syncing import refresh_results, sync_tasks
-from peer.extensions.tasks.tools.outcomes import format_sync_warning
-from peer.extensions.tasks.tools.task_access import TaskAccess
 from peer.extensions.tasks.transfer.attempt_logs import read_log_tail
 from peer.extensions.tasks.transfer.live_output import describe_delay, request_output
 from peer.extensions.tasks.views.action_kinds import get_task_id

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 
+from peer.extensions.delegation.tools.task_access import TaskAccess
 from peer.extensions.sessions.runtime.hooks import list_updates
 from peer.extensions.sessions.tools.mail_tools import MAX_PART_CHARS, PREVIEW_CHARS, InboxReader
 from peer.extensions.sessions.tools.results import ResultReader
@@ -18,7 +19,6 @@ from peer.extensions.tasks.operations.task import get_task
 from peer.extensions.tasks.storage.session_tasks import SessionTaskStore, mark_tasks_seen
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.syncing import sync_tasks
-from peer.extensions.tasks.tools.task_access import TaskAccess
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.wire.tasks import SETTLED_STATES
 from peer.home.caller import UNREGISTERED

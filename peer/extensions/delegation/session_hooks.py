@@ -22,7 +22,7 @@ class TaskSessionHooks(SessionHooks):
 
     def describe_update(self, peer: LocalPeer, update: Update) -> Sequence[str]:
         """Quote a task's outcome."""
-        from peer.extensions.tasks.formatting.notices import quote_task_outcome
+        from peer.extensions.delegation.notices import quote_task_outcome
 
         return quote_task_outcome(peer, update.id)
 

@@ -19,6 +19,9 @@ from collections.abc import Iterator, Sequence
 from dataclasses import asdict, dataclass
 from typing import ClassVar, Literal
 
+from peer.extensions.delegation.tools.outcomes import TaskInboxReader, TaskResultReader
+from peer.extensions.delegation.tools.task_access import NO_REPOSITORY, TaskAccess
+from peer.extensions.delegation.tools.task_views import TaskViewer
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.formatting.tasks import describe_task_state
 from peer.extensions.tasks.operations.do import submit_request
@@ -38,9 +41,6 @@ from peer.extensions.tasks.submission.plan_file import Plan
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.syncing import sync_tasks
-from peer.extensions.tasks.tools.outcomes import TaskInboxReader, TaskResultReader
-from peer.extensions.tasks.tools.task_access import NO_REPOSITORY, TaskAccess
-from peer.extensions.tasks.tools.task_views import TaskViewer
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.wire.tasks import AGENT, PLAN, TaskKind, infer_method
 from peer.home.local_peer import LocalPeer
