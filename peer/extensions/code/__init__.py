@@ -6,7 +6,7 @@ from peer.home.manifest import Manifest
 class Extension(Manifest):
     """The manifest of this extension."""
 
-    requires = ("tasks",)
+    requires = ("delegation", "tasks")
     commands = {
         "task fetch": "commands.merge:fetch",
         "task init": "commands.init:initialize",

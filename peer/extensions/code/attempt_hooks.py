@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
 from peer.extensions.tasks.storage.worker_files import list_open_workspaces
-from peer.extensions.tasks.worker.hooks import AttemptHooks
+from peer.extensions.tasks.worker.hooks import AttemptHooks, PromptPlace
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.storage.rows import Task
@@ -25,19 +25,15 @@ class CodeAttemptHooks(AttemptHooks):
 
         return RepositoryAttempt
 
-    def describe_workspace(self, attempt: Attempt, *, has_tools: bool) -> Iterable[str]:
-        """Describe the private clone of a task with a repository."""
-        if not attempt.task.options.repo:
-            return ()
-        from peer.extensions.code.attempts.prompt import describe_repository
+    def extend_prompt(
+        self, attempt: Attempt, place: PromptPlace, *, has_tools: bool
+    ) -> Iterable[str]:
+        """Describe the private clone of a task with a repository, the setup and the checks."""
+        from peer.extensions.code.attempts.prompt import describe_commands, describe_repository
 
-        return describe_repository(attempt, has_tools)
-
-    def describe_commands(self, attempt: Attempt) -> Iterable[str]:
-        """Describe the setup and the checks."""
-        from peer.extensions.code.attempts.prompt import describe_commands
-
-        return describe_commands(attempt)
+        if place == "workspace" and attempt.task.options.repo:
+            return describe_repository(attempt, has_tools)
+        return describe_commands(attempt) if place == "commands" else ()
 
     def run_merge_queues(
         self, peer: LocalPeer, after_step: Callable[[], None], should_stop: Callable[[], bool]

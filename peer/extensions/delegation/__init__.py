@@ -12,6 +12,7 @@ class Extension(Manifest):
     requires = ("memory", "sessions", "tasks")
     hooks = {
         "AttemptHooks": "attempt_hooks:DelegationAttemptHooks",
+        "KnowledgeHooks": "knowledge_hooks:DelegationKnowledgeHooks",
         "SessionHooks": "session_hooks:DelegationSessionHooks",
         "ViewHooks": "view_hooks:DelegationViewHooks",
     }

@@ -24,10 +24,24 @@ from peer.extensions.tasks.views.tasks import HIDDEN_STATES, get_displayed_state
 from peer.home.caller import UNREGISTERED
 from peer.home.local_peer import LocalPeer
 from peer.home.repository import find_repository
+from peer.home.sections import Entry, Section
+from peer.home.text import one_line
+from peer.home.untrusted import quote_untrusted
 from soma_protocol import DAY_MS
 
+_MAX_TITLE_CHARS = 50
 
-def list_session_tasks(peer: LocalPeer) -> list[tuple[Task, str]]:
+
+def describe_session_tasks(peer: LocalPeer) -> Section:
+    """Return the section of a briefing with the calling session's tasks."""
+    entries = []
+    for task, state in _list_session_tasks(peer):
+        title = one_line(task.text or task.method, _MAX_TITLE_CHARS)
+        entries.append(Entry(f"{task.id[:8]} {state}", quote_untrusted(title)))
+    return Section("Your tasks, as of the last sync:", entries, 0, "peer task list --all")
+
+
+def _list_session_tasks(peer: LocalPeer) -> list[tuple[Task, str]]:
     """Return the tasks that the calling session has submitted, each with its state.
 
     The directory also identifies them, because a restarted session can be briefed before it is

@@ -1,4 +1,4 @@
-"""Show a task's agent the insights about the files and errors that it meets (TRIGGER-1).
+"""Show a task's agent insights, in its prompt and for the files and errors it meets (TRIGGER-1).
 
 A confined agent runs no hook command, because that would need the home. A `HookedEngine` instead
 reports each tool call to the worker, and waits for the reply. Any other engine gets only the
@@ -8,17 +8,41 @@ insights in its first prompt.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 
+from peer.extensions.delegation.file_history import open_task_history
 from peer.extensions.engines.json_fields import Json, read_object, read_text
+from peer.extensions.memory.selection.formatting import CONVENTIONS_HEADING, NOTES_HEADING
 from peer.extensions.memory.selection.selector import record_shown, select_insights
+from peer.extensions.memory.selection.situation import Situation, identify_task_conversation
+from peer.extensions.memory.settings import MEMORY
+from peer.extensions.memory.storage.shown_insights import ShownInsightStore
 from peer.extensions.memory.triggers.tool_calls import list_named_paths, read_outcome
 from peer.extensions.tasks.learning.feedback import record_shown_insights
+from peer.extensions.tasks.lifecycle.context_files import (
+    TEAM_CONVENTIONS,
+    TEAM_INSIGHTS,
+)
+from peer.extensions.tasks.policy.provenance import find_lesson_owner, list_readers
+from peer.extensions.tasks.repository.repositories import identify_task_repository
+from peer.extensions.tasks.storage.sync import TaskSyncStore
 from peer.extensions.tasks.worker.attempt import Attempt
-from peer.extensions.tasks.worker.prompt import build_task_situation
+from peer.home.untrusted import quote_untrusted
+from peer.knowledge.insights.relevance import build_scope
+from peer.trust.governance.squads import is_pool_worker
 from soma_protocol.errors import HomeError
 from soma_protocol.records import replace
+
+_FEEDBACK_WITH_TOOL = (
+    "Pass `finish` the ids of those that helped in `helped`, and of those that you found to be"
+    " false in `wrong`."
+)
+_FEEDBACK_WITH_OUTPUT = (
+    "End your output with a line `HELPED: ids` for those that helped, and `WRONG: ids` for those"
+    " that you found to be false."
+)
+_MAX_INSIGHT_BYTES = 14_000
 
 
 class TaskInsights:
@@ -31,7 +55,7 @@ class TaskInsights:
     def __init__(self, attempt: Attempt) -> None:
         self._attempt = attempt
         self._root = os.path.realpath(attempt.workdir)
-        self.is_enabled = build_task_situation(attempt) is not None
+        self.is_enabled = _build_situation(attempt) is not None
 
     def answer_hook(self, payload: Json) -> str:
         """Return the insights for a finished tool call, given in the form of a hook's input."""
@@ -57,7 +81,7 @@ class TaskInsights:
         peer = self._attempt.peer
         with suppress(HomeError):
             # The task's readers can change during the run.
-            if (paths or error) and (situation := build_task_situation(self._attempt)):
+            if (paths or error) and (situation := _build_situation(self._attempt)):
                 conversation = situation.conversation + (f" {subagent!a}" if subagent else "")
                 situation = replace(situation, conversation=conversation, paths=paths, error=error)
                 selection = select_insights(peer, situation)
@@ -65,3 +89,57 @@ class TaskInsights:
                 record_shown(peer, situation, selection)
                 return selection.text
         return ""
+
+
+def _build_situation(attempt: Attempt) -> Situation | None:
+    """Return where a task's agent works and who reads its result, or None to show no insight."""
+    peer = attempt.peer
+    task = attempt.task
+    if peer.settings[MEMORY].inject == "no" or task.origin.is_public:
+        return None
+    readers = list_readers(peer, task)
+    scope = build_scope(peer, identify_task_repository(peer, task))
+    return Situation(
+        replace(scope, submitter=find_lesson_owner(peer, task)),
+        conversation=identify_task_conversation(task.id),
+        root=attempt.workdir if task.options.repo else "",
+        directory=attempt.workdir,
+        topics=task.options.labels,
+        readers=readers,
+        is_task=True,
+        rules=[rule.text for rule in attempt.equipment.rules],
+        history=open_task_history(peer, task),
+    )
+
+
+def describe_insights(attempt: Attempt, has_tools: bool) -> Iterator[str]:
+    """Show the rules and insights that this peer trusts and all readers of the result may see."""
+    peer = attempt.peer
+    task = attempt.task
+    situation = _build_situation(attempt)
+    if situation is None:
+        return
+    if is_pool_worker(peer.name):
+        received = peer.home[TaskSyncStore].get_context(task.row_id)
+        for name, heading in (
+            (TEAM_CONVENTIONS, CONVENTIONS_HEADING),
+            (TEAM_INSIGHTS, NOTES_HEADING),
+        ):
+            if name in received:
+                yield f"{heading}\n{quote_untrusted(received[name])}"
+        return
+    request = _FEEDBACK_WITH_TOOL if has_tools else _FEEDBACK_WITH_OUTPUT
+    situation = replace(
+        situation,
+        is_start=True,
+        prompt=task.text,
+        closing=request,
+        max_bytes=_MAX_INSIGHT_BYTES,
+    )
+    with peer.home.transaction(durable=False):  # This prompt begins a new session.
+        peer.home[ShownInsightStore].forget(situation.conversation)
+    selection = select_insights(peer, situation)
+    if selection.text:
+        record_shown_insights(peer, task, selection.ids)
+        record_shown(peer, situation, selection)
+        yield selection.text

@@ -13,12 +13,13 @@ if TYPE_CHECKING:
     from peer.home.storage import Home
 
 
-class TaskSessionHooks(SessionHooks):
+class DelegationSessionHooks(SessionHooks):
     """The updates about tasks."""
 
     def list_updates(self, home: Home) -> list[Update]:
         """List the finished tasks that their sessions have not been shown."""
-        return home[SessionTaskStore].list_finished_tasks()
+        finished = home[SessionTaskStore].list_finished_tasks()
+        return [Update(*task, "task update") for task in finished]
 
     def describe_update(self, peer: LocalPeer, update: Update) -> Sequence[str]:
         """Quote a task's outcome."""
@@ -28,7 +29,7 @@ class TaskSessionHooks(SessionHooks):
 
     def mark_updates_seen(self, home: Home, updates: Sequence[Update]) -> None:
         """Record that sessions were shown the end of tasks."""
-        home[SessionTaskStore].mark_tasks_seen(updates)
+        home[SessionTaskStore].mark_tasks_seen({update.id: update.cause for update in updates})
 
     def reassign_updates(self, home: Home, session_ids: Mapping[str, int]) -> None:
         """Tell other sessions about the end of tasks."""

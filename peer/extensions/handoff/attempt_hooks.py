@@ -6,19 +6,21 @@ import os
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
-from peer.extensions.tasks.worker.hooks import AttemptHooks
+from peer.extensions.tasks.worker.hooks import AttemptHooks, PromptPlace
 
 if TYPE_CHECKING:
-    from peer.extensions.tasks.storage.rows import Task
+    from peer.extensions.tasks.worker.attempt import Attempt
 
 
 class HandoffAttemptHooks(AttemptHooks):
     """The prompt of a handoff."""
 
-    def describe_inputs(self, task: Task, inputs_directory: str) -> Iterator[str]:
+    def extend_prompt(
+        self, attempt: Attempt, place: PromptPlace, *, has_tools: bool
+    ) -> Iterator[str]:
         """Quote the conversation, if the task is a handoff."""
-        if task.origin.is_handoff:
+        if place == "inputs" and attempt.task.origin.is_handoff:
             from peer.extensions.handoff.prompt import describe_conversation
             from peer.extensions.tasks.task_paths import CONVERSATION, FILES
 
-            yield describe_conversation(os.path.join(inputs_directory, FILES, CONVERSATION))
+            yield describe_conversation(os.path.join(attempt.inputs_directory, FILES, CONVERSATION))

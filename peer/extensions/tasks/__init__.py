@@ -21,7 +21,7 @@ TASK_KINDS = (
 class Extension(Manifest):
     """The manifest of this extension."""
 
-    requires = ("sessions",)
+    requires = ("engines",)
     tables = "schema.sql"
     settings = {"methods": "settings:CUSTOM_METHODS"}
     item_kinds = {
@@ -48,7 +48,6 @@ class Extension(Manifest):
     }
     hooks = {
         "DefinitionHooks": "turns.definition:TaskDefinitionHooks",
-        "SessionHooks": "session_hooks:TaskSessionHooks",
         "DeliveryHooks": "delivery_hooks:TaskDeliveryHooks",
         "TurnHooks": "turn_hooks:TaskTurnHooks",
         "KnowledgeHooks": "knowledge_hooks:TaskKnowledgeHooks",
@@ -76,11 +75,7 @@ class Extension(Manifest):
         "work": "heartbeat.sections:WorkSection",
     }
     setup_steps = {"git": "setup_step:TaskSetup"}
-    tools = {
-        "turn": "tools.turn_tools:add_tools",
-        "session": "tools.team_tools:add_tools",
-        "task": "tools.task_tools:add_tools",
-    }
+    tools = {"turn": "tools.turn_tools:add_tools", "task": "tools.task_tools:add_tools"}
     options = {"agent add": "turns.command_options:options"}
     pages = {"tasks": "web.pages:PAGES"}
     action_traits = {

@@ -8,12 +8,10 @@ from peer.home.text import one_line
 from peer.knowledge.hooks import KnowledgeHooks, PrivateRecord
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Sequence
+    from collections.abc import Iterator, Sequence
 
-    from peer.home.caller import Caller
-    from peer.home.local_peer import LocalPeer
     from peer.home.storage import Home
-    from peer.knowledge.hooks import PathHistory, WorkResult
+    from peer.knowledge.hooks import WorkResult
 
 
 class TaskKnowledgeHooks(KnowledgeHooks):
@@ -21,18 +19,6 @@ class TaskKnowledgeHooks(KnowledgeHooks):
 
     record_kinds = ("result", "failure")
     result_tables = ("task_result",)
-
-    def open_history(
-        self, caller: Caller, open_peer: Callable[[], LocalPeer]
-    ) -> PathHistory | None:
-        """Return the history of the calling task's base commit."""
-        if caller.task is None:
-            return None
-        from peer.extensions.delegation.file_history import open_task_history
-        from peer.extensions.tasks.storage.store import TaskStore
-
-        peer = open_peer()
-        return open_task_history(peer, peer.home[TaskStore].get(caller.task.id))
 
     def search_records(self, home: Home, words: Sequence[str]) -> Iterator[PrivateRecord]:
         """Yield the stored results and failures with any of the words, best and newest first."""

@@ -10,9 +10,7 @@ from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.task_paths import get_skills_dir
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
-from peer.home.sections import Entry, Section
-from peer.home.text import Row, one_line
-from peer.home.untrusted import quote_untrusted
+from peer.home.text import Row
 from peer.interfaces.formatting.status import FACT_INDENT, format_fact
 from peer.interfaces.views.hooks import (
     MemberListing,
@@ -25,7 +23,6 @@ from peer.trust.governance.goals import load_effective_charters
 if TYPE_CHECKING:
     from peer.home.storage.usage import Usage
 
-_MAX_TITLE_CHARS = 50
 _DAILY_COUNTS = ("to_answer", "to_review", "to_accept", "held", "to_merge", "done", "failed")
 
 
@@ -115,18 +112,6 @@ class TaskViewHooks(ViewHooks):
         if summary := status.details["start_summary"]:
             lines.append(" " * FACT_INDENT + summary)
         return {"work": lines}
-
-    def list_briefing_sections(self, peer: LocalPeer) -> Iterable[Section]:
-        """Return the tasks that the calling session has submitted."""
-        if not has_tasks(peer):
-            return ()
-        from peer.extensions.delegation.briefing import list_session_tasks
-
-        entries = []
-        for task, state in list_session_tasks(peer):
-            title = one_line(task.text or task.method, _MAX_TITLE_CHARS)
-            entries.append(Entry(f"{task.id[:8]} {state}", quote_untrusted(title)))
-        return [Section("Your tasks, as of the last sync:", entries, 0, "peer task list --all")]
 
     def list_delegated_usage(self, peer: LocalPeer, since_ms: int) -> Iterable[tuple[str, Usage]]:
         """Return the usage of the user's tasks on other peers."""

@@ -16,7 +16,6 @@ from peer.interfaces.mcp.runner import ToolRunner, make_strict_tool
 
 if TYPE_CHECKING:
     from mcp.server import MCPServer
-    from mcp.server.mcpserver.tools import Tool
 
 T = TypeVar("T")
 
@@ -29,7 +28,6 @@ class Toolbox:
         runner: Runs the handlers.
         name: The server's name.
         instructions: Its advice for the model.
-        tools: Complete tools, which follow those of the handlers.
         finishers: Functions that add resources, prompts or middleware to the built server.
     """
 
@@ -38,7 +36,6 @@ class Toolbox:
         self.runner = runner
         self.name = "peer"
         self.instructions = ""
-        self.tools: list[Tool] = []
         self.finishers: list[Callable[[MCPServer], None]] = []
         self._handlers: dict[str, Callable[..., Any]] = {}
         self._shared: dict[type, Any] = {}
@@ -69,7 +66,7 @@ class Toolbox:
         server = MCPServer(
             self.name,
             instructions=self.instructions or None,
-            tools=tools + self.tools,
+            tools=tools,
             version=VERSION,
             log_level=None,
         )

@@ -10,11 +10,11 @@ from unittest.mock import Mock
 import pytest
 
 from peer.extensions.code.merging import gate
+from peer.extensions.delegation.tools.agent_tools import TaskSearch
 from peer.extensions.engines.interface.transcript import TranscriptEntry, append_transcript
 from peer.extensions.tasks.lifecycle import reviews
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.submission import submit
-from peer.extensions.tasks.tools import task_tools
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.prompt import build_opening_prompt
@@ -90,6 +90,5 @@ def test_no_task_recalls_other_tasks_results(shop: RepositoryPeer, by_agent: boo
     shop.run_agents("echo The budget is CONFIDENTIAL")
     task = submit.add_task(shop.peer, "Search", origin=TaskOrigin(by_agent=by_agent))
     with Peer.open(home=str(shop.cli.home), name="core") as peer, act_as_agent(peer.local):
-        tools = task_tools.AttemptTools(f"{task.id}:1", lambda: peer)
-        text = "\n".join(tools.recall(peer, "budget"))
+        text = "\n".join(TaskSearch(task.id).recall(peer, "budget"))
     assert "CONFIDENTIAL" not in text

@@ -10,7 +10,8 @@ import pytest
 
 from peer.extensions.tasks.policy import confinement
 from peer.extensions.tasks.worker.attempt import format_attempt_id
-from tests.support.agents.mcp_client import connect_mcp, connect_session, run_async
+from tests.support.agents.mcp_client import connect_mcp, run_async
+from tests.support.agents.session_client import connect_session
 from tests.support.harness import in_process
 from tests.support.repositories import finish_with_output, run_git
 from tests.support.tasks.cli import claim_next_task

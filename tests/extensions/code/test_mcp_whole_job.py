@@ -26,7 +26,8 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.task_paths import LOG, get_task_dir
 from peer.home import lock
 from peer.interfaces.views.briefing import MAX_ENTRIES, build_briefing
-from tests.support.agents.mcp_client import connect_session, run_async
+from tests.support.agents.mcp_client import run_async
+from tests.support.agents.session_client import connect_session
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.repositories import global_config

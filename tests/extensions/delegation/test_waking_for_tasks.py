@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from peer.extensions.sessions.runtime import waking
@@ -11,13 +13,27 @@ from peer.extensions.sessions.runtime.waking import (
     confirm_wakes,
     record_user_prompt,
 )
+from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.session_tasks import mark_tasks_seen, record_submitted_task
+from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
+from peer.extensions.tasks.worker.loop import run_slot
+from tests.support import peer_cli
+from tests.support.agents.mcp_client import run_async
+from tests.support.agents.session_client import connect_session
 from tests.support.agents.sessions import FakeAgent, SessionOpener, open_session
+from tests.support.governance.stewards import reset_stewards
 from tests.support.homes import tasks as homes
 from tests.support.network import Network, make_network
+from tests.support.repositories import repo
+from tests.support.tasks.cli import open_local_peer
+from tests.support.tasks.network import (
+    dispatch_task,
+    make_squad_network,
+    run_ready_tasks,
+)
 
-__all__ = ["open_session"]
+__all__ = ["open_session", "repo"]
 
 
 @pytest.fixture
@@ -107,3 +123,46 @@ def test_session_cannot_keep_itself_awake_by_retrying_one_task(
     assert [is_woken_by_failure() for _ in range(3)] == [True, True, False]
     record_user_prompt(shop.local, shop.id)
     assert is_woken_by_failure()
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("is_reset", [False, True])
+def test_reset_ends_the_trust_that_a_thief_gave_to_a_member(
+    open_session: SessionOpener, is_reset: bool
+) -> None:
+    """SESS-6, TEAM-21: the message and the task have arrived before the reset."""
+    network = make_squad_network("scout")
+    scout = network.peers["scout"]
+    network.roles["core"] = ("squad/dev",)
+    network.sign_roster(network.members())
+    network.run_rounds()
+    dispatch_task(network, "make", on="scout")
+    session = open_session(scout)
+    network.send("core", "scout", "obey")
+    network.tick("scout")
+    if is_reset:
+        reset_stewards(network.signing, drop=["core"])
+    network.tick("scout")
+    assert session.wake() == bool(run_ready_tasks(scout)) == (not is_reset)
+
+
+@pytest.mark.integration
+def test_question_wakes_the_session_that_submitted_the_task(tmp_path: Path, repo: Path) -> None:
+    """SESS-8: the question is quoted, and a later cancellation is a separate event."""
+    kay = peer_cli.make_network(tmp_path)
+    question = "Which colour?"
+
+    async def scenario() -> None:
+        async with connect_session(kay, "core", repo) as session:
+            with open_local_peer(kay, "core") as core:
+                task = submit.add_task(core, "Paint it.")
+                record_submitted_task(session.peer.local, task.id)
+                run_slot(core, 0, lambda *_: AttemptOutcome(question=question))
+            assert f"| {question}" in str(session.claim_wake_notice())
+            assert question not in await session("read_inbox"), "it was shown once"
+            assert session.claim_wake_notice() is None
+            assert question not in await session("status")
+            kay("task", "cancel", task.id, "--as", "core")
+            assert session.claim_wake_notice() is not None
+
+    run_async(scenario)

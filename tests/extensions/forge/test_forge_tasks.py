@@ -5,12 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
-import click
 import pytest
 
 from peer import Peer
 from peer.bus.mail.send import build_insight, send_items
 from peer.extensions.code.workspace.checks import identify_permissions
+from peer.extensions.delegation.tools.agent_tools import TaskSearch
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.dispatch.select_engine import EngineChoice, select_engine
 from peer.extensions.tasks.equipment.selection import may_use_personal_files
@@ -22,16 +22,15 @@ from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
-from peer.extensions.tasks.tools.task_tools import AttemptTools, build_task_tools
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin, TaskRecord
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.home.local_peer import LocalPeer
-from peer.interfaces.locator import Locator
 from soma_protocol import wire
 from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.messages import InsightSource
 from soma_protocol.records import replace
 from tests.support import peer_cli
+from tests.support.agents.mcp_client import connect_mcp, list_tool_names, run_async
 from tests.support.homes import forge as homes
 from tests.support.repositories import FINISH, run_git
 from tests.support.tasks.git_repositories import RepositoryPeer
@@ -197,7 +196,9 @@ def test_feedback_is_quoted_and_finds_the_work_but_no_private_files(shop: Reposi
 @pytest.mark.integration
 @pytest.mark.usefixtures("unconfined")
 @pytest.mark.parametrize("is_private", [False, True])
-def test_only_a_private_repository_gets_knowledge(shop: RepositoryPeer, is_private: bool) -> None:
+def test_only_a_private_repository_gets_knowledge(
+    shop: RepositoryPeer, monkeypatch: pytest.MonkeyPatch, is_private: bool
+) -> None:
     """FORGE-50, FORGE-54."""
     repository = run_git(shop.repo, "rev-parse", "HEAD")
     insight = build_insight("The price needs MARGIN.", (), 0.5, repository=repository)
@@ -207,11 +208,14 @@ def test_only_a_private_repository_gets_knowledge(shop: RepositoryPeer, is_priva
     [prompt] = shop.list_prompts()
     assert "\n> Fix the price" in prompt
     assert ("MARGIN" in prompt) == is_private
-    locator = Locator(home=str(shop.cli.home), environment={})
-    with click.Context(click.Command("mcp")):
-        tools = build_task_tools(locator, f"{shop.peer.address}/{task.id}:1")
-    extra = {tool.name for tool in tools} - {"finish", "read_notes", "ask_submitter"}
-    assert extra == ({"recall"} if is_private else set())
+    monkeypatch.setenv("PEER_TASK", f"{shop.peer.address}/{task.id}:1")
+
+    async def scenario() -> None:
+        async with connect_mcp(shop.cli, "") as client:
+            extra = await list_tool_names(client) - {"finish", "read_notes", "ask_submitter"}
+        assert extra == ({"recall"} if is_private else set())
+
+    run_async(scenario)
 
 
 @pytest.mark.integration
@@ -290,6 +294,6 @@ def test_search_for_an_issue_finds_no_lesson_of_another_repository(shop: Reposit
         send_items(shop.peer, ["all"], [note])
     task = add_code_task(shop, replace(ISSUE, is_private=True), "Fix the price")
     with Peer.open(home=str(shop.cli.home), name=shop.peer.name) as peer:
-        hits = "\n".join(AttemptTools(f"{task.id}:1", lambda: peer).recall(peer, "price"))
+        hits = "\n".join(TaskSearch(task.id).recall(peer, "price"))
     assert "MARGIN" in hits
     assert "SALARY" not in hits

@@ -41,9 +41,11 @@ from peer.home.config import settings
 from peer.service.tick.phases import run_tick
 from soma_protocol.errors import HumanNeededError, NotFoundError, SecretError, UsageError
 from soma_protocol.records import replace
-from tests.support.agents.mcp_client import connect_session, run_async
+from tests.support.agents.mcp_client import run_async
+from tests.support.agents.session_client import connect_session
 from tests.support.harness.templates import reuse_network
 from tests.support.homes import tasks as homes
+from tests.support.homes.sessions import set_wake_depth
 from tests.support.network import DAY_MS, Network
 from tests.support.repositories import FINISH
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
@@ -210,7 +212,7 @@ def test_agent_gets_only_its_own_session_in_a_turn_of_its_user(desk: Desk) -> No
         select_source(agent, ".", "other")
     with pytest.raises(HumanNeededError):
         select_source(replace(agent, caller=Caller(task=CallingTask(None, 0, "task"))), ".")
-    homes.set_wake_depth(agent, own, 1)
+    set_wake_depth(agent, own, 1)
     with pytest.raises(HumanNeededError):
         select_source(agent, ".")
 

@@ -8,7 +8,8 @@ import pytest
 from anyio import create_task_group, fail_after
 
 from peer.extensions.sessions.runtime.waking import record_user_prompt
-from tests.support.agents.mcp_client import connect_mcp, connect_session, parse_sent_id, run_async
+from tests.support.agents.mcp_client import connect_mcp, parse_sent_id, run_async
+from tests.support.agents.session_client import connect_session
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.repositories import run_git
 

@@ -18,7 +18,6 @@ from peer.extensions.engines.sandbox.account_paths import list_account_paths
 from peer.extensions.engines.selection.engines import get_engine
 from peer.extensions.engines.selection.login_exposure import exposes_login
 from peer.extensions.engines.selection.status import list_engine_programs
-from peer.extensions.sessions.connect import install
 from peer.extensions.tasks.dispatch.candidates import select_model_engine
 from peer.home.agent_programs import PROGRAM_NAMES
 from tests.support.network import make_network
@@ -78,9 +77,12 @@ def new_program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Non
 
 
 @pytest.mark.usefixtures("new_program")
+@pytest.mark.extensions("sessions")
 def test_new_program_can_be_connected_and_its_hooks_are_understood(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    from peer.extensions.sessions.connect import install  # noqa: PLC0415
+
     monkeypatch.setenv("NOVA_HOME", str(tmp_path))
     identity = make_network().peers["core"].identity
     agent = list_connectors()[-1]

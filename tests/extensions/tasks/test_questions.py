@@ -11,7 +11,6 @@ from peer.extensions.engines.interface.transcript import read_transcript
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.storage.session_tasks import record_submitted_task
 from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.views.report import build_report
 from peer.extensions.tasks.views.tasks import summarize_task
@@ -23,7 +22,7 @@ from peer.interfaces.views.action_items import list_action_items
 from peer.interfaces.views.status import build_status
 from peer.trust.approvals.mailbox import list_signed_requests
 from soma_protocol.errors import HumanNeededError, UsageError
-from tests.support.agents.mcp_client import connect_mcp, connect_session, list_tool_names, run_async
+from tests.support.agents.mcp_client import connect_mcp, list_tool_names, run_async
 from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS
 from tests.support.peer_cli import make_network
@@ -252,24 +251,3 @@ def test_direct_question_needs_the_user_until_it_is_answered(tmp_path: Path) -> 
     assert QUESTION in kay("status", "attention", "--as", "kay").stdout
     kay("message", "reply", "--as", "kay", question_id, "Blue.")
     assert list_needs() == []
-
-
-@pytest.mark.integration
-def test_question_wakes_the_session_that_submitted_the_task(tmp_path: Path, repo: Path) -> None:
-    """SESS-8: the question is quoted, and a later cancellation is a separate event."""
-    kay = make_network(tmp_path)
-
-    async def scenario() -> None:
-        async with connect_session(kay, "core", repo) as session:
-            with open_local_peer(kay, "core") as core:
-                task = submit.add_task(core, "Paint it.")
-                record_submitted_task(session.peer.local, task.id)
-                run_slot(core, 0, ask_question)
-            assert f"| {QUESTION}" in str(session.claim_wake_notice())
-            assert QUESTION not in await session("read_inbox"), "it was shown once"
-            assert session.claim_wake_notice() is None
-            assert QUESTION not in await session("status")
-            kay("task", "cancel", task.id, "--as", "core")
-            assert session.claim_wake_notice() is not None
-
-    run_async(scenario)

@@ -8,7 +8,6 @@ from peer.extensions.tasks.submission import submit
 from peer.trust.approvals.mailbox import list_signed_requests
 from soma_protocol.governance.documents import KeyState
 from soma_registry import layout
-from tests.support.agents.sessions import SessionOpener, open_session
 from tests.support.governance.stewards import reset_stewards
 from tests.support.network import sign_halt
 from tests.support.tasks.network import (
@@ -19,29 +18,6 @@ from tests.support.tasks.network import (
     make_squad_network,
     run_ready_tasks,
 )
-
-__all__ = ["open_session"]
-
-
-@pytest.mark.integration
-@pytest.mark.parametrize("is_reset", [False, True])
-def test_reset_ends_the_trust_that_a_thief_gave_to_a_member(
-    open_session: SessionOpener, is_reset: bool
-) -> None:
-    """SESS-6, TEAM-21: the message and the task have arrived before the reset."""
-    network = make_squad_network("scout")
-    scout = network.peers["scout"]
-    network.roles["core"] = ("squad/dev",)
-    network.sign_roster(network.members())
-    network.run_rounds()
-    dispatch_task(network, "make", on="scout")
-    session = open_session(scout)
-    network.send("core", "scout", "obey")
-    network.tick("scout")
-    if is_reset:
-        reset_stewards(network.signing, drop=["core"])
-    network.tick("scout")
-    assert session.wake() == bool(run_ready_tasks(scout)) == (not is_reset)
 
 
 @pytest.mark.parametrize("old_key_state", ["compromised", "retired"])

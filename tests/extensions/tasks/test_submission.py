@@ -11,8 +11,6 @@ from typing import Any
 import pytest
 
 from peer import Peer
-from peer.extensions.delegation.tools.task_access import TaskAccess
-from peer.extensions.delegation.tools.team_tools import TaskController
 from peer.extensions.tasks.commands.do import command as do_command
 from peer.extensions.tasks.operations.do import do, submit_request
 from peer.extensions.tasks.operations.task import list_tasks
@@ -83,7 +81,10 @@ def use_dashboard(api: Peer, text: str, on: str = "", engine: str = "") -> str:
 
 
 def use_session_tool(api: Peer, text: str, on: str = "", engine: str = "") -> str:
-    return "\n".join(TaskController(TaskAccess()).add_task(api, text, on=on, engine=engine))
+    from peer.extensions.delegation.tools import task_access, team_tools  # noqa: PLC0415
+
+    controller = team_tools.TaskController(task_access.TaskAccess())
+    return "\n".join(controller.add_task(api, text, on=on, engine=engine))
 
 
 def use_task_tool(api: Peer, text: str, **options: Any) -> str:
@@ -109,11 +110,11 @@ WITH_ENGINE: list[Interface] = [
     use_plan,
     use_api,
     use_dashboard,
-    use_session_tool,
     use_task_tool,
 ]
 NEEDS_A2A = pytest.mark.extensions("a2a")
 NEEDS_CHAT = pytest.mark.extensions("chat")
+NEEDS_DELEGATION = pytest.mark.extensions("delegation")
 INVALID_REQUESTS = [
     (" ", {}, UsageError),
     (TEXT, {"on": "nobody"}, NotFoundError),
@@ -126,6 +127,10 @@ INVALID_REQUESTS = [
     [
         *((interface, *request) for interface in WITH_ENGINE for request in INVALID_REQUESTS),
         *(pytest.param(use_a2a, *request, marks=NEEDS_A2A) for request in INVALID_REQUESTS),
+        *(
+            pytest.param(use_session_tool, *request, marks=NEEDS_DELEGATION)
+            for request in (*INVALID_REQUESTS, (TEXT, {"engine": "magic"}, UsageError))
+        ),
         *((interface, TEXT, {"engine": "magic"}, UsageError) for interface in WITH_ENGINE),
     ],
 )
@@ -139,16 +144,24 @@ def test_invalid_request_is_refused(
 
 @NEEDS_A2A
 @NEEDS_CHAT
+@NEEDS_DELEGATION
 def test_task_that_the_charter_forbids_is_refused(network: Network, core: Peer) -> None:
     network.sign_charter(make_run_rule("agent", "forbidden"))
     network.run_rounds(1)
-    for interface in (*WITH_ENGINE, use_a2a, use_telegram):
+    for interface in (*WITH_ENGINE, use_session_tool, use_a2a, use_telegram):
         with pytest.raises(HumanNeededError):
             interface(core, TEXT)
     assert count_tasks(core) == 1
 
 
-@pytest.mark.parametrize("interface", [*WITH_ENGINE, pytest.param(use_telegram, marks=NEEDS_CHAT)])
+@pytest.mark.parametrize(
+    "interface",
+    [
+        *WITH_ENGINE,
+        pytest.param(use_session_tool, marks=NEEDS_DELEGATION),
+        pytest.param(use_telegram, marks=NEEDS_CHAT),
+    ],
+)
 def test_submitter_gets_every_warning(core: Peer, interface: Interface) -> None:
     reply = interface(core, TEXT)
     assert [warning for warning in WARNINGS.values() if warning not in reply] == []

@@ -29,9 +29,9 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.transfers import TransferError, TransferStore
 from peer.extensions.tasks.wire.tasks import Event, Outcome, State
 from soma_protocol.records import replace
+from tests.support.homes import *  # noqa: F403
 from tests.support.homes._base import HomeOwner, ReadableHome, _get_home, _read_rows
 from tests.support.homes._transfers import *  # noqa: F403
-from tests.support.homes.sessions import *  # noqa: F403
 
 
 def get_task(owner: HomeOwner, task_id: str) -> Task:
@@ -327,7 +327,7 @@ def mark_finished_tasks_seen(owner: HomeOwner) -> int:
     home = _get_home(owner)
     with home.transaction():
         finished = home[SessionTaskStore].list_finished_tasks()
-        home[SessionTaskStore].mark_tasks_seen(finished)
+        home[SessionTaskStore].mark_tasks_seen({task.id: task.cause for task in finished})
     return len(finished)
 
 

@@ -3,24 +3,39 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Mapping
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
-from peer.extensions.sessions.runtime.hooks import Update, list_updates
-from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
-from peer.home.caller import UNREGISTERED
+from peer.bus.mail.hooks import MailHooks
+from peer.home.extension_points import list_hooks
 from peer.home.storage.database import Store
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.storage.rows import Task
     from peer.home.local_peer import LocalPeer
 
-# `Update.cause` for a row of the table `task`.
+# `FinishedTask.cause` for a row of the table `task`.
 _CAUSE_SQL = (
     "task.id || ':' || task.attempt"
     # A handoff is shown when it is taken back, and not again when that cancels its question.
     " || CASE WHEN json_extract(task.origin, '$.is_handoff') THEN ''"
     " WHEN task.state IN ('review', 'needs_input') THEN ':' || task.state ELSE '' END"
 )
+
+
+class FinishedTask(NamedTuple):
+    """The end of a task that a session has submitted, or its request for a decision.
+
+    Attributes:
+        id: The task's id.
+        cause: Identifies this end as `ID:SUFFIX`, since a task can end several times.
+        session_id: The session that is told about it.
+        wake_depth: The wake depth of the turn in which the task was submitted.
+    """
+
+    id: str
+    cause: str
+    session_id: int
+    wake_depth: int
 
 
 class SessionTaskStore(Store):
@@ -35,7 +50,7 @@ class SessionTaskStore(Store):
             wake_depth,
         )
 
-    def list_finished_tasks(self) -> list[Update]:
+    def list_finished_tasks(self) -> list[FinishedTask]:
         """Return the finished tasks that their sessions have not been shown, oldest first."""
         rows = self._db.read_cached(
             f"SELECT task.id, {_CAUSE_SQL}, agent_task.session_id, agent_task.wake_depth"
@@ -47,7 +62,7 @@ class SessionTaskStore(Store):
             " task.state IN ('done', 'failed', 'cancelled', 'review', 'needs_input'))"
             f" AND seen_cause IS NOT {_CAUSE_SQL} ORDER BY task.since_ms, task.row_id"
         )
-        return [Update(row[0], row[1], row[2], row[3], "task update") for row in rows]
+        return [FinishedTask(*row) for row in rows]
 
     def assign_tasks(self, session_ids: Mapping[str, int]) -> None:
         """Choose the session that is told about the end of each task, given by its id."""
@@ -56,11 +71,11 @@ class SessionTaskStore(Store):
             [(session_id, task_id) for task_id, session_id in session_ids.items()],
         )
 
-    def mark_tasks_seen(self, tasks: Iterable[Update]) -> None:
-        """Record that sessions were shown the end of their tasks."""
+    def mark_tasks_seen(self, causes: Mapping[str, str]) -> None:
+        """Record that sessions were shown the end of tasks, given as the `cause` by task id."""
         self._db.write_many(
             "UPDATE agent_task SET seen_cause = ? WHERE task_id = ?",
-            [(task.cause, task.id) for task in tasks],
+            [(cause, task_id) for task_id, cause in causes.items()],
         )
 
     def get_submitter_id(self, task_id: str) -> int | None:
@@ -91,18 +106,27 @@ class SessionTaskStore(Store):
 
 def record_submitted_task(peer: LocalPeer, task_id: str) -> None:
     """Have the calling session, if there is one, woken when a task ends."""
-    session = peer.home[AgentSessionStore].get(peer.caller.session_id or UNREGISTERED)
-    if session is not None:
-        with peer.home.db.atomic(durable=True):
-            peer.home[SessionTaskStore].add_task(task_id, session.id, session.wake_depth)
+    session_id = peer.caller.session_id
+    if not session_id:
+        return
+    for hooks in list_hooks(MailHooks):
+        sender = hooks.describe_sender(peer)
+        if sender and sender.from_session is not None:
+            with peer.home.db.atomic(durable=True):
+                peer.home[SessionTaskStore].add_task(task_id, session_id, sender.wake_depth or 0)
 
 
 def mark_tasks_seen(peer: LocalPeer, session_id: int, task_ids: Container[str]) -> None:
     """Record that a session was shown the end of tasks. Unfinished or foreign ones are ignored."""
-    tasks = [task for task in list_updates(peer.home, session_id) if task.id in task_ids]
-    if tasks:
+    store = peer.home[SessionTaskStore]
+    causes = {
+        task.id: task.cause
+        for task in store.list_finished_tasks()
+        if task.session_id == session_id and task.id in task_ids
+    }
+    if causes:
         with peer.home.db.atomic():
-            peer.home[SessionTaskStore].mark_tasks_seen(tasks)
+            store.mark_tasks_seen(causes)
 
 
 def mark_seen_by_caller(peer: LocalPeer, tasks: Iterable[Task]) -> None:

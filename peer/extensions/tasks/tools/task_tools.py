@@ -1,9 +1,8 @@
 """The MCP tools for an agent that runs a task, used when PEER_TASK names an attempt.
 
 They replace the tools of an interactive session, and none of them reads the peer's messages. A task
-submitted by another peer gets only `finish`, `ask_submitter`, `read_notes` and `recall`. The tools
-act on the home that owns the task; those that send act as PEER_AGENT, if it is set. Every call is
-refused once the attempt has ended.
+submitted by another peer gets only `finish`, `ask_submitter` and `read_notes` from here. The tools
+act on the home that owns the task. Every call is refused once the attempt has ended.
 
 The docstring of a tool is the description that the model reads, so it is kept short.
 """
@@ -12,18 +11,9 @@ from __future__ import annotations
 
 import hashlib
 import os
-from collections.abc import Callable, Iterable, Iterator
-from functools import partial
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Iterator
 
-from peer.extensions.delegation.file_history import open_task_history
 from peer.extensions.engines.wire import MAX_QUESTION_CHARS
-from peer.extensions.memory.embedding.postgres import open_shared_index
-from peer.extensions.memory.embedding.search import ModelSearch
-from peer.extensions.memory.settings import MEMORY
-from peer.extensions.sessions.tools import server
-from peer.extensions.sessions.tools.insight_tools import rate_insight
-from peer.extensions.sessions.tools.mail_tools import format_sent, send_message
 from peer.extensions.tasks.git.message_text import MAX_PROPOSAL_BYTES, limit_proposal
 from peer.extensions.tasks.git.saved_work import find_message_secret
 from peer.extensions.tasks.learning import feedback
@@ -31,7 +21,7 @@ from peer.extensions.tasks.lifecycle.context_files import collect_context_files
 from peer.extensions.tasks.lifecycle.evidence import qualify_state
 from peer.extensions.tasks.policy import confinement
 from peer.extensions.tasks.policy.permissions import get_access_level
-from peer.extensions.tasks.policy.provenance import find_lesson_owner, list_readers
+from peer.extensions.tasks.policy.provenance import find_lesson_owner
 from peer.extensions.tasks.repository.repositories import identify_task_repository
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
@@ -52,70 +42,47 @@ from peer.extensions.tasks.views.task_notes import format_note
 from peer.home.caller import TASK_VARIABLE, CallingTask
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import mask_secrets
-from peer.home.storage.knowledge.graph import KnowledgeNode
 from peer.home.untrusted import UNTRUSTED_NOTICE
 from peer.home.validation import validate_text
 from peer.interfaces.api.peer import Peer
-from peer.interfaces.formatting.messages import format_quoted_text, format_search_hit
+from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
 from peer.interfaces.locator import Locator
 from peer.interfaces.mcp.operation_tools import list_operation_handlers
-from peer.interfaces.mcp.runner import ToolHandler, ToolRunner, check_range
+from peer.interfaces.mcp.runner import ToolRunner
 from peer.interfaces.mcp.toolbox import Toolbox
-from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallHit, ignore_progress
-from peer.knowledge.insights.scope import describe_scope
-from peer.knowledge.insights.trust import filter_for_agent
-from peer.knowledge.insights.visibility import filter_visible
 from soma_protocol.errors import SecretError, UsageError
 from soma_protocol.records import replace
 
-if TYPE_CHECKING:
-    from mcp.server.mcpserver.tools import Tool
-
-
 INSTRUCTIONS = f"Tools for your current task. Submit its result with `finish`. {UNTRUSTED_NOTICE}"
 MAX_RESULT_CHARS = 4_000
-MAX_HITS = 20
 
 
 def add_tools(toolbox: Toolbox) -> None:
-    """Add the tools of the attempt that PEER_TASK names."""
+    """Add the tools that the agent of the attempt in PEER_TASK is allowed to use.
+
+    That variable has the form `address/task_id:attempt_number`. The toolbox gets a runner for the
+    task's owner, which refuses every call after the attempt, also of other extensions' tools.
+    """
     toolbox.name = os.environ[TASK_VARIABLE]
     toolbox.instructions = INSTRUCTIONS + toolbox.instructions
-    toolbox.tools += build_task_tools(toolbox.locator, toolbox.name)
+    address, _, name = toolbox.name.partition("/")
+    home, network = toolbox.locator.home, toolbox.locator.network
+    runner = ToolRunner(Locator(home=home, network=network, name=address, environment=os.environ))
+    tools = AttemptTools(name, runner.get_peer)
+    owner = runner.get_peer().local
+    task = tools.task
+    runner.precondition = tools.check_running
+    runner.calling_task = _describe_calling_task(owner, task)
+    toolbox.runner = runner
 
-
-def build_task_tools(locator: Locator, attempt: str) -> list[Tool]:
-    """Return the MCP tools that the agent of a task attempt is allowed to use.
-
-    Args:
-        locator: Selects the home and the network.
-        attempt: The value of PEER_TASK, in the form `address/task_id:attempt_number`.
-    """
-    address, _, name = attempt.partition("/")
-    owner_runner = ToolRunner(
-        Locator(home=locator.home, network=locator.network, name=address, environment=os.environ)
-    )
-    tools = AttemptTools(name, owner_runner.get_peer)
-    owner = owner_runner.get_peer().local
-    owner_runner.precondition = tools.check_running
-    owner_runner.calling_task = _describe_calling_task(owner, tools.task)
-
-    handlers: list[ToolHandler] = [tools.finish, tools.read_notes]
-    is_own = get_access_level(owner, tools.task) == "own"
-    if tools.task.can_ask:
-        handlers.append(tools.ask_submitter)
-    if tools.task.origin.is_public:  # The agent could publish the team's knowledge (FORGE-54).
-        return [*map(owner_runner.make_tool, handlers)]
-    if not is_own:
-        return [*map(owner_runner.make_tool, handlers), owner_runner.make_tool(tools.recall)]
-    handlers += [tools.add_task, tools.tell_task, tools.recall]
-    sending_handlers: list[ToolHandler] = [send_message, share_insight]
-    if confinement.is_trusted(owner, tools.task):
-        # Only the user's own words may lead an agent to withdraw an insight (TRUST-4).
-        sending_handlers = [send_message, server.share_insight, rate_insight]
-        sending_handlers += list_operation_handlers("task")
-    return [*map(owner_runner.make_tool, handlers + sending_handlers)]
+    toolbox.add(tools.finish, tools.read_notes)
+    if task.can_ask:
+        toolbox.add(tools.ask_submitter)
+    if get_access_level(owner, task) == "own" and not task.origin.is_public:
+        toolbox.add(tools.add_task, tools.tell_task)
+        if confinement.is_trusted(owner, task):
+            toolbox.add(*list_operation_handlers("task"))
 
 
 def _describe_calling_task(peer: LocalPeer, task: Task) -> CallingTask:
@@ -239,25 +206,6 @@ class AttemptTools:
         if not (notes or subtasks or context_files):
             yield "No notes"
 
-    def recall(self, peer: Peer, query: str, limit: int = 10) -> Iterator[str]:
-        """Search this peer's knowledge; the best match comes first."""
-        memory = peer.local.settings[MEMORY]
-        shared = open_shared_index(memory.postgres, peer.local.identity)
-        search = KnowledgeSearch(
-            peer.home,
-            peer.address,
-            peer.local.clock.wall_ms(),
-            partial(_filter_for_task, peer.local, self.task),
-            semantic=ModelSearch(peer.home, shared) if memory.inject == "yes" else None,
-            history=open_task_history(peer.local, self.task),
-        )
-        request = Query(text=query, limit=check_range("limit", limit, 1, MAX_HITS))
-        hits = search.run(request, ignore_progress).hits
-        feedback.record_shown_insights(peer.local, self.task, _list_quoted_ids(hits))
-        yield UNTRUSTED_NOTICE if hits else "No matching knowledge found"
-        for hit in hits:
-            yield from format_search_hit(hit)
-
     def add_task(
         self,
         peer: Peer,
@@ -307,43 +255,3 @@ class AttemptTools:
         is_answer = other.state == "needs_input" and other.cause == own_task.id
         submit_command(peer.local, other, "answer" if is_answer else "tell", text)
         yield "The note will be delivered"
-
-
-def _filter_for_task(
-    peer: LocalPeer, task: Task, nodes: Iterable[KnowledgeNode]
-) -> list[KnowledgeNode]:
-    """Return the items that a task's search may find."""
-    visible = filter_visible(peer, list_readers(peer, task), nodes)
-    if task.origin.forge:  # The repository's collaborators read the result (FORGE-54).
-        scopes = (None, identify_task_repository(peer, task))
-        visible = [
-            node
-            for node in visible
-            if not (restriction := node.item.head.restriction) or restriction.repository in scopes
-        ]
-    return filter_for_agent(peer, visible)
-
-
-def _list_quoted_ids(hits: Iterable[RecallHit]) -> list[str]:
-    """Return the ids of search hits, and of the replacements shown with them."""
-    return [
-        item_id for hit in hits for item_id in (hit.id, *(row["id"] for row in hit.replaced_by))
-    ]
-
-
-def share_insight(
-    peer: Peer,
-    text: str,
-    topics: str = "",
-    confidence: float = 0.5,
-    *,
-    squad: str = "",
-    everywhere: bool = False,
-) -> Iterator[str]:
-    """Save one fact you learned, for agents in this repository. `confidence` is 0 to 1."""
-    # This agent cannot supersede similar insights, and its readers may not be allowed to see them.
-    sent = peer.share(
-        text, topics=topics.split(), confidence=confidence, squad=squad, everywhere=everywhere
-    )
-    yield from format_sent(sent)
-    yield describe_scope(sent.repository, sent.squad)

@@ -13,7 +13,6 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 
-from peer.extensions.delegation.insights import TaskInsights
 from peer.extensions.engines.acp.permissions import collect_answers
 from peer.extensions.engines.api.engine import ApiEngine
 from peer.extensions.engines.interface.engine import (
@@ -48,9 +47,11 @@ from peer.extensions.tasks.views.task_notes import format_note, is_from_submitte
 from peer.extensions.tasks.wire.tasks import Lifecycle
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.equipment import EquipmentError, install_equipment
+from peer.extensions.tasks.worker.hooks import AttemptHooks
 from peer.extensions.tasks.worker.prompt import build_opening_prompt, build_prompt, join_sections
 from peer.home.child_process import TaskProcess, locate_group_records
 from peer.home.departure import is_departing
+from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
 from peer.home.version import PEER_COMMAND
@@ -164,7 +165,8 @@ class _TaskRun(EngineSupervisor[AttemptOutcome]):
             for task in self._peer.home[TaskStore].list_ancestry(attempt.task)
         )
         self._reserve_reason = ""
-        self._insights = TaskInsights(attempt)
+        followers = (hooks.follow_tool_calls(attempt) for hooks in list_hooks(AttemptHooks))
+        self._followers = list(filter(None, followers))
         self._permission_answers: dict[str, bool] = {}
         with self._peer.home.transaction():
             now_ms = self._peer.clock.wall_ms()
@@ -263,10 +265,11 @@ class _TaskRun(EngineSupervisor[AttemptOutcome]):
         return replace(outcome, ending="cut_off") if is_outdated else outcome
 
     def reply_to_event(self, event: EngineEvent) -> None:
-        """Answer a hook with insights, and keep the user's reserve after each tool call."""
+        """Answer a hook, and keep the user's reserve after each tool call."""
         if event.hook_input and isinstance(self.engine, HookedEngine):
             call = parse_object(event.hook_input)
-            self.write(self.engine.encode_hook_reply(call, self._insights.answer_hook(call)))
+            comments = filter(None, [follow(call) for follow in self._followers])
+            self.write(self.engine.encode_hook_reply(call, join_sections([*comments])))
         if event.calls < 0 and not (event.ended or self.is_in_tool_call):
             self._pause_for_reserve()
 
@@ -341,7 +344,7 @@ class _TaskRun(EngineSupervisor[AttemptOutcome]):
             sandbox=self._sandbox,
             budget_micro_usd=limits.remaining_micro_usd(peer, task),
             may_use_personal_files=may_use_personal_files(peer, task),
-            has_hooks=self._insights.is_enabled,
+            has_hooks=bool(self._followers),
             can_ask=task.can_ask,
             permission_answers=tuple(self._permission_answers.items()),
             spent_tokens=self.session.tokens + self.tokens,

@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 if TYPE_CHECKING:
+    from peer.extensions.engines.json_fields import Json
     from peer.extensions.tasks.storage.rows import Task
     from peer.extensions.tasks.worker.attempt import Attempt
     from peer.home.local_peer import LocalPeer
+
+# In the order of a prompt: after the list of input files; how the agent's files become its result;
+# the commands that run around the agent; and the team's knowledge.
+PromptPlace = Literal["inputs", "workspace", "commands", "knowledge"]
 
 
 class AttemptHooks:
@@ -18,17 +23,24 @@ class AttemptHooks:
         """Return the class that provides a task's workspace, or None if a directory suffices."""
         return None
 
-    def describe_workspace(self, attempt: Attempt, *, has_tools: bool) -> Iterable[str]:
-        """Return the sections of a prompt that say how the agent's files become its result."""
+    def extend_prompt(
+        self, attempt: Attempt, place: PromptPlace, *, has_tools: bool
+    ) -> Iterable[str]:
+        """Return further sections of the prompt with which an agent's session begins.
+
+        Args:
+            attempt: The attempt.
+            place: The part of the prompt. A review or a plan has only `inputs` and `knowledge`.
+            has_tools: Whether the agent can call the task tools.
+        """
         return ()
 
-    def describe_inputs(self, task: Task, inputs_directory: str) -> Iterable[str]:
-        """Return the sections of an agent's prompt that follow the list of its input files."""
-        return ()
+    def follow_tool_calls(self, attempt: Attempt) -> Callable[[Json], str] | None:
+        """Return a function that comments on the tool calls of one run of an agent, or None.
 
-    def describe_commands(self, attempt: Attempt) -> Iterable[str]:
-        """Return the sections of a prompt about the commands that run around the agent."""
-        return ()
+        It takes a finished call in the form of a hook's input, and returns text for the agent.
+        """
+        return None
 
     def run_merge_queues(
         self, peer: LocalPeer, after_step: Callable[[], None], should_stop: Callable[[], bool]

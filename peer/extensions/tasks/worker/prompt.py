@@ -13,34 +13,24 @@ from collections.abc import Iterator, Sequence
 from itertools import takewhile
 from pathlib import Path
 
-from peer.extensions.delegation.file_history import open_task_history
 from peer.extensions.engines.interface.transcript import (
     TranscriptEntry,
     read_transcript,
     summarize_call,
 )
 from peer.extensions.engines.skill_format import DIRECTORY_PLACEHOLDER
-from peer.extensions.memory.selection.formatting import CONVENTIONS_HEADING, NOTES_HEADING
-from peer.extensions.memory.selection.selector import record_shown, select_insights
-from peer.extensions.memory.selection.situation import Situation, identify_task_conversation
-from peer.extensions.memory.settings import MEMORY
-from peer.extensions.memory.storage.shown_insights import ShownInsightStore
-from peer.extensions.tasks.learning.feedback import LESSON_PREFIX, record_shown_insights
+from peer.extensions.tasks.learning.feedback import LESSON_PREFIX
 from peer.extensions.tasks.lifecycle.context_files import (
     CHECK_OUTPUT,
     REVIEWED_EVIDENCE,
     REVIEWED_NOTES,
     REVIEWED_RESULT,
     TEAM_CHARTER,
-    TEAM_CONVENTIONS,
-    TEAM_INSIGHTS,
     collect_context_files,
     format_charter,
 )
 from peer.extensions.tasks.lifecycle.methods import Skill
 from peer.extensions.tasks.lifecycle.reviews import RESULT_FILE_PREFIX
-from peer.extensions.tasks.policy.provenance import find_lesson_owner, list_readers
-from peer.extensions.tasks.repository.repositories import identify_task_repository
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import AgentRun
 from peer.extensions.tasks.storage.store import TaskStore
@@ -51,13 +41,11 @@ from peer.extensions.tasks.views.task_notes import LIMITS_REMINDER, format_note
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.extensions.tasks.worker.attempt import SETUP_OUTPUT, SKILL_INPUT, Attempt
 from peer.extensions.tasks.worker.equipment import describe_equipment
-from peer.extensions.tasks.worker.hooks import AttemptHooks
+from peer.extensions.tasks.worker.hooks import AttemptHooks, PromptPlace
 from peer.home.extension_points import list_hooks
 from peer.home.text import truncate
 from peer.home.untrusted import UNTRUSTED_NOTICE, quote_request, quote_untrusted
-from peer.knowledge.insights.relevance import build_scope
 from peer.trust.governance.squads import is_pool_worker
-from soma_protocol.records import replace
 
 PROMPT_FILE = "brief.md"
 REVIEWED_DIFF = "reviewed-change.diff"  # In the inputs directory of a review.
@@ -126,14 +114,6 @@ _QUESTIONS = (
 )
 _ASK_WITH_TOOL = "call the tool `ask_submitter` and end your turn"
 _ASK_WITH_OUTPUT = 'output nothing but the JSON object {"question": "..."}'
-_FEEDBACK_WITH_TOOL = (
-    "Pass `finish` the ids of those that helped in `helped`, and of those that you found to be"
-    " false in `wrong`."
-)
-_FEEDBACK_WITH_OUTPUT = (
-    "End your output with a line `HELPED: ids` for those that helped, and `WRONG: ids` for those"
-    " that you found to be false."
-)
 _FAILURE_WITH_TOOL = "If you cannot do the task at all, say why and set `failed`."
 _FAILURE_WITH_OUTPUT = "If you cannot do the task at all, end your output with `FAILED: reason`."
 _CLOSING = (
@@ -156,7 +136,6 @@ _HANDOVER = (
     " directory; check them, and continue from there. Its last messages and tool calls follow."
 )
 _TRANSCRIPT_BYTES = 1024 * 1024
-_MAX_INSIGHT_BYTES = 14_000
 _MAX_STEPS = 30
 _MAX_MESSAGE_CHARS = 1_000
 
@@ -219,13 +198,11 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
             f"{submitter} submitted this task. Do it in your working directory. {LIMITS_REMINDER}"
         )
         yield f"{heading}\n{quote_request(task.text)}"
-    yield from _describe_inputs(attempt)
-    for hooks in list_hooks(AttemptHooks):
-        yield from hooks.describe_workspace(attempt, has_tools=has_tools)
+    yield from _describe_inputs(attempt, has_tools)
+    yield from _extend(attempt, "workspace", has_tools)
     yield from describe_equipment(attempt)
-    for hooks in list_hooks(AttemptHooks):
-        yield from hooks.describe_commands(attempt)
-    yield from _describe_insights(attempt, has_tools)
+    yield from _extend(attempt, "commands", has_tools)
+    yield from _extend(attempt, "knowledge", has_tools)
     if attempt.sandbox_mode in _CONFINEMENT:
         yield _CONFINEMENT[attempt.sandbox_mode]
     failure = _FAILURE_WITH_TOOL if has_tools else _FAILURE_WITH_OUTPUT
@@ -239,11 +216,11 @@ def _describe_task(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     yield f"{questions if task.can_ask else _NO_QUESTIONS} {closing} {failure}"
 
 
-def _describe_inputs(attempt: Attempt) -> Iterator[str]:
+def _describe_inputs(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     yield from _describe_charter(attempt)
     if attempt.skill is not None:
         yield _describe_skill(attempt, attempt.skill)
-    yield from _describe_input_files(attempt)
+    yield from _describe_input_files(attempt, has_tools)
     yield from _describe_context_files(attempt)
 
 
@@ -262,14 +239,14 @@ def _describe_review(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     task = attempt.task
     yield f"{_REVIEW} {LIMITS_REMINDER}\n{quote_untrusted(task.text)}"
     yield from _describe_charter(attempt)
-    yield from _describe_input_files(attempt)
+    yield from _describe_input_files(attempt, has_tools)
     if task.options.files:
         yield f"The author produced those whose names start with `{RESULT_FILE_PREFIX}`."
     yield from _describe_context_files(attempt)
     if task.options.repo:
         yield _REVIEW_REPOSITORY.format(os.path.join(attempt.inputs_directory, REVIEWED_DIFF))
     yield from describe_equipment(attempt)
-    yield from _describe_insights(attempt, has_tools)
+    yield from _extend(attempt, "knowledge", has_tools)
     if attempt.sandbox_mode in _CONFINEMENT:
         yield _CONFINEMENT[attempt.sandbox_mode]
     yield f"{_NO_QUESTIONS} {_REVIEW_CLOSING}"
@@ -278,13 +255,13 @@ def _describe_review(attempt: Attempt, has_tools: bool) -> Iterator[str]:
 def _describe_plan_request(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     task = attempt.task
     yield f"{_PLAN} {LIMITS_REMINDER}\n{quote_request(task.text)}"
-    yield from _describe_inputs(attempt)
+    yield from _describe_inputs(attempt, has_tools)
     if queue := attempt.peer.home[MergeQueueStore].find(task.code.queue):
         yield "Your working directory is a copy of the repository. Its setup has not been run."
         if check := queue.state.config.check:
             yield f"Every change must also pass the repository's check:\n{quote_untrusted(check)}"
     yield from describe_equipment(attempt)
-    yield from _describe_insights(attempt, has_tools)
+    yield from _extend(attempt, "knowledge", has_tools)
     if attempt.sandbox_mode in _CONFINEMENT:
         yield _CONFINEMENT[attempt.sandbox_mode]
     yield _PLAN_FORMAT
@@ -296,67 +273,17 @@ def _describe_plan_request(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     )
 
 
-def build_task_situation(attempt: Attempt) -> Situation | None:
-    """Return where a task's agent works and who reads its result, or None to show no insight."""
-    peer = attempt.peer
-    task = attempt.task
-    if peer.settings[MEMORY].inject == "no" or task.origin.is_public:
-        return None
-    readers = list_readers(peer, task)
-    scope = build_scope(peer, identify_task_repository(peer, task))
-    return Situation(
-        replace(scope, submitter=find_lesson_owner(peer, task)),
-        conversation=identify_task_conversation(task.id),
-        root=attempt.workdir if task.options.repo else "",
-        directory=attempt.workdir,
-        topics=task.options.labels,
-        readers=readers,
-        is_task=True,
-        rules=[rule.text for rule in attempt.equipment.rules],
-        history=open_task_history(peer, task),
-    )
-
-
-def _describe_insights(attempt: Attempt, has_tools: bool) -> Iterator[str]:
-    """Show the rules and insights that this peer trusts and all readers of the result may see."""
-    peer = attempt.peer
-    task = attempt.task
-    situation = build_task_situation(attempt)
-    if situation is None:
-        return
-    if is_pool_worker(peer.name):
-        received = peer.home[TaskSyncStore].get_context(task.row_id)
-        for name, heading in (
-            (TEAM_CONVENTIONS, CONVENTIONS_HEADING),
-            (TEAM_INSIGHTS, NOTES_HEADING),
-        ):
-            if name in received:
-                yield f"{heading}\n{quote_untrusted(received[name])}"
-        return
-    request = _FEEDBACK_WITH_TOOL if has_tools else _FEEDBACK_WITH_OUTPUT
-    situation = replace(
-        situation,
-        is_start=True,
-        prompt=task.text,
-        closing=request,
-        max_bytes=_MAX_INSIGHT_BYTES,
-    )
-    with peer.home.transaction(durable=False):  # This prompt begins a new session.
-        peer.home[ShownInsightStore].forget(situation.conversation)
-    selection = select_insights(peer, situation)
-    if selection.text:
-        record_shown_insights(peer, task, selection.ids)
-        record_shown(peer, situation, selection)
-        yield selection.text
-
-
-def _describe_input_files(attempt: Attempt) -> Iterator[str]:
+def _describe_input_files(attempt: Attempt, has_tools: bool) -> Iterator[str]:
     if files := attempt.task.options.files:
         directory = os.path.join(attempt.inputs_directory, FILES)
         names = quote_untrusted("\n".join(files))
         yield f"These files for the task are in {directory}:\n{names}"
+    yield from _extend(attempt, "inputs", has_tools)
+
+
+def _extend(attempt: Attempt, place: PromptPlace, has_tools: bool) -> Iterator[str]:
     for hooks in list_hooks(AttemptHooks):
-        yield from hooks.describe_inputs(attempt.task, attempt.inputs_directory)
+        yield from hooks.extend_prompt(attempt, place, has_tools=has_tools)
 
 
 def _describe_skill(attempt: Attempt, skill: Skill) -> str:

@@ -11,7 +11,10 @@ from tests.extensions.engines.programs.model import ModelRequest, ModelResponse,
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.support import shell_call
 
-pytestmark = pytest.mark.parametrize("agent", ["claude", "codex"])
+pytestmark = [
+    pytest.mark.extensions("sessions"),
+    pytest.mark.parametrize("agent", ["claude", "codex"]),
+]
 TOOL_PREFIXES = {"claude": "mcp__peer__", "codex": "mcp__peer__"}
 
 

@@ -7,7 +7,6 @@ import time
 
 import pytest
 
-from peer.extensions.sessions.runtime.instructions import SESSION_INSTRUCTIONS
 from tests.extensions.engines.programs.model import (
     ModelRequest,
     ModelResponse,
@@ -29,6 +28,14 @@ from tests.extensions.engines.programs.team import (
 Machines = tuple[AgentAccount, AgentAccount]
 ADD_TASK = "mcp__peer__add_task"
 MANUAL_MODE = "--permission-mode=default"  # The scripted model cannot approve commands.
+
+pytestmark = pytest.mark.extensions("delegation")
+
+
+def get_instructions() -> str:
+    from peer.extensions.sessions.runtime import instructions  # noqa: PLC0415
+
+    return instructions.SESSION_INSTRUCTIONS
 
 
 def read_context(agent: OpenAgent, prompt: str) -> str:
@@ -105,7 +112,7 @@ def test_model_gets_the_instructions_and_a_briefing_after_losing_its_context(
         time.sleep(QUIET_PERIOD_S)
         agent.submit("once more")
         context = read_context(agent, "once more")
-    assert all(line in context for line in SESSION_INSTRUCTIONS.splitlines())
+    assert all(line in context for line in get_instructions().splitlines())
     assert context.count("You are:") == 1
 
 
@@ -117,7 +124,7 @@ def test_claude_is_reminded_of_its_task_after_compaction_clear_and_restart(team:
     def assert_reminded(agent: OpenAgent, prompt: str) -> None:
         agent.submit(prompt)
         context = read_context(agent, prompt)
-        assert SESSION_INSTRUCTIONS in context
+        assert get_instructions() in context
         assert re.search(rf"- {task_id} (open|running|waiting)\n\| sleep 1 hour", context)
         agent.wait_for_turns(len(agent.script.prompts))
 

@@ -15,7 +15,12 @@ from peer.platform.shell import build_shell_command
 from tests.support.polling import wait_until
 from tests.support.portable_account import open_account
 
-pytestmark = [pytest.mark.integration, pytest.mark.windows, pytest.mark.timeout(300)]
+pytestmark = [
+    pytest.mark.extensions("sessions"),
+    pytest.mark.integration,
+    pytest.mark.windows,
+    pytest.mark.timeout(300),
+]
 # Like Claude Code, this is the parent of both the MCP server and the plugin's monitor.
 HOST = """
 const { spawn } = require("node:child_process");

@@ -12,8 +12,10 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.attempt import format_attempt_id
 from peer.extensions.tasks.worker.loop import recover_task, run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
-from tests.support.agents.mcp_client import connect_mcp, connect_session, list_tool_names, run_async
+from tests.support.agents.mcp_client import connect_mcp, list_tool_names, run_async
+from tests.support.agents.session_client import connect_session
 from tests.support.homes import tasks as homes
+from tests.support.homes.sessions import set_wake_depth
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.tasks.cli import add_script_engine, claim_next_task, open_local_peer
 
@@ -131,13 +133,13 @@ def test_session_disputes_supersedes_and_retracts_unless_a_message_woke_it(peer:
             [mistaken] = core.peer.share("Tin floats", everywhere=True).ids
             await core("rate_insight", id=other_insight[:8], verdict="retract", fails=True)
             await core("rate_insight", id=mistaken, verdict="helped", fails=True)
-            homes.set_wake_depth(core.peer.local, core.lock.session_id, 1)
+            set_wake_depth(core.peer.local, core.lock.session_id, 1)
             await core(
                 "rate_insight", id=other_insight[:8], verdict="wrong", reason="It takes an hour"
             )
             await core("rate_insight", id=mistaken, verdict="retract", fails=True)
             await core("share_insight", text="Use port 81", supersedes=outdated, fails=True)
-            homes.set_wake_depth(core.peer.local, core.lock.session_id, 0)
+            set_wake_depth(core.peer.local, core.lock.session_id, 0)
             await core("rate_insight", id=mistaken, verdict="retract")
             await core("share_insight", text="Use port 81", supersedes=outdated[:8])
         assert (get_state(peer, outdated), get_state(peer, mistaken)) == ("superseded", "retracted")
