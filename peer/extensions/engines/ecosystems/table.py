@@ -1,12 +1,13 @@
 """The table of package managers and build tools.
 
-Detection, the sandbox's default hosts, the download caches and their keys all come from it.
+Detection and the keys of saved environments come from it. A tool's registry and download cache
+are listed in `peer.extensions.engines.sandbox.registries`.
 Other tools need no row: `.peer.toml` has their commands and hosts.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from fnmatch import fnmatchcase
 
 from peer.extensions.engines.ecosystems import build_tools, node, python
@@ -27,8 +28,6 @@ class Ecosystem:
         outputs: Git's ignore patterns for those files, relative to a marker's directory.
         manifests: Patterns for the names of the files that declare its dependencies or settings.
         locks: The names of its lock files.
-        hosts: The hosts of its public registry.
-        caches: Its download caches on Linux and macOS, relative to HOME.
     """
 
     name: str
@@ -39,17 +38,6 @@ class Ecosystem:
     outputs: tuple[str, ...] = ()
     manifests: tuple[str, ...]
     locks: tuple[str, ...] = ()
-    hosts: tuple[str, ...] = ()
-    caches: tuple[str, ...] = ()
-
-
-_PYPI = ("pypi.org", "files.pythonhosted.org")
-_NPM = ("registry.npmjs.org",)
-_MAVEN_CENTRAL = ("repo.maven.apache.org", "repo1.maven.org")
-
-
-def _list_cache_paths(*names: str) -> tuple[str, ...]:
-    return tuple(f"{parent}/{name}" for name in names for parent in (".cache", "Library/Caches"))
 
 
 ECOSYSTEMS = (
@@ -60,8 +48,6 @@ ECOSYSTEMS = (
         plan=python.plan_uv,
         manifests=("pyproject.toml", "uv.toml", ".python-version"),
         locks=("uv.lock",),
-        hosts=_PYPI,
-        caches=(".cache/uv", ".local/share/uv/python"),
     ),
     Ecosystem(
         name="Poetry",
@@ -70,8 +56,6 @@ ECOSYSTEMS = (
         plan=python.plan_poetry,
         manifests=("pyproject.toml", "poetry.toml"),
         locks=("poetry.lock",),
-        hosts=_PYPI,
-        caches=_list_cache_paths("pypoetry/artifacts", "pypoetry/cache"),
     ),
     Ecosystem(
         name="pip",
@@ -100,9 +84,6 @@ ECOSYSTEMS = (
             "htmlcov/",
         ),
         manifests=("pyproject.toml", "setup.py", "setup.cfg", "*requirements*.txt"),
-        hosts=_PYPI,
-        # Its `wheels` can include builds of the project, which it finds by their path alone.
-        caches=_list_cache_paths("pip/http", "pip/http-v2"),
     ),
     Ecosystem(
         name="pnpm",
@@ -111,8 +92,6 @@ ECOSYSTEMS = (
         plan=node.plan_pnpm,
         manifests=("package.json", "pnpm-workspace.yaml", ".npmrc"),
         locks=("pnpm-lock.yaml",),
-        hosts=_NPM,
-        caches=(".cache/pnpm-store", ".cache/node/corepack", *_list_cache_paths("pnpm")),
     ),
     Ecosystem(
         name="Yarn",
@@ -121,8 +100,6 @@ ECOSYSTEMS = (
         plan=node.plan_yarn,
         manifests=("package.json", ".yarnrc", ".yarnrc.yml"),
         locks=("yarn.lock",),
-        hosts=(*_NPM, "registry.yarnpkg.com", "repo.yarnpkg.com"),
-        caches=(".cache/yarn", ".yarn/berry", ".cache/node/corepack"),
     ),
     Ecosystem(
         name="npm",
@@ -142,8 +119,6 @@ ECOSYSTEMS = (
         ),
         manifests=("package.json", ".npmrc"),
         locks=("package-lock.json", "npm-shrinkwrap.json"),
-        hosts=_NPM,
-        caches=(".npm/_cacache",),
     ),
     Ecosystem(
         name="Cargo",
@@ -154,8 +129,6 @@ ECOSYSTEMS = (
         outputs=("target/",),
         manifests=("Cargo.toml", "rust-toolchain", "rust-toolchain.toml"),
         locks=("Cargo.lock",),
-        hosts=("index.crates.io", "static.crates.io"),
-        caches=(".cargo/registry", ".cargo/git"),
     ),
     Ecosystem(
         name="Go",
@@ -164,8 +137,6 @@ ECOSYSTEMS = (
         plan=build_tools.plan_go,
         manifests=("go.mod", "go.work"),
         locks=("go.sum", "go.work.sum"),
-        hosts=("proxy.golang.org", "sum.golang.org"),
-        caches=("go/pkg", *_list_cache_paths("go-build")),
     ),
     Ecosystem(
         name="Maven",
@@ -175,8 +146,6 @@ ECOSYSTEMS = (
         runners=("mvn", "mvnw"),
         outputs=("target/",),
         manifests=("pom.xml", "maven-wrapper.properties"),
-        hosts=_MAVEN_CENTRAL,
-        caches=(".m2/repository", ".m2/wrapper"),
     ),
     Ecosystem(
         name="Gradle",
@@ -187,13 +156,6 @@ ECOSYSTEMS = (
         outputs=("build/", ".gradle/", ".kotlin/"),
         manifests=("*.gradle", "*.gradle.kts", "gradle*.properties", "*.versions.toml"),
         locks=("gradle.lockfile",),
-        hosts=(
-            *_MAVEN_CENTRAL,
-            "plugins.gradle.org",
-            "plugins-artifacts.gradle.org",
-            "services.gradle.org",
-        ),
-        caches=(".gradle/caches/modules-2", ".gradle/wrapper"),
     ),
     Ecosystem(
         name="Bundler",
@@ -204,8 +166,6 @@ ECOSYSTEMS = (
         outputs=("coverage/", "tmp/", ".rspec_status", "lib/**/*.so", "lib/**/*.bundle"),
         manifests=("Gemfile", "*.gemspec", ".ruby-version"),
         locks=("Gemfile.lock",),
-        hosts=("rubygems.org", "index.rubygems.org"),
-        caches=(".bundle/cache",),
     ),
     Ecosystem(
         name="CMake",
@@ -228,13 +188,7 @@ MAKE = Ecosystem(
 )
 
 
-def _merge(groups: Iterable[tuple[str, ...]]) -> tuple[str, ...]:
-    return tuple(dict.fromkeys(entry for group in groups for entry in group))
-
-
-REGISTRY_HOSTS = _merge(ecosystem.hosts for ecosystem in ECOSYSTEMS)
-CACHE_DIRECTORIES = _merge(ecosystem.caches for ecosystem in ECOSYSTEMS)
-_DEPENDENCY_FILES = _merge(ecosystem.manifests + ecosystem.locks for ecosystem in ECOSYSTEMS)
+_DEPENDENCY_FILES = {name for row in ECOSYSTEMS for name in (*row.manifests, *row.locks)}
 
 
 def is_dependency_file(path: str) -> bool:

@@ -23,7 +23,6 @@ from typing import Literal
 from urllib.parse import urlsplit
 
 from peer.extensions.engines.catalog import list_programs
-from peer.extensions.engines.ecosystems.table import REGISTRY_HOSTS
 from peer.extensions.engines.file_names import GIT_PIN_FILE
 from peer.extensions.engines.providers import list_key_sources
 from peer.extensions.engines.sandbox import indexes, toolchains
@@ -40,6 +39,7 @@ from peer.extensions.engines.sandbox.kernel_settings import protect_kernel_setti
 from peer.extensions.engines.sandbox.mirrors import Mirrors
 from peer.extensions.engines.sandbox.paths import find_innermost, has_prefix, match_paths
 from peer.extensions.engines.sandbox.ports import CAN_FORWARD_PORTS, LOOPBACK_HOSTS, relay_port
+from peer.extensions.engines.sandbox.registries import REGISTRY_HOSTS
 from peer.extensions.engines.sandbox.secret_sources import list_secret_sources
 from peer.extensions.engines.sandbox.startup import build_link_script, build_startup_script
 from peer.extensions.engines.settings import WORK

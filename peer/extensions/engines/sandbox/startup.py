@@ -12,9 +12,9 @@ import posixpath
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import PurePath
 
-from peer.extensions.engines.ecosystems.table import CACHE_DIRECTORIES
 from peer.extensions.engines.sandbox.mirrors import Mirrors
 from peer.extensions.engines.sandbox.paths import has_prefix
+from peer.extensions.engines.sandbox.registries import CACHE_DIRECTORIES
 from peer.platform.shell import join_posix, quote_posix
 
 # A saved environment moves between checkouts, so its name must not depend on their paths. Java

@@ -16,8 +16,9 @@ from contextlib import suppress
 from peer.extensions.code.workspace.checkout import Checkout
 from peer.extensions.code.workspace.home import prepare_home
 from peer.extensions.code.workspace.private_copy import CopyError, restore_files, save_files
-from peer.extensions.engines.ecosystems.table import CACHE_DIRECTORIES, is_dependency_file
+from peer.extensions.engines.ecosystems.table import is_dependency_file
 from peer.extensions.engines.git.command import split_paths
+from peer.extensions.engines.sandbox.registries import CACHE_DIRECTORIES
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.repository.copies import CopiedFile
 from peer.extensions.tasks.repository.repositories import open_mirror
