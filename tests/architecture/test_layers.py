@@ -287,7 +287,7 @@ ALLOWED_GLOBAL_STATE = {
     },
     "peer/extensions/tasks/storage/rows.py": {"_decode_column"},
     "peer/extensions/code/verification/file_names.py": {"_compile_patterns"},
-    "peer/extensions/engines/git/facts.py": {"_create_facts"},  # Keyed by object hashes.
+    "peer/extensions/tasks/git/facts.py": {"_create_facts"},  # Keyed by object hashes.
     "peer/extensions/tasks/repository/detection.py": {
         "_detections"
     },  # By tree and installed programs.
@@ -297,7 +297,7 @@ ALLOWED_GLOBAL_STATE = {
     "peer/home/config/settings.py": {"_build_section"},
     "peer/home/storage/tokenizer.py": {"_compute_stems"},
     "peer/home/git_remote/mirror.py": {"open_mirror"},
-    "peer/extensions/engines/git/command.py": {"_read_version"},
+    "peer/extensions/tasks/git/command.py": {"_read_version"},
     "peer/extensions/tasks/dispatch/launcher.py": {"_started_workers", "_workers_by_slot"},
     "peer/extensions/chat/notifier_exchange.py": {"identify_target"},  # A slow, pure hash.
     "peer/agents/turns/launcher.py": {"_started"},

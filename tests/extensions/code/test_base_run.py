@@ -13,7 +13,7 @@ import pytest
 
 from peer.extensions.code.verification.base_run import BaseRunner, Log
 from peer.extensions.code.workspace.checks import CheckResult
-from peer.extensions.engines.git.command import Git
+from peer.extensions.tasks.git.command import Git
 from peer.extensions.tasks.git.mirror import TaskMirror
 from peer.extensions.tasks.wire.task_messages import CheckSummary
 

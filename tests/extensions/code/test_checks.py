@@ -12,7 +12,9 @@ import pytest
 
 from peer.bus.mail.attachments import MAX_FILE_BYTES
 from peer.extensions.code.queue.merge_queue import run_merge_queues
+from peer.extensions.code.workspace import runner
 from peer.extensions.code.workspace.check_slots import clean_up_checks
+from peer.extensions.code.workspace.runner import CheckBlockedError, CheckStoppedError
 from peer.extensions.tasks.archives import pack_archive
 from peer.extensions.tasks.repository.copies import (
     MAX_COPIED_BYTES,
@@ -24,8 +26,6 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission.submit import add_task
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner, reload_settings
-from peer.extensions.tasks.workspace import runner
-from peer.extensions.tasks.workspace.runner import CheckBlockedError, CheckStoppedError
 from peer.home.config.settings_editor import update_settings
 from peer.platform.processes import is_process_running
 from soma_protocol.errors import UsageError

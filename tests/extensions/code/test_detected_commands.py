@@ -10,7 +10,7 @@ import pytest
 
 from peer.extensions.code.merging import gate
 from peer.extensions.code.submission.initialize import Initializer
-from peer.extensions.engines.git.command import Git
+from peer.extensions.tasks.git.command import Git
 from peer.extensions.tasks.repository.repo_config import read_repository_config
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from tests.support.repositories import run_git

@@ -109,7 +109,7 @@ def test_command_that_fails_on_a_full_disk_waits_for_the_repair(
 def test_broken_git_is_a_fault_until_it_works_again(shop: RepositoryPeer) -> None:
     task = shop.add_task()
     shop.run_merge_queues()
-    with patch("peer.extensions.engines.git.command.find_program", return_value=None):
+    with patch("peer.extensions.tasks.git.command.find_program", return_value=None):
         shop.run_agents(CHANGE)
         assert faults.review_fault(shop.peer) == faults.BROKEN_GIT
     assert not faults.review_fault(shop.peer)

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from peer.extensions.code.merging import gate
-from peer.extensions.engines.git.command import find_git
+from peer.extensions.tasks.git.command import find_git
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.views.results import needs_acceptance
 from tests.support.repositories import run_git

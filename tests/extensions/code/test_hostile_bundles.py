@@ -10,10 +10,10 @@ from typing import Any
 import pytest
 
 from peer.extensions.code.queue.merge_queue import run_merge_queues
-from peer.extensions.engines.git.command import Git
 from peer.extensions.engines.interface.transcript import read_transcript
 from peer.extensions.tasks import archives
 from peer.extensions.tasks.git import bundles
+from peer.extensions.tasks.git.command import Git
 from peer.extensions.tasks.git.read_only import ChangeRefusedError
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.storage.options import TaskOptions

@@ -14,7 +14,7 @@ from peer.extensions.code.merging.merge import merge_tasks
 from peer.extensions.code.merging.rebase import rebase_queues
 from peer.extensions.code.merging.refresh import refresh_queues
 from peer.extensions.code.operations.task import read_diff
-from peer.extensions.engines.git.command import Git
+from peer.extensions.tasks.git.command import Git
 from peer.extensions.tasks.repository.copies import load_copies
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.options import TaskOptions

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.engines.git.command import Git
+from peer.extensions.tasks.git.command import Git
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.repository.copies import list_copied_files
 from peer.extensions.tasks.repository.repo_config import read_repository_config

@@ -12,6 +12,7 @@ from peer import Peer
 from peer.extensions.code.merging import merge
 from peer.extensions.code.merging.rebase import rebase_queues
 from peer.extensions.code.merging.results import fetch_result
+from peer.extensions.code.workspace.runner import CheckBlockedError
 from peer.extensions.tasks import retention
 from peer.extensions.tasks.git.rules import GitRules
 from peer.extensions.tasks.replication import takeover
@@ -23,7 +24,6 @@ from peer.extensions.tasks.transfer.artifacts import unpack_all, unpack_received
 from peer.extensions.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.extensions.tasks.waiting import wait_for_start
 from peer.extensions.tasks.worker.methods import reload_settings
-from peer.extensions.tasks.workspace.runner import CheckBlockedError
 from peer.home.config.settings_editor import update_settings
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.views.action_items import list_action_items

@@ -17,7 +17,6 @@ from peer.extensions.code.merging.errors import MergeError
 from peer.extensions.code.merging.gate import list_gated_files
 from peer.extensions.code.merging.merge import merge_tasks
 from peer.extensions.code.views.result_items import list_result_items
-from peer.extensions.engines.git.command import Git, GitError
 from peer.extensions.engines.interface.conversation import Conversation, ConversationEntry
 from peer.extensions.engines.interface.transcript import TranscriptEntry, append_transcript
 from peer.extensions.handoff import returned_turns
@@ -31,6 +30,7 @@ from peer.extensions.handoff.take_back import (
 from peer.extensions.sessions.runtime.hooks import list_updates
 from peer.extensions.sessions.runtime.registry import list_live_sessions, register_session
 from peer.extensions.tasks.dispatch import assign
+from peer.extensions.tasks.git.command import Git, GitError
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import SourceSession, TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task

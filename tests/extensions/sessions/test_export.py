@@ -11,7 +11,6 @@ from typing import Any
 import pytest
 
 from peer.extensions.engines.export import reader
-from peer.extensions.engines.git.command import Git
 from peer.extensions.engines.interface.conversation import (
     Conversation,
     ConversationEntry,
@@ -19,6 +18,7 @@ from peer.extensions.engines.interface.conversation import (
     parse_conversation,
 )
 from peer.extensions.sessions import export as sessions
+from peer.extensions.tasks.git.command import Git
 from tests.support.network import make_network
 
 Json = dict[str, Any]

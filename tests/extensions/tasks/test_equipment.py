@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.engines.git.command import Git
 from peer.extensions.tasks.equipment import loader
 from peer.extensions.tasks.equipment.loader import Equipment, load_equipment
 from peer.extensions.tasks.equipment.sources import ArchiveSource, HomeSource
+from peer.extensions.tasks.git.command import Git
 from peer.extensions.tasks.git.file_sources import CommitSource
 from tests.support.tasks.equipment import (
     create_project,

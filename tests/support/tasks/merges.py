@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from peer.extensions.engines.git.command import Git
+from peer.extensions.tasks.git.command import Git
 from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.options import TaskOptions

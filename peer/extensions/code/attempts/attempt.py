@@ -21,6 +21,12 @@ from peer.extensions.code.workspace import setup, worktree
 from peer.extensions.code.workspace.checkout import detach_git_directory
 from peer.extensions.code.workspace.cleanup import make_room_for_workspace
 from peer.extensions.code.workspace.home import prepare_additions
+from peer.extensions.code.workspace.runner import (
+    AccessNeededError,
+    CheckBlockedError,
+    CheckStoppedError,
+    CommandRunner,
+)
 from peer.extensions.code.workspace.setup import list_modified_paths
 from peer.extensions.engines.interface.engine import Engine
 from peer.extensions.engines.sandbox.launch import offline_prefix
@@ -45,12 +51,6 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.extensions.tasks.worker.attempt import SETUP_OUTPUT, Attempt
 from peer.extensions.tasks.worker.prompt import REVIEWED_DIFF
-from peer.extensions.tasks.workspace.runner import (
-    AccessNeededError,
-    CheckBlockedError,
-    CheckStoppedError,
-    CommandRunner,
-)
 from peer.home.storage.paths import write_private
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import SomaError

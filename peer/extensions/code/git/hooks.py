@@ -15,7 +15,7 @@ from itertools import islice
 from pathlib import Path
 
 from peer.extensions.code.git.patches import EXECUTABLE_MODE
-from peer.extensions.engines.git.command import LINK_MODE, Git, split_paths
+from peer.extensions.tasks.git.command import LINK_MODE, Git, split_paths
 from peer.extensions.tasks.git.trees import Tree
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.platform.untrusted_files import write_untrusted_file

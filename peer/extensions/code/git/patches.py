@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple
 
-from peer.extensions.engines.git.command import Git, GitError
+from peer.extensions.tasks.git.command import Git, GitError
 
 ABSENT_MODE = "000000"
 EXECUTABLE_MODE = "100755"

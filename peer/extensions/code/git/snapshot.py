@@ -5,7 +5,7 @@ process uses the peer's git directory and index, never the agent's. For a snapsh
 to a scratch directory, which is deleted unread: the new objects come back as a pack on standard
 output and are checked like those of another peer.
 
-Submodules and Git LFS files may have been filled in, by `peer.extensions.tasks.git.clone.restore`
+Submodules and Git LFS files may have been filled in, by `peer.extensions.code.git.clone`
 or by a setup command. They are compared with the hashes in the parent commit, so the snapshot needs
 only the mirror. Each submodule that is checked out takes one more confined process, which reads the
 submodule's objects but not its configuration or index. No object of a submodule becomes part of the
@@ -24,7 +24,8 @@ import stat
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
-from peer.extensions.engines.git.command import (
+from peer.extensions.tasks.git.bundles import store_pack
+from peer.extensions.tasks.git.command import (
     BOUNDED_TIMEOUT_S,
     SUBMODULE_MODE,
     Git,
@@ -33,7 +34,6 @@ from peer.extensions.engines.git.command import (
     join_paths,
     split_paths,
 )
-from peer.extensions.tasks.git.bundles import store_pack
 from peer.extensions.tasks.git.external_content import (
     LfsFile,
     TreeEntry,

@@ -35,8 +35,8 @@ from peer.extensions.code.merging.unmerged import (
     read_commit,
 )
 from peer.extensions.code.verification.check_inputs import InputChanges
-from peer.extensions.engines.git.command import Git
 from peer.extensions.engines.omissions import Omission
+from peer.extensions.tasks.git.command import Git
 from peer.extensions.tasks.git.mirror import TaskMirror
 from peer.extensions.tasks.git.trees import Tree
 from peer.extensions.tasks.lifecycle.evidence import (

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
+from peer.extensions.code.workspace.runner import CheckBlockedError
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.workspace.runner import CheckBlockedError
 from peer.home.text import JsonModel, Row, format_count
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import record

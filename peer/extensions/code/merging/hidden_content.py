@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Collection
 
 from peer.extensions.code.git.patches import FilePatch
-from peer.extensions.engines.git.command import LINK_MODE, SUBMODULE_MODE
+from peer.extensions.tasks.git.command import LINK_MODE, SUBMODULE_MODE
 from peer.extensions.tasks.policy.acceptance import FileReason
 
 MAX_LINE_CHARS = 10_000  # Views show a line up to this length in full.

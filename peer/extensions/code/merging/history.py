@@ -13,7 +13,7 @@ import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from peer.extensions.engines.git.command import Git, quote_path
+from peer.extensions.tasks.git.command import Git, quote_path
 from peer.extensions.tasks.git.merge_trees import merge_trees
 from peer.extensions.tasks.git.message_text import TRAILER
 from peer.extensions.tasks.git.objects import list_changes

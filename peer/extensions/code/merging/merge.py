@@ -53,9 +53,9 @@ from peer.extensions.code.merging.unmerged import (
     select_queues,
     split_by_target,
 )
-from peer.extensions.engines.git.command import GitError
 from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.dispatch.assign import sync_tasks
+from peer.extensions.tasks.git.command import GitError
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.read_only import ChangeRefusedError, check_read_only_paths
 from peer.extensions.tasks.git.working_tree import update_working_tree

@@ -20,8 +20,9 @@ from peer.extensions.code.merging.unmerged import UserBranch
 from peer.extensions.code.workspace import checks
 from peer.extensions.code.workspace.checkout import Checkout, create_checkout, locate_checkout
 from peer.extensions.code.workspace.environments.prepare import SetupTarget, run_with_setup
-from peer.extensions.engines.git.command import split_paths
+from peer.extensions.code.workspace.runner import CheckBlockedError, Step, StepResult
 from peer.extensions.engines.omissions import Omission
+from peer.extensions.tasks.git.command import split_paths
 from peer.extensions.tasks.git.message_text import MAX_MESSAGE_BYTES
 from peer.extensions.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.extensions.tasks.repository.copies import install_copies, load_copies
@@ -29,7 +30,6 @@ from peer.extensions.tasks.repository.repo_config import read_repository_config
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.task_paths import WORKSPACE
 from peer.extensions.tasks.workspace.hints import describe_refusals
-from peer.extensions.tasks.workspace.runner import CheckBlockedError, Step, StepResult
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import mask_secrets
 from peer.platform.shell import join_posix

@@ -15,6 +15,7 @@ from peer.extensions.code.merging.unmerged import (
     UserBranch,
 )
 from peer.extensions.code.workspace.checks import CheckResult, run_checks
+from peer.extensions.code.workspace.runner import CheckBlockedError
 from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.git.clone.manifest import load_manifest
 from peer.extensions.tasks.repository.repo_config import read_repository_config
@@ -22,7 +23,6 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.workspace.hints import describe_refusals
-from peer.extensions.tasks.workspace.runner import CheckBlockedError
 from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace

@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from peer.extensions.code.git.patches import EXECUTABLE_MODE
-from peer.extensions.engines.git.command import LINK_MODE, Git, find_git
+from peer.extensions.tasks.git.command import LINK_MODE, Git, find_git
 from peer.extensions.tasks.git.objects import list_changes
 from peer.platform import INHERITED_PATH
 from peer.platform.programs import WINDOWS_SUFFIXES, absolute_path_entries, find_program

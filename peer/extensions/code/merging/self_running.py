@@ -22,8 +22,8 @@ from pathlib import Path
 from peer.extensions.code.git.patches import EXECUTABLE_MODE, FilePatch
 from peer.extensions.code.merging import search_paths
 from peer.extensions.code.merging.hidden_content import fold_path, list_prefixes
-from peer.extensions.engines.git.command import LINK_MODE, SUBMODULE_MODE, Git, GitError
 from peer.extensions.engines.references import MAX_REFERENCE_DEPTH, list_candidates
+from peer.extensions.tasks.git.command import LINK_MODE, SUBMODULE_MODE, Git, GitError
 from peer.extensions.tasks.git.objects import ListedFile, list_tree, read_blob, read_blobs
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.policy.acceptance import FileReason

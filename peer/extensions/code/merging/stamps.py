@@ -7,7 +7,7 @@ import os
 from collections.abc import Callable
 from functools import cache
 
-from peer.extensions.engines.git.command import Git
+from peer.extensions.tasks.git.command import Git
 from peer.extensions.tasks.lifecycle.merge_records import get_target, list_user_queues
 from peer.extensions.tasks.policy.acceptance import list_unaccepted_paths
 from peer.extensions.tasks.policy.provenance import get_calling_task

@@ -22,7 +22,7 @@ from peer.extensions.code.merging.errors import (
     collect_failure,
 )
 from peer.extensions.code.merging.history import compare_tasks
-from peer.extensions.engines.git.command import GitCrashError, GitError
+from peer.extensions.tasks.git.command import GitCrashError, GitError
 from peer.extensions.tasks.git.merge_trees import merge_trees
 from peer.extensions.tasks.git.mirror import StagingRepository, TaskMirror, open_staging_repository
 from peer.extensions.tasks.git.path_text import format_paths

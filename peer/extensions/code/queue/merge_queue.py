@@ -30,6 +30,11 @@ from peer.extensions.code.queue.merge_batches import list_candidates
 from peer.extensions.code.verification.fingerprints import fingerprint_directory
 from peer.extensions.code.workspace import checks
 from peer.extensions.code.workspace.cleanup import delete_merged_files, release_workspaces
+from peer.extensions.code.workspace.runner import (
+    AccessNeededError,
+    CheckBlockedError,
+    CheckStoppedError,
+)
 from peer.extensions.code.workspace.worktree import has_state
 from peer.extensions.tasks.dispatch.launcher import list_free_merge_queues
 from peer.extensions.tasks.git import saved_work
@@ -60,11 +65,6 @@ from peer.extensions.tasks.wire.tasks import ReasonCode
 from peer.extensions.tasks.worker.attempt import open_task_log
 from peer.extensions.tasks.worker.fault_handling import pause_queue_if_faulty
 from peer.extensions.tasks.worker.methods import reload_settings
-from peer.extensions.tasks.workspace.runner import (
-    AccessNeededError,
-    CheckBlockedError,
-    CheckStoppedError,
-)
 from peer.home import lock
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import make_private_folder

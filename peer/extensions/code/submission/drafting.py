@@ -14,8 +14,8 @@ import tomlkit
 from peer.extensions.code.submission.trial import Trial
 from peer.extensions.code.verification.file_names import classify_name, match_path
 from peer.extensions.code.verification.parts import MANIFESTS, PartIndex
-from peer.extensions.engines.ecosystems.workflows import list_workflows
 from peer.extensions.engines.omissions import format_omissions
+from peer.extensions.tasks.ecosystems.workflows import list_workflows
 from peer.extensions.tasks.git.trees import Tree
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.operations.do import TaskOptions, do

@@ -7,6 +7,7 @@ from typing import Literal
 
 from peer.extensions.code.verification.coverage import CoverageProbe, add_omissions, list_gaps
 from peer.extensions.code.workspace.checks import run_checks
+from peer.extensions.code.workspace.runner import AccessNeededError, CheckBlockedError
 from peer.extensions.engines.omissions import Omission
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.repository.detection import list_omissions
@@ -16,7 +17,6 @@ from peer.extensions.tasks.storage.merge_queues import MergeQueue, MergeQueueSto
 from peer.extensions.tasks.wire.task_messages import CheckSummary
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.workspace.hints import describe_refusals
-from peer.extensions.tasks.workspace.runner import AccessNeededError, CheckBlockedError
 from peer.home.local_peer import LocalPeer
 from soma_protocol.records import record, replace
 

@@ -6,8 +6,8 @@ Without commands in `.peer.toml`, those files take its place, so they need the s
 from __future__ import annotations
 
 from peer.extensions.code.verification.file_names import classify_name
-from peer.extensions.engines.ecosystems.table import is_dependency_file
-from peer.extensions.engines.git.command import Git
+from peer.extensions.tasks.ecosystems.table import is_dependency_file
+from peer.extensions.tasks.git.command import Git
 from peer.extensions.tasks.git.trees import Tree
 from peer.extensions.tasks.repository.detection import detect_in_commit
 

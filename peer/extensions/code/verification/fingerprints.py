@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from itertools import islice
 
-from peer.extensions.engines.git.command import Git
+from peer.extensions.tasks.git.command import Git
 from peer.platform.untrusted_files import copy_untrusted_file
 from soma_protocol.errors import UsageError
 

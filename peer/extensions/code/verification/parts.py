@@ -16,7 +16,7 @@ from peer.extensions.code.git.patches import escape_bytes
 from peer.extensions.code.verification.file_names import classify_name, match_path
 from peer.extensions.code.verification.languages import LANGUAGES, Language, find_language
 from peer.extensions.code.verification.scripts import ScriptFinder
-from peer.extensions.engines.ecosystems.project import AUXILIARY
+from peer.extensions.tasks.ecosystems.project import AUXILIARY
 from peer.extensions.tasks.git.trees import Tree
 
 MANIFESTS = " ".join(language.manifests for language in LANGUAGES)

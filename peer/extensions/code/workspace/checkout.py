@@ -12,10 +12,10 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
+from peer.extensions.code.git.clone import CloneBuilder, hide_lfs_files
 from peer.extensions.code.git.snapshot import PLACEHOLDERS
 from peer.extensions.engines.catalog import list_programs
-from peer.extensions.engines.git.command import Git
-from peer.extensions.tasks.git.clone.restore import CloneBuilder, hide_lfs_files
+from peer.extensions.tasks.git.command import Git
 from peer.extensions.tasks.git.external_content import list_external_content
 from peer.extensions.tasks.git.mirror import TaskMirror
 from peer.extensions.tasks.repository.detection import read_workspace_rules

@@ -23,6 +23,13 @@ from pathlib import Path
 from peer.extensions.code.workspace.check_slots import open_check_slot
 from peer.extensions.code.workspace.checkout import create_checkout, locate_checkout
 from peer.extensions.code.workspace.environments.prepare import SetupTarget, run_with_setup
+from peer.extensions.code.workspace.runner import (
+    AccessNeededError,
+    CheckBlockedError,
+    CommandRunner,
+    Step,
+    StepResult,
+)
 from peer.extensions.code.workspace.summaries import count_passed_tests
 from peer.extensions.engines.sandbox.policy import SandboxMode
 from peer.extensions.engines.wire import Refusal
@@ -44,13 +51,6 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_paths import FILES, WORKSPACE, get_task_dir
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.workspace.resources import ExceededLimit
-from peer.extensions.tasks.workspace.runner import (
-    AccessNeededError,
-    CheckBlockedError,
-    CommandRunner,
-    Step,
-    StepResult,
-)
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import make_private_folder, write_private
 from peer.home.text import one_line

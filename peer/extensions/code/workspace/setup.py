@@ -25,7 +25,8 @@ from peer.extensions.code.workspace.environments.prepare import (
     run_with_setup,
 )
 from peer.extensions.code.workspace.environments.store import hash_setup_inputs
-from peer.extensions.engines.git.command import Git, infer_object_format, join_paths, split_paths
+from peer.extensions.code.workspace.runner import CommandRunner
+from peer.extensions.tasks.git.command import Git, infer_object_format, join_paths, split_paths
 from peer.extensions.tasks.git.mirror import open_staging_repository
 from peer.extensions.tasks.git.objects import list_changes
 from peer.extensions.tasks.git.path_text import format_paths
@@ -35,7 +36,6 @@ from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.task_paths import WORKSPACE, get_task_dir
-from peer.extensions.tasks.workspace.runner import CommandRunner
 from peer.home.storage.paths import make_private_folder, write_private
 from peer.platform.deletion import delete_tree
 from peer.platform.encoding import decode_losslessly, encode_losslessly

@@ -8,7 +8,6 @@ import shutil
 from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 
-from peer.extensions.engines.git.command import Git
 from peer.extensions.forge.clients.connection import open_forge, require_write_access
 from peer.extensions.forge.clients.locations import locate_forge, parse_remote
 from peer.extensions.forge.clients.records import ForgeLocation
@@ -17,6 +16,7 @@ from peer.extensions.forge.polling.context import PollContext
 from peer.extensions.forge.pull_requests.remote_base import read_base_url
 from peer.extensions.forge.schedule import POLL_LOCK, list_poll_times
 from peer.extensions.forge.storage.forge import ForgeRepository, ForgeRepositoryStore
+from peer.extensions.tasks.git.command import Git
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.home import lock
 from peer.home.local_peer import LocalPeer

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from peer.extensions.engines.git.command import GitError
 from peer.extensions.forge.clients.connection import require_write_access
 from peer.extensions.forge.clients.errors import RefusedError
 from peer.extensions.forge.clients.interface import Forge
@@ -16,6 +15,7 @@ from peer.extensions.forge.pull_requests.remote_base import (
     open_remote,
 )
 from peer.extensions.forge.storage.pull_requests import PullRequestRow
+from peer.extensions.tasks.git.command import GitError
 from peer.extensions.tasks.lifecycle.merge_records import get_target
 from peer.extensions.tasks.repository.locations import locate_repository
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore

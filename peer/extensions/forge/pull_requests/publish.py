@@ -35,7 +35,6 @@ from peer.extensions.code.merging.unmerged import (
     open_task_branch,
     split_by_target,
 )
-from peer.extensions.engines.git.command import split_paths
 from peer.extensions.forge.clients.interface import Forge
 from peer.extensions.forge.clients.records import PullRequest
 from peer.extensions.forge.clients.text import escape_markup
@@ -48,6 +47,7 @@ from peer.extensions.forge.pull_requests.selection import (
 )
 from peer.extensions.forge.storage.forge import ForgeIssueStore, ForgeRepositoryStore
 from peer.extensions.forge.storage.pull_requests import PullRequestRow, PullRequestStore
+from peer.extensions.tasks.git.command import split_paths
 from peer.extensions.tasks.git.user_repository import name_branch
 from peer.extensions.tasks.lifecycle.evidence import (
     derive_evidence,

@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 
-from peer.extensions.engines.git.command import Git, GitError
 from peer.extensions.forge.clients.connection import open_forge
 from peer.extensions.forge.clients.errors import UnknownForgeError
 from peer.extensions.forge.clients.interface import Forge
 from peer.extensions.forge.clients.locations import locate_forge
 from peer.extensions.forge.clients.tokens import git_environment
+from peer.extensions.tasks.git.command import Git, GitError
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.pull_requests import RemoteBase
 from peer.home.local_peer import LocalPeer

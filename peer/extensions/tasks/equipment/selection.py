@@ -13,10 +13,10 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from peer.extensions.engines.git.command import GitError
 from peer.extensions.tasks.archives import pack_archive, unpack_archive
 from peer.extensions.tasks.equipment.loader import Equipment, load_equipment
 from peer.extensions.tasks.equipment.sources import ArchiveSource, HomeSource
+from peer.extensions.tasks.git.command import GitError
 from peer.extensions.tasks.git.file_sources import CommitSource
 from peer.extensions.tasks.policy.provenance import list_readers
 from peer.extensions.tasks.repository.repositories import open_mirror

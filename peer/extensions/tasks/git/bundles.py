@@ -13,9 +13,9 @@ import os
 import re
 from collections.abc import Collection, Iterable
 
-from peer.extensions.engines.git.command import Git, GitError, infer_object_format
 from peer.extensions.engines.resource_limits import ResourceLimits
 from peer.extensions.tasks.git import pack_size
+from peer.extensions.tasks.git.command import Git, GitError, infer_object_format
 from peer.extensions.tasks.git.mirror import StagingRepository
 from peer.platform import disks
 from soma_protocol.errors import MachineFaultError, SomaError

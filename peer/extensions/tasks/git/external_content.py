@@ -14,7 +14,7 @@ import re
 from collections.abc import Iterator
 from contextlib import suppress
 
-from peer.extensions.engines.git.command import SUBMODULE_MODE, Git, GitError, split_paths
+from peer.extensions.tasks.git.command import SUBMODULE_MODE, Git, GitError, split_paths
 from peer.extensions.tasks.git.objects import list_tree, read_blobs
 from peer.extensions.tasks.git.read_only import REGULAR_FILE_MODES, read_filters
 from soma_protocol.records import record, replace

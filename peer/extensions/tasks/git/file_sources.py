@@ -11,7 +11,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from peer.extensions.engines.git.command import LINK_MODE, SUBMODULE_MODE, Git
+from peer.extensions.tasks.git.command import LINK_MODE, SUBMODULE_MODE, Git
 from peer.extensions.tasks.git.objects import ListedFile, list_tree, read_blobs
 from peer.platform.encoding import decode_losslessly
 

@@ -12,7 +12,7 @@ import tempfile
 from collections.abc import Collection, Iterator
 from contextlib import ExitStack, contextmanager
 
-from peer.extensions.engines.git.command import Git, GitError, join_paths, split_paths
+from peer.extensions.tasks.git.command import Git, GitError, join_paths, split_paths
 from peer.extensions.tasks.git.mirror import TaskMirror
 from peer.extensions.tasks.git.objects import list_changes, list_tree
 from peer.platform.encoding import encode_losslessly

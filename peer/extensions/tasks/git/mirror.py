@@ -22,8 +22,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from peer.extensions.engines.git.command import Git, GitError
-from peer.extensions.engines.git.facts import get_shared_facts
+from peer.extensions.tasks.git.command import Git, GitError
+from peer.extensions.tasks.git.facts import get_shared_facts
 from peer.extensions.tasks.git.objects import list_changes
 from peer.extensions.tasks.git.rules import GitRules, install_rules
 from peer.extensions.tasks.git.user_repository import UserRepository, is_partial_clone

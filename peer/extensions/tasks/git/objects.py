@@ -6,7 +6,7 @@ import io
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from peer.extensions.engines.git.command import SUBMODULE_MODE, Git, GitError, split_paths
+from peer.extensions.tasks.git.command import SUBMODULE_MODE, Git, GitError, split_paths
 from peer.platform.encoding import decode_losslessly
 from soma_protocol.records import record
 

@@ -17,7 +17,7 @@ import codecs
 import os
 from collections.abc import Collection, Sequence
 
-from peer.extensions.engines.git.command import (
+from peer.extensions.tasks.git.command import (
     NO_FILTER,
     SUBMODULE_MODE,
     Git,

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.extensions.engines.git.command import split_paths
+from peer.extensions.tasks.git.command import split_paths
 from peer.extensions.tasks.git.merge_trees import MergeResult, merge_trees
 from peer.extensions.tasks.git.message_text import (
     MAX_MESSAGE_BYTES,

@@ -6,7 +6,7 @@ import os
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from peer.extensions.engines.git.command import Git, split_paths
+from peer.extensions.tasks.git.command import Git, split_paths
 from peer.extensions.tasks.git.objects import list_tree
 from peer.platform.encoding import decode_losslessly
 from peer.platform.temporary import open_temporary_directory

@@ -12,8 +12,8 @@ from collections.abc import Sequence
 from functools import cached_property
 from pathlib import Path, PurePosixPath
 
-from peer.extensions.engines.git.command import NO_FILTER, Git, GitError, join_paths, split_paths
-from peer.extensions.engines.git.facts import get_shared_facts
+from peer.extensions.tasks.git.command import NO_FILTER, Git, GitError, join_paths, split_paths
+from peer.extensions.tasks.git.facts import get_shared_facts
 from peer.platform.deletion import is_real_directory
 from soma_protocol.errors import UsageError
 

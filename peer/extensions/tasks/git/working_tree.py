@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from peer.extensions.engines.git.command import (
+from peer.extensions.tasks.git.command import (
     SUBMODULE_MODE,
     Git,
     join_paths,

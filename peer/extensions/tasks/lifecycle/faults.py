@@ -199,8 +199,8 @@ def _classify_error(error: BaseException | None) -> str:
 def _probe_machine(peer: LocalPeer, *, uses_git: bool, uses_sandbox: bool) -> str:
     """Try what every task needs, and return the first fault or ""."""
     # Deferred: idle ticks load this module.
-    from peer.extensions.engines.git.command import Git
     from peer.extensions.engines.sandbox.probe import find_missing_programs, run_probe
+    from peer.extensions.tasks.git.command import Git
 
     if peer.folder is None:
         return ""

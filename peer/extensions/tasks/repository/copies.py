@@ -11,7 +11,7 @@ import stat
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from peer.extensions.engines.git.command import Git, split_paths
+from peer.extensions.tasks.git.command import Git, split_paths
 from peer.extensions.tasks.policy.provenance import list_involved_peers
 from peer.extensions.tasks.repository.config_rules import CONFIG_FILE
 from peer.extensions.tasks.repository.locations import locate_repository

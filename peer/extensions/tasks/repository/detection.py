@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from functools import cache
 
-from peer.extensions.engines.ecosystems.detection import (
+from peer.extensions.engines.omissions import Omission
+from peer.extensions.tasks.ecosystems.detection import (
     Detection,
     detect_commands,
     is_installed,
     list_output_patterns,
     list_used_ecosystems,
 )
-from peer.extensions.engines.ecosystems.project import Project
-from peer.extensions.engines.ecosystems.workflows import list_skipped_steps
-from peer.extensions.engines.git.command import Git
-from peer.extensions.engines.omissions import Omission
+from peer.extensions.tasks.ecosystems.project import Project
+from peer.extensions.tasks.ecosystems.workflows import list_skipped_steps
+from peer.extensions.tasks.git.command import Git
 from peer.extensions.tasks.git.mirror import TaskMirror
 from peer.extensions.tasks.git.rules import GitRules
 from peer.extensions.tasks.git.trees import Tree

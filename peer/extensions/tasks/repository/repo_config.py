@@ -12,7 +12,7 @@ from collections.abc import Callable
 from difflib import get_close_matches
 from typing import Any
 
-from peer.extensions.engines.git.command import Git
+from peer.extensions.tasks.git.command import Git
 from peer.extensions.tasks.git.objects import list_tree, read_blob
 from peer.extensions.tasks.repository.config_rules import (
     CONFIG_FILE,

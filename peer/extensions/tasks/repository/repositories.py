@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import os
 
-from peer.extensions.engines.git.command import infer_object_format
 from peer.extensions.tasks.git.clone.capture import capture_clone
 from peer.extensions.tasks.git.clone.manifest import CloneManifest, load_manifest, store_manifest
+from peer.extensions.tasks.git.command import infer_object_format
 from peer.extensions.tasks.git.mirror import TaskMirror
 from peer.extensions.tasks.git.rules import read_rules
 from peer.extensions.tasks.git.user_repository import UserRepository

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from peer.extensions.engines.git.command import SUBMODULE_MODE, GitError
+from peer.extensions.tasks.git.command import SUBMODULE_MODE, GitError
 from peer.extensions.tasks.git.path_text import format_paths, mask_syntax
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.git.working_tree import (

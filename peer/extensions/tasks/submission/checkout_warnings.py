@@ -11,8 +11,8 @@ import os
 import posixpath
 from contextlib import suppress
 
-from peer.extensions.engines.git.command import Git, GitError, join_paths, split_paths
 from peer.extensions.engines.omissions import format_omissions
+from peer.extensions.tasks.git.command import Git, GitError, join_paths, split_paths
 from peer.extensions.tasks.git.external_content import (
     MAX_LFS_BYTES,
     MAX_SENT_BYTES,

@@ -34,10 +34,10 @@ from peer.bus.mail.attachments import (
     store_attachments,
 )
 from peer.bus.mail.save_attachments import sanitize_filename
-from peer.extensions.engines.git.command import infer_object_format
 from peer.extensions.tasks.archives import pack_archive, unpack_archive
 from peer.extensions.tasks.equipment.selection import pack_personal_files, store_personal_files
 from peer.extensions.tasks.git import bundles
+from peer.extensions.tasks.git.command import infer_object_format
 from peer.extensions.tasks.git.read_only import ChangeRefusedError
 from peer.extensions.tasks.git.rules import GitRules
 from peer.extensions.tasks.lifecycle import faults, reviews

@@ -11,9 +11,9 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from peer.extensions.engines.git.command import Git
 from peer.extensions.tasks.git import bundles
 from peer.extensions.tasks.git.bundles import Bundle
+from peer.extensions.tasks.git.command import Git
 from peer.extensions.tasks.git.mirror import StagingRepository, TaskMirror
 from peer.extensions.tasks.git.read_only import check_read_only_paths
 from peer.extensions.tasks.repository.repositories import find_user_repository, open_mirror

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from peer.extensions.code.git.clone import CloneBuilder
 from peer.extensions.tasks.git.clone.manifest import CloneManifest
-from peer.extensions.tasks.git.clone.restore import CloneBuilder
 from peer.extensions.tasks.git.rules import GitRules
 from peer.extensions.tasks.repository.repositories import (
     load_clone,
@@ -136,6 +136,6 @@ def test_received_content_is_refused_if_it_has_another_hash_or_is_too_large(
     forged = genuine.top._replace(lfs=dict.fromkeys(genuine.top.lfs, blob))
     with pytest.raises(SomaError):
         check_out("forged", CloneManifest({"": forged}))
-    monkeypatch.setattr("peer.extensions.tasks.git.clone.restore.MAX_RECEIVED_BYTES", 10_000)
+    monkeypatch.setattr("peer.extensions.code.git.clone.MAX_RECEIVED_BYTES", 10_000)
     with pytest.raises(SomaError):
         check_out("large", genuine)

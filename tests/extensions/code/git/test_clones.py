@@ -202,7 +202,7 @@ def test_committing_a_tasks_work_fails_if_it_is_too_slow_or_too_large(
     task = shop.add_task()
     run_script(shop, task, "head -c 300000 /dev/urandom > large")
     with monkeypatch.context() as patch:
-        patch.setattr("peer.extensions.engines.git.command.BOUNDED_TIMEOUT_S", 0.1)
+        patch.setattr("peer.extensions.tasks.git.command.BOUNDED_TIMEOUT_S", 0.1)
         with pytest.raises(SomaError):
             save_work(shop, task, lambda *_: ["sh", "-c", "sleep 9999; true"])
     with monkeypatch.context() as patch:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.code.merging.results import fetch_result
-from peer.extensions.engines.git.command import Git, GitCrashError
+from peer.extensions.tasks.git.command import Git, GitCrashError
 from peer.extensions.tasks.repository.repositories import open_mirror
 from soma_protocol.errors import UsageError
 from tests.support.homes import tasks as homes
@@ -59,7 +59,7 @@ def test_git_query_that_hangs_raises_instead_of_returning_empty(
     shop: RepositoryPeer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     os.mkfifo(tmp_path / "pipe")
-    monkeypatch.setattr("peer.extensions.engines.git.command.COMMAND_TIMEOUT_S", 0.1)
+    monkeypatch.setattr("peer.extensions.tasks.git.command.COMMAND_TIMEOUT_S", 0.1)
     with pytest.raises(UsageError):
         Git.isolated(str(shop.repo)).query("hash-object", str(tmp_path / "pipe"))
 

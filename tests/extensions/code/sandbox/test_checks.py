@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from peer.extensions.code.workspace.runner import CheckBlockedError
 from peer.extensions.tasks.repository.network_access import (
     find_access_blocker,
 )
-from peer.extensions.tasks.workspace.runner import CheckBlockedError
 from peer.home.environment import record_user_environment
 from peer.trust.approvals.decisions import find_approval, list_approvals
 from peer.trust.approvals.kinds import store_decision

@@ -19,9 +19,9 @@ from typing import Literal
 from peer.extensions.code.workspace.checkout import Checkout
 from peer.extensions.code.workspace.environments.store import DownloadCache
 from peer.extensions.code.workspace.home import prepare_additions
+from peer.extensions.code.workspace.runner import CommandRunner, Step, StepResult
 from peer.extensions.tasks.repository.copies import CopiedFile
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
-from peer.extensions.tasks.workspace.runner import CommandRunner, Step, StepResult
 from soma_protocol.records import record, replace
 
 # `share`: restore a cache, or else save one. `restore`: do not save, because the checkout has

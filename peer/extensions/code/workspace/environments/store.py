@@ -16,10 +16,11 @@ from contextlib import suppress
 from peer.extensions.code.workspace.checkout import Checkout
 from peer.extensions.code.workspace.home import prepare_home
 from peer.extensions.code.workspace.private_copy import CopyError, restore_files, save_files
-from peer.extensions.engines.ecosystems.table import is_dependency_file
-from peer.extensions.engines.git.command import split_paths
+from peer.extensions.code.workspace.runner import CommandRunner
 from peer.extensions.engines.sandbox.registries import CACHE_DIRECTORIES
 from peer.extensions.engines.settings import WORK
+from peer.extensions.tasks.ecosystems.table import is_dependency_file
+from peer.extensions.tasks.git.command import split_paths
 from peer.extensions.tasks.repository.copies import CopiedFile
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.repository.repository_data import (
@@ -28,7 +29,6 @@ from peer.extensions.tasks.repository.repository_data import (
     locate_repository_data,
 )
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
-from peer.extensions.tasks.workspace.runner import CommandRunner
 from peer.home.storage.paths import make_private_folder
 from peer.platform.deletion import delete_tree
 from soma_protocol import DAY_MS

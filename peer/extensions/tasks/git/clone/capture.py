@@ -15,7 +15,6 @@ import re
 from collections.abc import Sequence
 from pathlib import Path
 
-from peer.extensions.engines.git.command import Git, quote_path
 from peer.extensions.tasks.git.bundles import format_revisions
 from peer.extensions.tasks.git.clone.manifest import (
     MAX_PACKS,
@@ -23,6 +22,7 @@ from peer.extensions.tasks.git.clone.manifest import (
     CloneManifest,
     RepositoryManifest,
 )
+from peer.extensions.tasks.git.command import Git, quote_path
 from peer.extensions.tasks.git.external_content import (
     LocalContent,
     locate_content,

@@ -20,7 +20,7 @@ from collections.abc import Iterator, Mapping
 from itertools import groupby
 from typing import Any, NamedTuple
 
-from peer.extensions.engines.git.command import Git, GitError
+from peer.extensions.tasks.git.command import Git, GitError
 from peer.extensions.tasks.git.mirror import TaskMirror
 from peer.extensions.tasks.git.objects import read_blob
 from soma_protocol.errors import SomaError

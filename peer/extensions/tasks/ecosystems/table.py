@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from fnmatch import fnmatchcase
 
-from peer.extensions.engines.ecosystems import build_tools, node, python
-from peer.extensions.engines.ecosystems.project import Commands, Project
+from peer.extensions.tasks.ecosystems import build_tools, node, python
+from peer.extensions.tasks.ecosystems.project import Commands, Project
 from soma_protocol.records import record
 
 

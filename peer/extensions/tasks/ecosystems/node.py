@@ -10,8 +10,8 @@ import posixpath
 import re
 from fnmatch import fnmatchcase
 
-from peer.extensions.engines.ecosystems.project import Commands, Project, list_strings
 from peer.extensions.engines.json_fields import read_object
+from peer.extensions.tasks.ecosystems.project import Commands, Project, list_strings
 from peer.platform.shell import quote_posix
 
 _MAX_WORKSPACES = 100

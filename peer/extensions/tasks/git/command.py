@@ -22,8 +22,8 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import cache, cached_property
 from typing import IO, NamedTuple
 
-from peer.extensions.engines.git.facts import ObjectFacts
 from peer.extensions.engines.sandbox.environment import allowed_environment
+from peer.extensions.tasks.git.facts import ObjectFacts
 from peer.home.subprocesses import run_bounded
 from peer.home.text import one_line
 from peer.platform.encoding import decode_losslessly, encode_losslessly

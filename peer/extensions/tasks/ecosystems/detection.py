@@ -15,11 +15,11 @@ import re
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from peer.extensions.engines.ecosystems.node import list_generated_directories
-from peer.extensions.engines.ecosystems.project import AUXILIARY, Commands, Project
-from peer.extensions.engines.ecosystems.python import VENV_MODULE
-from peer.extensions.engines.ecosystems.table import ECOSYSTEMS, MAKE, Ecosystem
 from peer.extensions.engines.omissions import Omission
+from peer.extensions.tasks.ecosystems.node import list_generated_directories
+from peer.extensions.tasks.ecosystems.project import AUXILIARY, Commands, Project
+from peer.extensions.tasks.ecosystems.python import VENV_MODULE
+from peer.extensions.tasks.ecosystems.table import ECOSYSTEMS, MAKE, Ecosystem
 from peer.platform.programs import find_program
 from peer.platform.shell import quote_posix
 from soma_protocol.records import record

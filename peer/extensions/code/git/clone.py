@@ -13,12 +13,12 @@ import shutil
 from collections.abc import Sequence
 from pathlib import Path
 
+from peer.extensions.code.git import clone_objects
 from peer.extensions.engines.file_names import GIT_PIN_FILE
-from peer.extensions.engines.git.command import Git, infer_object_format, join_paths
 from peer.extensions.tasks.git import bundles
 from peer.extensions.tasks.git.bundles import require_space
-from peer.extensions.tasks.git.clone import objects
 from peer.extensions.tasks.git.clone.manifest import CloneManifest, RepositoryManifest, format_refs
+from peer.extensions.tasks.git.command import Git, infer_object_format, join_paths
 from peer.extensions.tasks.git.external_content import (
     LfsFile,
     list_external_content,
@@ -56,7 +56,7 @@ class CloneBuilder:
         git_directory = os.path.join(directory, ".git")
         Path(git_directory, GIT_PIN_FILE).write_bytes(b"This is the checkout of a task.\n")
         install_rules(self._rules, git_directory, seen_as=".git")
-        objects.install_history(self._mirror, entry.commit or commit, commit, git_directory)
+        clone_objects.install_history(self._mirror, entry.commit or commit, commit, git_directory)
         boundary = {*entry.shallow, *read_shallow_commits(self._mirror.path)}
         self._install_refs(git, git_directory, entry, boundary)
         Path(git_directory, "refs", "heads", "peer").write_bytes(f"{commit}\n".encode())
@@ -98,9 +98,9 @@ class CloneBuilder:
         git = Git.isolated(directory, GIT_DIR=git_directory, GIT_WORK_TREE=directory)
         packs = set(filter(None, (*entry.packs, entry.tag_pack)))
         if not self._is_trusted:
-            self._reserve(directory, sum(objects.measure_blobs(self._mirror, packs)))
+            self._reserve(directory, sum(clone_objects.measure_blobs(self._mirror, packs)))
         for blob in packs:
-            objects.install_pack(
+            clone_objects.install_pack(
                 self._mirror, blob, git, git_directory, is_trusted=self._is_trusted
             )
         return git
@@ -161,11 +161,11 @@ class CloneBuilder:
         if not files:
             return
         blobs = [entry.lfs[file.sha256] for file in files]
-        self._reserve(directory, 3 * sum(objects.measure_blobs(self._mirror, blobs)))
-        with objects.open_blobs(self._mirror, blobs) as stream:
+        self._reserve(directory, 3 * sum(clone_objects.measure_blobs(self._mirror, blobs)))
+        with clone_objects.open_blobs(self._mirror, blobs) as stream:
             for file in files:
                 stored = Path(locate_lfs_object(os.path.join(directory, ".git", "lfs"), file))
-                if objects.extract_blob(stream, stored) != (file.sha256, file.size):
+                if clone_objects.extract_blob(stream, stored) != (file.sha256, file.size):
                     raise SomaError(
                         f"the Git LFS content of {format_paths([file.entry.path])} does not match"
                         " its pointer; submit the task again"

@@ -15,13 +15,13 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Any
 
-from peer.extensions.engines.ecosystems.project import (
+from peer.extensions.engines.json_fields import read_object
+from peer.extensions.tasks.ecosystems.project import (
     AUXILIARY,
     Commands,
     Project,
     list_strings,
 )
-from peer.extensions.engines.json_fields import read_object
 from peer.platform.shell import join_posix, quote_posix
 
 VENV_MODULE = "python3-venv"  # Debian ships this part of Python separately.

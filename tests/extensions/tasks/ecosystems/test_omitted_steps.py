@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from peer.extensions.engines.ecosystems.detection import detect_commands
-from peer.extensions.engines.ecosystems.project import Project
-from peer.extensions.engines.ecosystems.workflows import list_skipped_steps
+from peer.extensions.tasks.ecosystems.detection import detect_commands
+from peer.extensions.tasks.ecosystems.project import Project
+from peer.extensions.tasks.ecosystems.workflows import list_skipped_steps
 
 GITHUB = ".github/workflows/ci.yml"
 PACKAGE = {"package.json": '{"scripts": {"test": "node test.js"}}', "test.js": ""}

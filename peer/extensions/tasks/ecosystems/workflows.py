@@ -9,9 +9,9 @@ import posixpath
 import re
 from collections.abc import Iterator
 
-from peer.extensions.engines.ecosystems.project import Project, list_strings
 from peer.extensions.engines.json_fields import read_object
 from peer.extensions.engines.omissions import Omission
+from peer.extensions.tasks.ecosystems.project import Project, list_strings
 from peer.home.text import one_line
 
 _WORKFLOW = (

@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.engines.ecosystems.detection import (
+from peer.extensions.tasks.ecosystems.detection import (
     Detection,
     detect_commands,
     is_installed,
     list_output_patterns,
 )
-from peer.extensions.engines.ecosystems.project import Project
+from peer.extensions.tasks.ecosystems.project import Project
 
 Files = dict[str, str]
 

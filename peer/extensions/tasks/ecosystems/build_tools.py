@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import re
 
-from peer.extensions.engines.ecosystems.project import Commands, Project
 from peer.extensions.engines.json_fields import read_object
+from peer.extensions.tasks.ecosystems.project import Commands, Project
 from peer.platform.shell import join_posix
 
 MAKEFILES = ("GNUmakefile", "makefile", "Makefile")  # In the order in which make tries them.

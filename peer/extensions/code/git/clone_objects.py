@@ -13,9 +13,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import IO
 
-from peer.extensions.engines.git.command import Git, quote_path
 from peer.extensions.tasks.git import pack_size
 from peer.extensions.tasks.git.bundles import format_revisions
+from peer.extensions.tasks.git.command import Git, quote_path
 from peer.extensions.tasks.git.mirror import TaskMirror
 from soma_protocol.errors import SomaError
 

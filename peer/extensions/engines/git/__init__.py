@@ -1,1 +1,0 @@
-"""Run git on untrusted repositories, without running any program that they name."""
