@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.tasks.git.saved_work import clean_message
+from peer.extensions.code.git.task_commits import clean_message
 from peer.extensions.tasks.transfer.attempt_logs import mask_logs
 from peer.service.tick.phases import run_tick
 from soma_protocol.errors import SecretError

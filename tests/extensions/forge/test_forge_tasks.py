@@ -9,12 +9,12 @@ import pytest
 
 from peer import Peer
 from peer.bus.mail.send import build_insight, send_items
+from peer.extensions.code.git.task_commits import clean_message
 from peer.extensions.code.workspace.checks import identify_permissions
 from peer.extensions.delegation.tools.agent_tools import TaskSearch
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.dispatch.select_engine import EngineChoice, select_engine
 from peer.extensions.tasks.equipment.selection import may_use_personal_files
-from peer.extensions.tasks.git.saved_work import clean_message
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.policy import confinement, permissions
 from peer.extensions.tasks.replication import standby

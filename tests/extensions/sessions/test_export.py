@@ -18,8 +18,8 @@ from peer.extensions.engines.interface.conversation import (
     parse_conversation,
 )
 from peer.extensions.sessions import export as sessions
-from peer.extensions.tasks.git.command import Git
 from tests.support.network import make_network
+from tests.support.repositories import run_git
 
 Json = dict[str, Any]
 IMAGE = {"type": "image", "source": {"data": "QUJD" * 20_000}}
@@ -218,7 +218,7 @@ def test_secret_from_output_or_environment_is_masked_before_shortening(
 @pytest.mark.integration
 def test_secrets_are_found_in_ignored_files_but_not_in_examples(machine: Machine) -> None:
     """HANDOFF-2."""
-    Git.with_user_config(str(machine.top)).run("init")
+    run_git(machine.top, "init")
     (machine.top / ".gitignore").write_text(".env*\nlocal/\n")
     names = [".env", "apps/web/.env.local", "local/secrets.toml", "new.env", ".env.example"]
     for number, name in enumerate(names):

@@ -16,6 +16,7 @@ from peer.extensions.code.attempts.unfinished import (
     find_shortfall,
 )
 from peer.extensions.code.git.snapshot import Confine, run_unconfined
+from peer.extensions.code.git.task_commits import add_changes, limit_file_list, summarize_changes
 from peer.extensions.code.merging.diff import read_commit_patch
 from peer.extensions.code.workspace import setup, worktree
 from peer.extensions.code.workspace.checkout import detach_git_directory
@@ -35,7 +36,6 @@ from peer.extensions.engines.sandbox.policy import (
 )
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.read_only import ChangeRefusedError
-from peer.extensions.tasks.git.saved_work import add_changes, limit_file_list, summarize_changes
 from peer.extensions.tasks.lifecycle.methods import (
     uses_agent,
 )

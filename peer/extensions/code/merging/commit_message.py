@@ -8,14 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from peer.extensions.code.git.message_text import parse_message
 from peer.extensions.code.merging.message_hook import HookRejectedError, run_message_hook
 from peer.extensions.code.merging.unmerged import TaskCommit, UserBranch
 from peer.extensions.tasks.git import saved_work
-from peer.extensions.tasks.git.message_text import (
-    MAX_MESSAGE_BYTES,
-    TRAILER,
-    parse_message,
-)
+from peer.extensions.tasks.git.message_text import MAX_MESSAGE_BYTES, TRAILER
 from peer.extensions.tasks.lifecycle.merge_records import recall_landing
 from peer.extensions.tasks.policy.user_review import list_shown_commits
 from peer.extensions.tasks.repository.repositories import open_mirror

@@ -13,11 +13,11 @@ import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
+from peer.extensions.code.git.task_commits import count_landings
 from peer.extensions.tasks.git.command import Git, quote_path
 from peer.extensions.tasks.git.merge_trees import merge_trees
 from peer.extensions.tasks.git.message_text import TRAILER
 from peer.extensions.tasks.git.objects import list_changes
-from peer.extensions.tasks.git.saved_work import count_landings
 from peer.extensions.tasks.git.user_repository import UserRepository
 from peer.extensions.tasks.lifecycle.merge_records import MergeRecord, load_merge_record
 from peer.extensions.tasks.repository.repositories import open_mirror

@@ -5,12 +5,12 @@ from __future__ import annotations
 from contextlib import suppress
 from itertools import takewhile
 
+from peer.extensions.code.git.task_commits import is_clean_message
 from peer.extensions.code.merging.gate import AcceptanceNeededError, require_acceptance
 from peer.extensions.code.merging.history import parse_trailers
 from peer.extensions.code.merging.unmerged import list_unmerged_tasks, open_staging
 from peer.extensions.tasks.git.mirror import TaskMirror
 from peer.extensions.tasks.git.read_only import check_read_only_paths
-from peer.extensions.tasks.git.saved_work import is_clean_message
 from peer.extensions.tasks.git.user_repository import UserRepository, name_integration_branch
 from peer.extensions.tasks.lifecycle.merge_records import list_user_queues
 from peer.extensions.tasks.policy.acceptance import list_unaccepted_paths

@@ -20,11 +20,11 @@ from collections.abc import Callable, Sequence
 from functools import lru_cache, partial
 from typing import NamedTuple
 
+from peer.extensions.code.git.task_commits import limit_file_list
 from peer.extensions.code.verification.check_inputs import InputChanges
 from peer.extensions.code.workspace.checks import CheckResult
 from peer.extensions.tasks.git.merge_trees import merge_trees
 from peer.extensions.tasks.git.mirror import TaskMirror
-from peer.extensions.tasks.git.saved_work import limit_file_list
 from peer.extensions.tasks.git.trees import Tree, TreeEntry, amend_tree
 from peer.extensions.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.extensions.tasks.storage.rows import Task

@@ -14,8 +14,9 @@ import html
 import re
 from collections import Counter
 
+from peer.extensions.code.git.message_text import BOT_COMMAND, remove_directives
 from peer.extensions.engines.omissions import Omission
-from peer.extensions.tasks.git.message_text import BOT_COMMAND, remove_directives, remove_invisible
+from peer.extensions.tasks.git.message_text import remove_invisible
 from peer.home.secrets import MASK, SecretDetector, mask_secrets
 
 # The group is the address.

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
+from peer.extensions.code.git.task_commits import FOLLOW_UP
 from peer.extensions.code.merging.commit_message import prepare_commits
 from peer.extensions.code.merging.errors import MergeError
 from peer.extensions.code.merging.recheck import Replay
@@ -18,7 +19,6 @@ from peer.extensions.forge.clients.text import screen_outgoing
 from peer.extensions.forge.storage.pull_requests import PullRequestRow
 from peer.extensions.tasks.git.merge_trees import merge_trees
 from peer.extensions.tasks.git.path_text import format_paths
-from peer.extensions.tasks.git.saved_work import FOLLOW_UP
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.task_secrets import list_task_directories
 from peer.home.local_peer import LocalPeer

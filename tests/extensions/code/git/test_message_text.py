@@ -6,12 +6,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.extensions.tasks.git.message_text import (
-    MAX_PROPOSAL_BYTES,
-    Message,
-    compose_message,
-    parse_message,
-)
+from peer.extensions.code.git.message_text import Message, compose_message, parse_message
+from peer.extensions.tasks.git.message_text import MAX_PROPOSAL_BYTES
 from peer.extensions.tasks.lifecycle.updates import select_worker_metadata
 from peer.extensions.tasks.wire.task_messages import SharedMetadata
 
