@@ -20,7 +20,7 @@ from peer.extensions.tasks.git.message_text import (
     limit_proposal,
     remove_invisible,
 )
-from peer.home.secrets.detection import mask_secrets
+from peer.home.secrets import mask_secrets
 
 _COLUMNS = 72
 _WRAPPED_COLUMNS = 80
