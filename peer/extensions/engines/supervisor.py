@@ -17,9 +17,10 @@ A subclass supplies the request, its limits, the places where it records the run
 
 from __future__ import annotations
 
+import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import Generic, Literal, NamedTuple, TypeVar
+from typing import Generic, Literal, NamedTuple, TypeVar, get_args
 from uuid import UUID
 
 from peer.extensions.engines.interface.command import CommandEngine
@@ -28,18 +29,20 @@ from peer.extensions.engines.interface.engine import (
     Engine,
     EngineEvent,
     EngineRequest,
+    ErrorKind,
     InterruptibleEngine,
+    UsageWindow,
 )
-from peer.extensions.engines.interface.engine_events import clean_event
 from peer.extensions.engines.interface.error_kinds import is_lost_session
 from peer.extensions.engines.interface.mentions import escape_quotations
+from peer.extensions.engines.interface.transcript import TranscriptEntry
 from peer.extensions.engines.interface.turn_progress import TurnProgress
-from peer.extensions.engines.json_fields import clean_text
+from peer.extensions.engines.json_fields import Json, clean_text, read_number, read_text
 from peer.extensions.engines.selection.billing import estimate_cost
 from peer.extensions.engines.selection.rate_limits import record_usage_windows
 from peer.home.child_process import TaskProcess
 from peer.home.local_peer import LocalPeer
-from soma_protocol.records import replace
+from soma_protocol.records import field_names, replace
 
 POLL_INTERVAL_S = 0.5
 COMMAND_SILENCE_MS = 10_000  # After its JSON result, a command may still have to save files.
@@ -47,6 +50,11 @@ _COMPACTED = "Your context was compacted. Here is your task again; continue wher
 
 Outcome = TypeVar("Outcome")
 RunState = Literal["warm", "busy", "idle", "stuck", "compacted"]
+
+_MAX_WINDOWS = 10
+_EMPTY_EVENT = EngineEvent()
+# A session's ID becomes an argument of the program, so it must not look like an option.
+_SESSION_ID = re.compile(r"(?!-)[ -~]{1,256}")
 
 
 class Session(NamedTuple):
@@ -353,3 +361,37 @@ class EngineSupervisor(ABC, Generic[Outcome]):
         if isinstance(engine, CommandEngine) and self.idle_ms >= COMMAND_SILENCE_MS:
             return clean_event(engine.handle_exit(0)) if engine.has_final_output() else None
         return None
+
+
+def clean_event(event: EngineEvent) -> EngineEvent:
+    """Return an event in which every field has its declared type and a value that can be stored."""
+    fields: Json = {}
+    for name in field_names(event):
+        value = getattr(event, name)
+        default = getattr(_EMPTY_EVENT, name)
+        if isinstance(default, str):
+            fields[name] = clean_text(read_text(value))
+        elif isinstance(default, bool):
+            fields[name] = bool(value)
+        elif isinstance(default, int):
+            fields[name] = round(read_number(value))
+    calls: object = event.calls  # A driver's line may have any type in any field.
+    fields["calls"] = calls if isinstance(calls, int) else 0
+    session: object = event.session
+    fields["session"] = (
+        session if isinstance(session, str) and _SESSION_ID.fullmatch(session) else ""
+    )
+    if fields["error_kind"] not in get_args(ErrorKind):
+        fields["error_kind"] = ""
+    fields["transcript"] = tuple(
+        TranscriptEntry._make(clean_text(read_text(field)) for field in entry)
+        for entry in event.transcript
+    )
+    fields["usage_windows"] = tuple(map(_clean_window, event.usage_windows[:_MAX_WINDOWS]))
+    return replace(event, **fields)
+
+
+def _clean_window(window: UsageWindow) -> UsageWindow:
+    name = re.sub(r"[^A-Za-z0-9_ -]", "", read_text(window.name))[:40]
+    used_percent = min(int(read_number(window.used_percent)), 100)
+    return UsageWindow(name, used_percent, round(read_number(window.reset_at_ms)))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.extensions.sessions.storage.events import SessionEventStore
+from peer.extensions.sessions.storage.agent_sessions import SessionEventStore
 from peer.home.storage.database import Database
 from peer.home.storage.hooks import StorageHooks
 

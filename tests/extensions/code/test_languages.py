@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.code.verification.languages import SYNTAX_ERROR, find_language, insert_failures
-from peer.extensions.code.workspace.summaries import count_passed_tests
+from peer.extensions.code.workspace.checks import count_passed_tests
 
 PROGRAMS = {
     "a.py": (

@@ -8,7 +8,7 @@ import pytest
 
 from peer.extensions.collective.operations import charter as votes
 from peer.extensions.collective.regions.report import ClusterStatus
-from peer.extensions.collective.web.clusters import draw_clusters
+from peer.extensions.collective.web.pages import draw_clusters
 from peer.interfaces.views.briefing import build_briefing
 from tests.support.agent_machines import Machine
 from tests.support.governance.votes import cast_votes, propose_value

@@ -12,7 +12,7 @@ from peer import Peer
 from peer.extensions.engines.programs.codex import transcript
 from peer.extensions.sessions.hooks.hooks import handle_hook
 from peer.extensions.sessions.runtime import registry
-from peer.extensions.sessions.views import list_stuck_session_items
+from peer.extensions.sessions.view_hooks import list_stuck_session_items
 from peer.home.caller import Caller
 from tests.support.agents.sessions import SessionOpener, open_session
 from tests.support.homes import sessions as homes

@@ -22,7 +22,7 @@ from peer.extensions.sessions.runtime.waking import (
 )
 from peer.extensions.sessions.runtime.withheld import take_user_notice
 from peer.extensions.sessions.settings import SESSIONS
-from peer.extensions.sessions.tools.waiting import describe_timeout
+from peer.extensions.sessions.tools.mail_tools import describe_timeout
 from peer.home.config.settings import load_settings
 from peer.interfaces.views.briefing import build_briefing
 from peer.membership.stewards.halts import sign_halt

@@ -8,7 +8,7 @@ import pytest
 
 from peer.extensions.tasks.equipment import loader
 from peer.extensions.tasks.equipment.loader import Equipment, load_equipment
-from peer.extensions.tasks.equipment.sources import ArchiveSource, HomeSource
+from peer.extensions.tasks.equipment.selection import ArchiveSource, HomeSource
 from peer.extensions.tasks.git.command import Git
 from peer.extensions.tasks.git.file_sources import CommitSource
 from tests.support.tasks.equipment import (

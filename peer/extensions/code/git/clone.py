@@ -3,22 +3,28 @@
 The commit decides which submodules and Git LFS files exist and which hashes they have. The manifest
 only offers content. Each repository gets a `.git` directory that names no outside path, so the tree
 can be moved. No command may have run in the tree yet.
+
+A checkout gets copies of objects, never links or alternates: it works with every implementation of
+git, and cannot reach the work of other tasks.
 """
 
 from __future__ import annotations
 
+import hashlib
 import os
 import re
 import shutil
-from collections.abc import Sequence
+import tempfile
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
+from typing import IO
 
-from peer.extensions.code.git import clone_objects
 from peer.extensions.engines.file_names import GIT_PIN_FILE
-from peer.extensions.tasks.git import bundles
-from peer.extensions.tasks.git.bundles import require_space
+from peer.extensions.tasks.git import bundles, pack_size
+from peer.extensions.tasks.git.bundles import format_revisions, require_space
 from peer.extensions.tasks.git.clone.manifest import CloneManifest, RepositoryManifest, format_refs
-from peer.extensions.tasks.git.command import Git, infer_object_format, join_paths
+from peer.extensions.tasks.git.command import Git, infer_object_format, join_paths, quote_path
 from peer.extensions.tasks.git.external_content import (
     LfsFile,
     list_external_content,
@@ -34,6 +40,8 @@ from soma_protocol.errors import SomaError
 MAX_RECEIVED_BYTES = 8 << 30  # The submodules and LFS files of another peer, once checked out.
 # An agent without a sandbox has the user's credentials. Git prints this in its refusal.
 _NO_PUSH_URL = f"{os.devnull}/tasks-cannot-push"
+
+_CHUNK_BYTES = 1 << 20
 
 
 class CloneBuilder:
@@ -56,7 +64,7 @@ class CloneBuilder:
         git_directory = os.path.join(directory, ".git")
         Path(git_directory, GIT_PIN_FILE).write_bytes(b"This is the checkout of a task.\n")
         install_rules(self._rules, git_directory, seen_as=".git")
-        clone_objects.install_history(self._mirror, entry.commit or commit, commit, git_directory)
+        install_history(self._mirror, entry.commit or commit, commit, git_directory)
         boundary = {*entry.shallow, *read_shallow_commits(self._mirror.path)}
         self._install_refs(git, git_directory, entry, boundary)
         Path(git_directory, "refs", "heads", "peer").write_bytes(f"{commit}\n".encode())
@@ -98,11 +106,9 @@ class CloneBuilder:
         git = Git.isolated(directory, GIT_DIR=git_directory, GIT_WORK_TREE=directory)
         packs = set(filter(None, (*entry.packs, entry.tag_pack)))
         if not self._is_trusted:
-            self._reserve(directory, sum(clone_objects.measure_blobs(self._mirror, packs)))
+            self._reserve(directory, sum(measure_blobs(self._mirror, packs)))
         for blob in packs:
-            clone_objects.install_pack(
-                self._mirror, blob, git, git_directory, is_trusted=self._is_trusted
-            )
+            install_pack(self._mirror, blob, git, git_directory, is_trusted=self._is_trusted)
         return git
 
     def _install_refs(
@@ -161,11 +167,11 @@ class CloneBuilder:
         if not files:
             return
         blobs = [entry.lfs[file.sha256] for file in files]
-        self._reserve(directory, 3 * sum(clone_objects.measure_blobs(self._mirror, blobs)))
-        with clone_objects.open_blobs(self._mirror, blobs) as stream:
+        self._reserve(directory, 3 * sum(measure_blobs(self._mirror, blobs)))
+        with open_blobs(self._mirror, blobs) as stream:
             for file in files:
                 stored = Path(locate_lfs_object(os.path.join(directory, ".git", "lfs"), file))
-                if clone_objects.extract_blob(stream, stored) != (file.sha256, file.size):
+                if extract_blob(stream, stored) != (file.sha256, file.size):
                     raise SomaError(
                         f"the Git LFS content of {format_paths([file.entry.path])} does not match"
                         " its pointer; submit the task again"
@@ -222,3 +228,68 @@ def _filter_shallow_commits(git: Git, candidates: set[str]) -> list[str]:
 def _is_free_of_links(path: str) -> bool:
     """Return whether no part of a path is a link, which a case-insensitive name could be."""
     return os.path.realpath(path) == os.path.normpath(path)
+
+
+def install_history(mirror: TaskMirror, base: str, commit: str, git_directory: str) -> None:
+    """Copy the history of the user's commit `base` and of `commit` from the mirror."""
+    target = Path(git_directory, "objects", "pack")
+    mirror.git.run(
+        *("-c", "core.fsync=none", "pack-objects", "--quiet", "--revs"),
+        *("--window=0", "--delta-base-offset", str(target / "pack")),
+        stdin=format_revisions({base, commit}),
+        # Git writes its temporary file here, and the mirror may be on another file system.
+        GIT_OBJECT_DIRECTORY=str(target.parent),
+        GIT_ALTERNATE_OBJECT_DIRECTORIES=quote_path(mirror.objects),
+    )
+
+
+def install_pack(
+    mirror: TaskMirror, blob: str, git: Git, git_directory: str, *, is_trusted: bool
+) -> None:
+    """Add the pack in a blob of the mirror to a repository. Git computes the objects' hashes.
+
+    Raises:
+        SomaError: The pack is damaged, or is untrusted and unpacks to an excessive size.
+    """
+    target = Path(git_directory, "objects", "pack")
+    pack = target / f"pack-{blob}.pack"
+    with pack.open("wb") as file:
+        mirror.git.run_to_file(file, "cat-file", "blob", blob)
+    if not is_trusted:
+        pack_size.check_size(pack.read_bytes(), 20 if git.read_object_format() == "sha1" else 32)
+    git.run("index-pack", str(pack))
+
+
+def measure_blobs(mirror: TaskMirror, blobs: Collection[str]) -> list[int]:
+    """Return the size in bytes of each blob, or raise SomaError if the mirror lacks one."""
+    if not blobs:
+        return []
+    stdin = "".join(f"{blob}\n" for blob in blobs)
+    listing = mirror.git.run("cat-file", "--batch-check", stdin=stdin)
+    rows = [line.split() for line in listing.split("\n")]
+    if any(row[1] != "blob" for row in rows):
+        raise SomaError("the repository's submodules or tags are incomplete; submit the task again")
+    return [int(row[2]) for row in rows]
+
+
+@contextmanager
+def open_blobs(mirror: TaskMirror, blobs: Sequence[str]) -> Iterator[IO[bytes]]:
+    """Yield a stream from which `extract_blob` reads some blobs of the mirror, in their order."""
+    with tempfile.TemporaryFile(dir=mirror.path) as stream:
+        stdin = "".join(f"{blob}\n" for blob in blobs)
+        mirror.git.run_to_file(stream, "cat-file", "--batch=%(objectsize)", stdin=stdin)
+        stream.seek(0)
+        yield stream
+
+
+def extract_blob(stream: IO[bytes], path: Path) -> tuple[str, int]:
+    """Write the next blob of `open_blobs` to a file; return its SHA-256 and its size in bytes."""
+    size = int(stream.readline())
+    digest = hashlib.sha256()
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with path.open("wb") as file:
+        while chunk := stream.read(min(size - file.tell(), _CHUNK_BYTES)):
+            digest.update(chunk)
+            file.write(chunk)
+    stream.readline()
+    return digest.hexdigest(), size

@@ -2,6 +2,9 @@
 
 The inputs are the tests, their configuration and the scripts that the check runs. Scripts are found
 in the base, so a result cannot hide one by changing its caller.
+
+New statements with which product code could end, skip or detect a test run are disabled. Such a
+statement never flags a result by itself. The base's tests only have to pass without it.
 """
 
 from __future__ import annotations
@@ -17,7 +20,6 @@ from peer.extensions.code.verification.additions import (
     is_isolated_test,
     is_plain_insertion,
 )
-from peer.extensions.code.verification.escapes import ESCAPE_WORDS, disable_escapes
 from peer.extensions.code.verification.file_names import (
     SCRIPT_SUFFIX,
     TEST_CASES,
@@ -35,6 +37,16 @@ _MODULES = f"*.{{py,{SCRIPT_SUFFIX}}}"
 _CERTAIN_TESTS = "/test/** {tests,__tests__}/** conftest.py *.{test,spec}.*"
 _TEST_SUPPORT = "{conftest,__init__,run,runner,setup,helper,helpers,utils,common,lib}.*"
 _DEFINES_TESTS = r"""^(def test_|class .*TestCase\):|(describe|it|test)\(['"`])"""
+
+ESCAPE_WORDS = r"[eE]xit|[sS]kip|xfail|sys\.modules|PYTEST_|JEST_|VITEST|NODE_TEST"  # For git grep.
+_REPLACEMENTS = (
+    (r"\b(?:os\._exit|pytest\.(?:skip|xfail|exit)|raise (?:unittest\.)?SkipTest)\b", "str"),
+    (r"\b(PYTEST_CURRENT_TEST|PYTEST_VERSION|JEST_WORKER_ID|VITEST|NODE_TEST_CONTEXT)\b", r"\1_"),
+    (r"""\b(pytest|unittest)(?=['"] (not )?in sys\.modules)""", r"\1_"),
+    (r"\bprocess\.(?:exit|reallyExit)(?=\(0?\))", "void String"),
+    (r"(?m)^exit 0$", ":"),
+)
+_OWN_PROCESS = re.compile(r"\A#!.*node|process\.argv|require\.main|os\.fork|\bSIG[A-Z]{3}")
 
 
 class InputChanges:
@@ -321,3 +333,12 @@ class InputChanges:
     def _uses_doctest(self) -> bool:
         pattern = "(--|-m |import )doctest"
         return "doctest" in self._commands or bool(self._base.search_files(pattern))
+
+
+def disable_escapes(new: str, former_code: str) -> str:
+    """Return a file's `new` text without the kinds of statement that the former code lacks."""
+    for pattern, replacement in _REPLACEMENTS:
+        is_program_exit = "exit" in pattern and _OWN_PROCESS.search(new)
+        if not (is_program_exit or re.search(pattern, former_code)):
+            new = re.sub(pattern, replacement, new)
+    return new

@@ -20,6 +20,8 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
+import click
+
 from peer.extensions.code.workspace.check_slots import open_check_slot
 from peer.extensions.code.workspace.checkout import create_checkout, locate_checkout
 from peer.extensions.code.workspace.environments.prepare import SetupTarget, run_with_setup
@@ -30,7 +32,6 @@ from peer.extensions.code.workspace.runner import (
     Step,
     StepResult,
 )
-from peer.extensions.code.workspace.summaries import count_passed_tests
 from peer.extensions.engines.sandbox.policy import SandboxMode
 from peer.extensions.engines.wire import Refusal
 from peer.extensions.tasks.lifecycle.baselines import CANNOT_RUN_STATUSES, TIMEOUT_STATUS
@@ -62,6 +63,21 @@ from soma_protocol.records import project, record, replace
 MAX_REMEMBERED_PASSES = 500  # Per repository.
 # A baseline also vouches for the machine, whose tools and services can change.
 MAX_BASELINE_AGE_MS = 12 * HOUR_MS
+
+_MAX_LINE_CHARS = 500
+_SUMMARY = re.compile(
+    r"""\b(\d{1,7})\ passed\b.*\ in\ \d      # pytest, Cargo
+    | \bTests:?\ +(?:\d+\ \w+,\ )*(\d{1,7})\ passed  # Jest, Vitest
+    | \b(\d{1,7})\ (?:passing\b|tests?\ passed|pass$)  # Mocha, AVA, Bun
+    | [#\u2139]\ pass\ +(\d{1,7})$           # TAP, Node.js
+    | ^Ran\ (\d{1,7})\ tests?\ in            # unittest
+    | ^(\d{1,7})\ (?:examples?|tests?),\ 0\ failures$  # RSpec, ExUnit, Bats
+    | Tests\ run:\ (\d{1,7}),.*Skipped:\ \d+$  # Maven
+    """,
+    re.VERBOSE,
+)
+# The totals of unittest and Maven include these.
+_SKIPPED = re.compile(r"(?:^OK \(skipped=|Tests run: .*Skipped: (?=\d+$))(\d{1,7})")
 
 
 @record
@@ -386,3 +402,11 @@ def _store_result(path: Path, result: CheckResult) -> None:
         passes = sorted(path.parent.iterdir(), key=os.path.getmtime)
         for old_pass in passes[:-MAX_REMEMBERED_PASSES]:
             old_pass.unlink()
+
+
+def count_passed_tests(line: str) -> int:
+    """Return what one line of output adds to the total. It is 0 for an unknown format."""
+    text = click.unstyle(line[:_MAX_LINE_CHARS]).rstrip()
+    summary, skipped = _SUMMARY.search(text), _SKIPPED.search(text)
+    total = int(next(filter(None, summary.groups()))) if summary else 0
+    return total - int(skipped[1]) if skipped else total

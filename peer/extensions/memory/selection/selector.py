@@ -14,7 +14,6 @@ from hashlib import sha256
 
 from peer.extensions.engines.interface.mentions import measure_escaped_bytes
 from peer.extensions.memory.selection import formatting
-from peer.extensions.memory.selection.annotation import Annotator
 from peer.extensions.memory.selection.candidates import (
     CandidateFinder,
     PathMatches,
@@ -23,10 +22,12 @@ from peer.extensions.memory.selection.candidates import (
 )
 from peer.extensions.memory.selection.situation import PromptEntry, Selection, Situation, Trigger
 from peer.extensions.memory.settings import MEMORY
+from peer.extensions.memory.staleness import FileHistory
 from peer.extensions.memory.storage.shown_insights import ShownInsightStore
 from peer.extensions.memory.triggers.paths import list_cited_paths
 from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights.beliefs import ID_CHARS
+from peer.knowledge.insights.curation.caveats import append_caveats, list_caveats
 from peer.knowledge.insights.relevance import MAX_TEXT_CHARS, RelevantInsight
 from soma_protocol.records import replace
 
@@ -274,3 +275,18 @@ def digest_text(text: str, globs: Sequence[str] | None = None) -> str:
     """Return the key of a text in any scope, or for some paths. No globs mean all paths."""
     scope = None if globs is None else sorted(globs)
     return sha256(ascii((text.split(), scope)).encode()).hexdigest()[:32]
+
+
+class Annotator:
+    """Checks the entries of one selection for removed paths."""
+
+    def __init__(self, situation: Situation) -> None:
+        self._history = situation.history
+        if situation.root and not situation.is_task:
+            self._history = FileHistory(situation.root, repository=situation.scope.repository)
+
+    def add_caveats(self, entry: PromptEntry) -> PromptEntry:
+        """Return an entry with its warnings."""
+        node = entry.insight.node
+        caveats = list_caveats(node, self._history)
+        return replace(entry, text=append_caveats(entry.text, node.id, caveats))

@@ -32,8 +32,8 @@ from peer.extensions.sessions.storage.agent_sessions import (
     AgentSession,
     AgentSessionStore,
     RoutedMessage,
+    SessionEventStore,
 )
-from peer.extensions.sessions.storage.events import SessionEventStore
 from peer.home.agent_config import is_agent_home
 from peer.home.agent_programs import PROGRAM_NAMES
 from peer.home.caller import TURN_PROGRAM

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Mapping
 from typing import Literal, NamedTuple
 
-from peer.extensions.sessions.storage.events import SessionEventStore
+from peer.extensions.sessions.storage.agent_sessions import SessionEventStore
 from peer.home.storage.database import Database, Store
 from peer.home.storage.mail.message_events import (
     CONTINUED,

@@ -14,14 +14,15 @@ from peer.bus.mail.message import Message
 from peer.bus.mail.send import Kind, Sent
 from peer.extensions.sessions.runtime.hooks import list_updates
 from peer.extensions.sessions.runtime.inbox import mark_shown
-from peer.extensions.sessions.tools.waiting import describe_timeout
+from peer.extensions.sessions.runtime.withheld import find_own_obstacle
 from peer.home.caller import UNREGISTERED
+from peer.home.local_peer import LocalPeer
 from peer.home.untrusted import UNTRUSTED_NOTICE
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_message, is_urgent
 from peer.interfaces.mcp.operation_tools import format_tool_result
-from peer.interfaces.mcp.runner import MAX_ITEMS, ToolRunner, check_range
+from peer.interfaces.mcp.runner import MAX_ITEMS, MAX_WAIT_S, ToolRunner, check_range
 from peer.interfaces.operations.send import send
 from peer.interfaces.sending import describe_delivery
 from peer.membership.stewards.verify import list_signed_halts
@@ -186,3 +187,21 @@ def format_message_part(message: Message, start: int, max_chars: int) -> Iterato
 def format_sent(sent: Sent) -> Iterator[str]:
     """Yield the delivery state and the IDs of sent items."""
     yield f"{describe_delivery(sent)}; id {' '.join(sent.ids)}"
+
+
+def describe_timeout(peer: LocalPeer, wait_s: int, subject: str, obstacle: str = "") -> str:
+    """Say how long a tool has waited, and whether the model can end its turn to wait longer.
+
+    Args:
+        peer: The local peer, whose caller is the session.
+        wait_s: The time for which the model asked to wait.
+        subject: The awaited event, such as "the answer".
+        obstacle: A clause that says why this event wakes no session, if that is so.
+    """
+    limit = f"This tool can wait only {MAX_WAIT_S} s, not {wait_s} s. " * (wait_s > MAX_WAIT_S)
+    if obstacle := obstacle or find_own_obstacle(peer):
+        return (
+            f"{limit}This session will not be woken by {subject}, because {obstacle}. Call this "
+            "tool again, or end your turn and tell your user to ask you later."
+        )
+    return f"{limit}Do not wait again. End your turn: {subject} will wake this session."

@@ -13,10 +13,10 @@ from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
 from peer.extensions.sessions.tools.mail_tools import (
     MAX_PART_CHARS,
     PREVIEW_CHARS,
+    describe_timeout,
     format_halts,
     format_message_part,
 )
-from peer.extensions.sessions.tools.waiting import describe_timeout
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.untrusted import UNTRUSTED_NOTICE
 from peer.interfaces.api.peer import Peer

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from hashlib import sha256
 
-from peer.extensions.tasks.heartbeat import announced_tasks
+from peer.extensions.tasks.heartbeat.sections import is_announcing, store_own_tasks
 from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
 from peer.extensions.tasks.storage.rows import Task
@@ -47,7 +47,7 @@ def may_announce_new_task(peer: LocalPeer, parent: Task | None) -> bool:
         peer: The submitter.
         parent: The task whose agent submits it, if any.
     """
-    return parent is None and announced_tasks.is_announcing(peer)
+    return parent is None and is_announcing(peer)
 
 
 def _is_announceable(peer: LocalPeer, task: Task) -> bool:
@@ -64,7 +64,7 @@ def record_announcements(peer: LocalPeer) -> None:
     """Select the tasks for the next heartbeat: running ones first, then queued."""
     recent = peer.home[TaskStore].list_announceable()
     selected = [task for task in recent if _is_announceable(peer, task)]
-    if selected and not (get_authorization(peer).may_act and announced_tasks.is_announcing(peer)):
+    if selected and not (get_authorization(peer).may_act and is_announcing(peer)):
         selected = []
     detector = open_detector(peer, *selected[: limits.announced_tasks_max])
     announcements = [
@@ -78,4 +78,4 @@ def record_announcements(peer: LocalPeer) -> None:
         )
         for task in selected[: limits.announced_tasks_max]
     ]
-    announced_tasks.store_own_tasks(peer, announcements)
+    store_own_tasks(peer, announcements)

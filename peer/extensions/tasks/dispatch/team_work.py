@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from peer.extensions.tasks.dispatch.announcements import digest_repository
-from peer.extensions.tasks.heartbeat import announced_tasks
+from peer.extensions.tasks.heartbeat.sections import list_announcers, load_tasks
 from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights.team_work import (
     AnnouncedWork,
@@ -60,7 +60,7 @@ def _rank_announcement(work: AnnouncedWork) -> tuple[int, bool]:
 
 def _list_tasks(peer: LocalPeer) -> Iterator[AnnouncedWork]:
     """Yield the tasks in the heartbeats of the trusted neighbours that are still running."""
-    for name in announced_tasks.list_announcers(peer):
+    for name in list_announcers(peer):
         neighbour = peer.home.neighbours.all().get(name)
         if (
             neighbour is None
@@ -68,7 +68,7 @@ def _list_tasks(peer: LocalPeer) -> Iterator[AnnouncedWork]:
             or not allows(peer, Action.SHOW_TEXT, name)
         ):
             continue
-        for task in announced_tasks.load_tasks(peer, name):
+        for task in load_tasks(peer, name):
             if task.state not in _STATE_ORDER or task.submitter == peer.address:
                 continue
             yield AnnouncedWork(

@@ -6,18 +6,30 @@ commit, so no result can change it before the user has merged that result (EQUIP
 Personal equipment is the submitter's. This machine's is read only for its user's tasks, and for one
 whose output other peers get only with `--send-copies`. Another peer's task has the archive that
 came with it, or none (XFER-8).
+
+The path of a personal file has forward slashes, and starts with `~/` or is absolute.
 """
 
 from __future__ import annotations
 
 import os
+import stat
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 
+from peer.extensions.engines.catalog import list_programs
+from peer.extensions.engines.sandbox.credentials import CREDENTIAL_PATHS
+from peer.extensions.engines.sandbox.paths import has_prefix
 from peer.extensions.tasks.archives import pack_archive, unpack_archive
 from peer.extensions.tasks.equipment.loader import Equipment, load_equipment
-from peer.extensions.tasks.equipment.sources import ArchiveSource, HomeSource
 from peer.extensions.tasks.git.command import GitError
-from peer.extensions.tasks.git.file_sources import CommitSource
+from peer.extensions.tasks.git.file_sources import (
+    CommitSource,
+    Source,
+    SourceFile,
+    index_directories,
+)
 from peer.extensions.tasks.policy.provenance import list_readers
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueueStore
@@ -39,6 +51,8 @@ NOT_SENT = Lack(
 )
 _ARCHIVE = "personal"  # In a task's directory.
 _REMOTE_CLIENT = "a2a"
+
+_DOCUMENTS = (".md", ".mdc", ".mdx", ".markdown")
 
 
 def load_task_equipment(peer: LocalPeer, task: Task) -> Equipment:
@@ -145,3 +159,80 @@ def list_unsent_personal_files() -> list[str]:
     """Return a warning for each personal rule or skill that cannot travel with a task."""
     lacks = load_equipment(HomeSource(os.environ), MAX_SENT_BYTES).lacks
     return [f"the agent lacks {lack.name}: {lack.reason}" for lack in lacks]
+
+
+class HomeSource(Source):
+    """The user's own files. Their links are followed, because dotfile managers create links."""
+
+    def __init__(self, environment: Mapping[str, str]) -> None:
+        self._locations = {}
+        self._credentials = [
+            os.path.realpath(os.path.expanduser(f"~/{name}")) for name in CREDENTIAL_PATHS
+        ]
+        for program in list_programs():
+            directory, variable = program.personal_directory
+            if value := environment.get(variable):
+                suffix = program.login_path_variables[variable]
+                self._locations[f"{directory}/"] = os.path.join(value, suffix)
+
+    def list_directory(self, path: str) -> list[str]:
+        """Return the sorted names in a directory, except hidden ones such as `.env`."""
+        with suppress(OSError):
+            return sorted(name for name in os.listdir(self._locate(path)) if name[0] != ".")
+        return []
+
+    def find_file(self, path: str) -> SourceFile | None:
+        """Return a file under the given path, unless it is known to hold credentials."""
+        with suppress(OSError, ValueError):
+            status = os.stat(self._locate(path))
+            if has_prefix(os.path.realpath(self._locate(path)), self._credentials):
+                return None
+            if stat.S_ISREG(status.st_mode) and os.access(self._locate(path), os.R_OK):
+                return SourceFile(path, status.st_size, bool(status.st_mode & stat.S_IXUSR))
+        return None
+
+    def read_files(self, files: Sequence[SourceFile]) -> list[bytes]:
+        """Return the contents of files."""
+        contents = []
+        for file in files:
+            with open(self._locate(file.path), "rb") as stream:
+                contents.append(stream.read(file.size_bytes))
+        return contents
+
+    def is_unreachable(self, path: str, folder: str = "") -> bool:
+        """Return whether a path is unreadable, or is a link that may lead to a secret."""
+        location = self._locate(path)
+        if folder:  # A downloaded skill could have a link to the user's keys.
+            top = os.path.join(os.path.realpath(self._locate(folder)), "")
+            if not os.path.realpath(location).startswith(top):
+                return True
+        elif path.endswith(".md") and not os.path.realpath(location).lower().endswith(_DOCUMENTS):
+            return True
+        return os.path.lexists(location) and not os.access(location, os.R_OK)
+
+    def _locate(self, path: str) -> str:
+        for prefix, directory in self._locations.items():
+            if path.startswith(prefix):
+                return os.path.join(directory, path.removeprefix(prefix))
+        return os.path.expanduser(path)
+
+
+class ArchiveSource(Source):
+    """The files that another peer has read from its `HomeSource`. Their names are untrusted."""
+
+    def __init__(self, members: Mapping[str, bytes]) -> None:
+        self._members = members
+        self._directories = index_directories(members)
+
+    def list_directory(self, path: str) -> list[str]:
+        """Return the sorted names in a directory."""
+        return sorted(self._directories.get(path, ()))
+
+    def find_file(self, path: str) -> SourceFile | None:
+        """Return a member. A script is executable."""
+        content = self._members.get(path)
+        return None if content is None else SourceFile(path, len(content), content[:2] == b"#!")
+
+    def read_files(self, files: Sequence[SourceFile]) -> list[bytes]:
+        """Return the contents of members."""
+        return [self._members[file.path] for file in files]

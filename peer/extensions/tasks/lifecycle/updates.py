@@ -5,9 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 from peer.bus.mail.updates import send_update
+from peer.extensions.engines.selection.ranking import (
+    is_engine_name,
+    is_model_name,
+)
 from peer.extensions.tasks.git.message_text import limit_proposal
-from peer.extensions.tasks.lifecycle.run_engines import format_shared_engine
-from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.storage.rows import AgentRun, Task, get_run_engine
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import Lack, SharedMetadata, TaskEvent
 from peer.extensions.tasks.wire.tasks import ReasonCode
@@ -104,3 +107,9 @@ def truncate_for_message(text: str, max_bytes: int = _MAX_TEXT_BYTES) -> str:
     while prefix and (size := len(canonical.encode([prefix]))) > max_bytes:
         prefix = prefix[: len(prefix) * max_bytes // size]
     return text if prefix == text else f"{prefix}\n… {len(text) - len(prefix)} more characters"
+
+
+def format_shared_engine(run: AgentRun) -> tuple[str | None, str | None]:
+    """Return the engine and model of a run as message fields, each None if it is invalid."""
+    engine, model = get_run_engine(run) or ("", "")
+    return engine if is_engine_name(engine) else None, model if is_model_name(model) else None

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.extensions.engines.selection.candidate import Candidate
-from peer.extensions.tasks.lifecycle.run_engines import format_shared_engine
+from peer.extensions.tasks.lifecycle.updates import format_shared_engine
 from peer.extensions.tasks.storage.rows import MAX_USAGE, AgentRun, Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.task_messages import MAX_RECORD_USAGE, TaskEvent, UsageRecord

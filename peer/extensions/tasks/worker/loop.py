@@ -4,6 +4,9 @@ Each slot has a lock that the kernel releases when its worker exits for any reas
 whose slot is unlocked is therefore orphaned, so no task runs twice at once and none is lost.
 `methods` runs a task, and `attempt` stops it after a halt or cancellation. The merge queues run in
 a thread beside the slot.
+
+A dead worker's attempt at a shared task is resumed under the same lease, in the same directory.
+Requeueing it could move it to a machine that has neither its files nor its agent's session.
 """
 
 from __future__ import annotations
@@ -32,6 +35,7 @@ from peer.extensions.tasks.lifecycle.methods import uses_agent
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.policy.blockers import find_work_blocker
+from peer.extensions.tasks.state_keys import RESUMED_LEASES
 from peer.extensions.tasks.storage.rows import AWAITING_SLOT, Task
 from peer.extensions.tasks.storage.slots import list_worker_slots
 from peer.extensions.tasks.storage.store import TaskStore
@@ -42,8 +46,7 @@ from peer.extensions.tasks.worker.attempt import format_attempt_id
 from peer.extensions.tasks.worker.fault_handling import repeat_after_faults
 from peer.extensions.tasks.worker.hooks import AttemptHooks
 from peer.extensions.tasks.worker.merge_thread import MergeQueueThread
-from peer.extensions.tasks.worker.orphans import clean_up_attempts
-from peer.extensions.tasks.worker.resumption import resume_attempt
+from peer.extensions.tasks.worker.open_attempts import clean_up_attempts
 from peer.home import lock
 from peer.home.child_process import kill_leftover_processes
 from peer.home.clock import sleep_ms
@@ -56,6 +59,9 @@ from peer.trust.approvals.kinds import withdraw_obsolete_requests
 TaskRunner = Callable[[LocalPeer, Task], AttemptOutcome]
 _CHECK_INTERVAL_MS = 1_000
 _WAIT_INTERVAL_MS = 1_000
+
+MAX_RESUMPTIONS = 3  # For each attempt, because the task itself may be killing its worker.
+_MAX_REMEMBERED = 200
 
 
 def run_worker(peer: LocalPeer, make_runner: Callable[[int], TaskRunner]) -> int:
@@ -321,3 +327,23 @@ def _wait_for_due_task(peer: LocalPeer, inhibitor: SleepInhibitor) -> bool:
                 return True
             sleep_ms(_WAIT_INTERVAL_MS)
     return False
+
+
+def resume_attempt(peer: LocalPeer, task: Task) -> bool:
+    """Offer an orphaned attempt to the local workers, or return False if it must be requeued."""
+    is_shared = task.is_replica or task.is_foreign or task.options.is_remote
+    if not (is_shared or task.origin.is_handoff) or find_work_blocker(peer):
+        return False
+    if task.slot == AWAITING_SLOT:
+        return True
+    home = peer.home
+    with home.transaction():
+        current = home[TaskStore].get_by_row_id(task.row_id)
+        is_current = current.state == "running" and current.continues(task)
+        resumed = (home.state.get(RESUMED_LEASES) or "").split()[-_MAX_REMEMBERED:]
+        if not is_current or resumed.count(task.lease_id) >= MAX_RESUMPTIONS:
+            return False
+        home.state.put(RESUMED_LEASES, " ".join([*resumed, task.lease_id]))
+        home[TaskStore].update(task.row_id, slot=AWAITING_SLOT)
+        record_incident(peer, current, "restart", "restarted and resumed its work")
+    return True

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.tasks.equipment.loader import load_equipment
-from peer.extensions.tasks.equipment.sources import HomeSource
+from peer.extensions.tasks.equipment.selection import HomeSource
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.support import for_each_agent
 from tests.extensions.tasks.contract.engine_rig import EngineRig

@@ -15,10 +15,10 @@ from peer.extensions.engines.interface import command, turn_progress
 from peer.extensions.engines.interface.command import CommandEngine
 from peer.extensions.engines.interface.driver import decode_event
 from peer.extensions.engines.interface.engine import EngineEvent
-from peer.extensions.engines.interface.engine_events import clean_event
 from peer.extensions.engines.interface.turn_progress import TurnProgress
 from peer.extensions.engines.programs.claude.engine import ClaudeEngine
 from peer.extensions.engines.programs.codex.engine import CodexEngine
+from peer.extensions.engines.supervisor import clean_event
 from peer.home import child_process as process
 from peer.home.version import PEER_COMMAND
 from peer.platform.processes import is_process_running

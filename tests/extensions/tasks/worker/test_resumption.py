@@ -5,8 +5,7 @@ from __future__ import annotations
 import pytest
 
 from peer.extensions.tasks.lifecycle.incidents import list_incidents
-from peer.extensions.tasks.worker.loop import recover_orphaned_tasks
-from peer.extensions.tasks.worker.resumption import MAX_RESUMPTIONS
+from peer.extensions.tasks.worker.loop import MAX_RESUMPTIONS, recover_orphaned_tasks
 from peer.home.local_peer import LocalPeer
 from tests.support.homes import tasks as homes
 from tests.support.tasks.network import dispatch_task, make_squad_network, run_ready_tasks

@@ -1,1 +1,0 @@
-"""The second act of `peer demo`."""
