@@ -13,8 +13,8 @@ if TYPE_CHECKING:
     from peer.home.caller import Caller
     from peer.home.local_peer import LocalPeer
     from peer.home.storage import Home
-    from peer.home.storage.knowledge.index import NodeFilter
     from peer.home.storage.paths import Identity
+    from peer.knowledge.storage.index import NodeFilter
     from soma_protocol.messages import Insight
 
 MAX_DESCRIPTION_CHARS = 400  # The keywords of a piece of work come from the start of its text.

@@ -45,8 +45,8 @@ from soma_protocol.names import get_worker_pool
 from soma_protocol.remote_text import RemoteText
 
 if TYPE_CHECKING:
-    from peer.home.storage.knowledge.graph import KnowledgeNode
     from peer.home.storage.mail.messages import StoredMessage
+    from peer.knowledge.storage.graph import KnowledgeNode
 
 WITHHELD_TEXT = "(from an untrusted peer; only the user can read it)"
 CURRENT_KEY: Final = "current"  # Stands for an author's key if the content has no signature.

@@ -295,7 +295,7 @@ ALLOWED_GLOBAL_STATE = {
     "peer/home/item_kinds.py": {"_load_extension_type"},
     "peer/home/extension_points.py": {"_hooks", "_manifests"},
     "peer/home/config/settings.py": {"_build_section"},
-    "peer/home/storage/tokenizer.py": {"_compute_stems"},
+    "peer/knowledge/storage/tokenizer.py": {"_compute_stems"},
     "peer/home/git_remote/mirror.py": {"open_mirror"},
     "peer/extensions/tasks/git/command.py": {"_read_version"},
     "peer/extensions/tasks/dispatch/launcher.py": {"_started_workers", "_workers_by_slot"},

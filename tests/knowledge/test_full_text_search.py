@@ -10,9 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from peer.home.storage import Home, create_home, open_home
-from peer.home.storage.knowledge import index as knowledge_index
-from peer.home.storage.knowledge.index import SEARCHABLE_KINDS, NodeFilter
 from peer.knowledge.insights.beliefs import Beliefs
+from peer.knowledge.storage import index as knowledge_index
+from peer.knowledge.storage.index import SEARCHABLE_KINDS, NodeFilter
 from soma_protocol.messages import (
     Body,
     Dispute,

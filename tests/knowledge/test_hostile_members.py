@@ -6,12 +6,12 @@ from collections import Counter
 
 import pytest
 
-from peer.home.storage.knowledge import index as knowledge_index
 from peer.knowledge.insights import feedback
 from peer.knowledge.insights.feedback import record_feedback
 from peer.knowledge.insights.matching import MAX_INSIGHT_CHARS
 from peer.knowledge.insights.relevance import Scope, find_relevant_insights
 from peer.knowledge.questions.asking import ask_question
+from peer.knowledge.storage import index as knowledge_index
 from soma_protocol.messages import Body, Dispute, Insight, Question
 from tests.support.insights import (
     FACT,

@@ -12,13 +12,13 @@ from collections.abc import Sequence
 from peer.agents.turns.hooks import are_insights_shown
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
-from peer.home.storage.knowledge.graph import KnowledgeNode
-from peer.home.storage.knowledge.index import NodeFilter
 from peer.home.text import Row, one_line
 from peer.knowledge.insights import relevance
 from peer.knowledge.insights.relevance import build_scope
 from peer.knowledge.insights.trust import LinkedFilter, filter_trustworthy, record_linked_input
 from peer.knowledge.insights.visibility import build_owner_beliefs, filter_readable, is_external
+from peer.knowledge.storage.graph import KnowledgeNode
+from peer.knowledge.storage.index import NodeFilter
 
 MAX_INSIGHT_BYTES = 2_000
 MAX_SUBJECTS = 10

@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, NamedTuple
 from peer.agents.turns.hooks import TurnHooks
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
-from peer.home.storage.knowledge.graph import KnowledgeNode
 from peer.home.text import Row, one_line
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.team_work import AnnouncedWork, list_announced_items
 from peer.knowledge.insights.visibility import build_owner_beliefs
 from peer.knowledge.reputation.scores import ReputationScorer
+from peer.knowledge.storage.graph import KnowledgeNode
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import OWNERS, Action, allows, classify, list_writers
 from soma_protocol.governance.documents import LINK_ROLE_PREFIX

@@ -15,9 +15,9 @@ if TYPE_CHECKING:
     from peer.home.caller import Caller
     from peer.home.local_peer import LocalPeer
     from peer.home.storage import Home
-    from peer.home.storage.knowledge.index import NodeFilter
     from peer.home.storage.paths import Identity
     from peer.knowledge.hooks import PathHistory, SemanticSearch
+    from peer.knowledge.storage.index import NodeFilter
     from soma_protocol.messages import Insight
 
 

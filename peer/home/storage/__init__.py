@@ -27,9 +27,6 @@ if TYPE_CHECKING:
     from peer.home.storage.governance.outgoing import OutgoingStore
     from peer.home.storage.journal import JournalStore
     from peer.home.storage.key_value import KeyValueStore
-    from peer.home.storage.knowledge.graph import KnowledgeStore
-    from peer.home.storage.knowledge.index import KnowledgeIndex
-    from peer.home.storage.knowledge.relays import RelayStore
     from peer.home.storage.mail.attachments import AttachmentStore
     from peer.home.storage.mail.erasures import ErasureStore
     from peer.home.storage.mail.expiry import ExpiryStore
@@ -46,6 +43,9 @@ if TYPE_CHECKING:
     from peer.home.storage.problems import ProblemStore
     from peer.home.storage.routines import RoutineStore
     from peer.home.storage.turns import TurnStore
+    from peer.knowledge.storage.gossip import RelayStore
+    from peer.knowledge.storage.graph import KnowledgeStore
+    from peer.knowledge.storage.index import KnowledgeIndex
 
 
 StoreT = TypeVar("StoreT", bound=Store)

@@ -19,7 +19,6 @@ from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.sections import Entry, Section
 from peer.home.storage import state_keys
-from peer.home.storage.knowledge.graph import KnowledgeNode
 from peer.home.text import one_line
 from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.interfaces.views.action_items import list_action_items
@@ -27,6 +26,7 @@ from peer.interfaces.views.hooks import ViewHooks
 from peer.knowledge.insights.models import MAX_SUMMARY_CHARS, label_author
 from peer.knowledge.insights.visibility import build_owner_beliefs
 from peer.knowledge.questions.history import MAX_QUESTIONS, find_closed_ids
+from peer.knowledge.storage.graph import KnowledgeNode
 from peer.membership.stewards.verify import list_signed_goals, list_signed_halts
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import Action, allows, list_askers, list_own_machines

@@ -18,7 +18,6 @@ from contextlib import suppress
 
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
-from peer.home.storage.knowledge.graph import KnowledgeNode
 from peer.home.tick_report import TickReport
 from peer.knowledge.gossip.link import (
     Link,
@@ -29,6 +28,7 @@ from peer.knowledge.gossip.link import (
 )
 from peer.knowledge.gossip.routing import route_messages
 from peer.knowledge.gossip.selection import BATCH_ITEMS, Selection
+from peer.knowledge.storage.graph import KnowledgeNode
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import publish_remote_rosters
 from soma_protocol import limits

@@ -11,9 +11,9 @@ from typing import NamedTuple
 from peer.home import ingest
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage import state_keys
-from peer.home.storage.knowledge.graph import KnowledgeNode
-from peer.home.storage.knowledge.relays import ItemSource
 from peer.home.storage.paths import get_home_root, list_identities
+from peer.knowledge.storage.gossip import ItemSource
+from peer.knowledge.storage.graph import KnowledgeNode
 from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import Authorization, get_authorization
 from peer.trust.governance.refresh import refresh_documents

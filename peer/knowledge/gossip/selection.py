@@ -27,12 +27,12 @@ from typing import NamedTuple
 
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
-from peer.home.storage.knowledge.graph import KnowledgeNode
-from peer.home.storage.knowledge.relays import PendingForward
 from peer.knowledge.gossip.link import Link, get_target_id, has_body
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.visibility import filter_visible
 from peer.knowledge.questions.history import find_closed_ids
+from peer.knowledge.storage.gossip import PendingForward
+from peer.knowledge.storage.graph import KnowledgeNode
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import list_muted
 from peer.trust.policy import Action, allows

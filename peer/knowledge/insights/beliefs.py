@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable
 from functools import cached_property
 
 from peer.home.storage import Home
-from peer.home.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.reputation.scores import ReputationScorer
+from peer.knowledge.storage.graph import KnowledgeNode
 from peer.trust.governance.remote_members import ForwardedAuthors
 from soma_protocol.knowledge import (
     OPINION_EDGES,

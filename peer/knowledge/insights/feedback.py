@@ -20,9 +20,9 @@ from peer.bus.mail.send import Sent, report_duplicate, send_items
 from peer.bus.mail.turn_mail import was_sent_by_earlier_turn
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import mask_secrets
-from peer.home.storage.knowledge.graph import KnowledgeNode, OpinionRecord
 from peer.home.text import one_line
 from peer.knowledge.insights.beliefs import ID_CHARS, RATED_KINDS
+from peer.knowledge.storage.graph import KnowledgeNode, OpinionRecord
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.messages import Answer, Dispute, Endorsement, Retraction

@@ -18,7 +18,7 @@ from itertools import pairwise
 from math import log, sqrt
 from typing import NamedTuple
 
-from peer.home.storage.tokenizer import stem_words
+from peer.knowledge.storage.tokenizer import stem_words
 from soma_protocol.words import STOP_WORDS, Word, split_words
 
 MAX_INSIGHT_CHARS = 4_000  # Only this prefix of an insight is compared.

@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from peer.home.caller import format_author
-from peer.home.storage.knowledge.graph import KnowledgeNode
 from peer.home.text import JsonModel, Row, format_timestamp, one_line
 from peer.knowledge.insights.beliefs import RATED_KINDS, Beliefs
+from peer.knowledge.storage.graph import KnowledgeNode
 from soma_protocol.knowledge import Belief, IncomingEdge
 from soma_protocol.names import to_short_name
 from soma_protocol.records import record

@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.home.storage.knowledge.graph import KnowledgeNode
 from peer.home.text import Row, format_timestamp
 from peer.knowledge.insights import models
 from peer.knowledge.insights.beliefs import RATED_KINDS, Beliefs
 from peer.knowledge.insights.curation.caveats import Caveat
 from peer.knowledge.insights.models import KnowledgeItem
+from peer.knowledge.storage.graph import KnowledgeNode
 from peer.trust.governance.muting import list_muted
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.knowledge import Belief, EdgeKind, IncomingEdge

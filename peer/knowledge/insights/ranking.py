@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from peer.home.storage.knowledge.index import RESERVED_PLACE_INTERVAL
 from peer.knowledge.insights.beliefs import Beliefs, SearchHit
+from peer.knowledge.storage.index import RESERVED_PLACE_INTERVAL
 from soma_protocol.messages import Answer, Insight, Question
 from soma_protocol.records import replace
 

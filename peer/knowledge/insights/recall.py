@@ -16,9 +16,6 @@ from itertools import chain
 
 from peer.home.extension_points import list_hooks
 from peer.home.storage import Home
-from peer.home.storage.knowledge.graph import KnowledgeNode
-from peer.home.storage.knowledge.index import SEARCHABLE_KINDS, NodeFilter
-from peer.home.storage.tokenizer import MAX_QUERY_CHARS, MAX_QUERY_WORDS
 from peer.home.text import JsonModel, Row
 from peer.home.validation import check_utf8, parse_duration_ms
 from peer.knowledge.hooks import (
@@ -32,6 +29,9 @@ from peer.knowledge.insights import models, private_search, ranking
 from peer.knowledge.insights.beliefs import Beliefs, SearchHit, VisibilityFilter
 from peer.knowledge.insights.curation.caveats import Caveat, list_caveats
 from peer.knowledge.insights.visibility import filter_by_squads
+from peer.knowledge.storage.graph import KnowledgeNode
+from peer.knowledge.storage.index import SEARCHABLE_KINDS, NodeFilter
+from peer.knowledge.storage.tokenizer import MAX_QUERY_CHARS, MAX_QUERY_WORDS
 from peer.trust.governance.muting import filter_unmuted, list_muted
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Insight

@@ -20,8 +20,6 @@ from functools import partial
 
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
-from peer.home.storage.knowledge.graph import KnowledgeNode
-from peer.home.storage.knowledge.index import NodeFilter
 from peer.home.text import one_line
 from peer.home.untrusted import quote_untrusted
 from peer.knowledge.hooks import KnowledgeHooks
@@ -32,6 +30,8 @@ from peer.knowledge.insights.ranking import normalise_text
 from peer.knowledge.insights.trust import filter_trustworthy, is_declared_rule, list_approved_ids
 from peer.knowledge.insights.visibility import filter_visible
 from peer.knowledge.reputation.scores import ReputationScorer
+from peer.knowledge.storage.graph import KnowledgeNode
+from peer.knowledge.storage.index import NodeFilter
 from peer.trust.governance.muting import filter_unmuted, list_muted
 from peer.trust.governance.squads import list_own_squads
 from peer.trust.policy import Action, allows, build_classifier

@@ -33,9 +33,9 @@ from functools import cached_property
 from peer.home.agent_config import is_agent_home, load_agent_config
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
-from peer.home.storage.knowledge.graph import KnowledgeNode, OpinionRecord
 from peer.knowledge.reputation.linked import LinkedAuthors
 from peer.knowledge.reputation.scores import ReputationScorer
+from peer.knowledge.storage.graph import KnowledgeNode, OpinionRecord
 from peer.trust.audiences import may_declare_rules
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import ForwardedAuthors

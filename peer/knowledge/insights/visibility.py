@@ -33,10 +33,10 @@ from collections.abc import Collection, Iterable, Sequence
 from peer.home.agent_config import exports_insights, is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home
-from peer.home.storage.knowledge.graph import KnowledgeNode
 from peer.home.storage.paths import Identity
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.trust import filter_for_agent
+from peer.knowledge.storage.graph import KnowledgeNode
 from peer.trust.audiences import find_restriction, may_read_restricted
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.goals import load_policy

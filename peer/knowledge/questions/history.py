@@ -18,10 +18,10 @@ from functools import cached_property
 
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer
-from peer.home.storage.knowledge.graph import KnowledgeNode
 from peer.home.storage.mail.messages import StoredMessage
 from peer.knowledge.insights.visibility import filter_by_squads
 from peer.knowledge.reputation.scores import ReputationScorer
+from peer.knowledge.storage.graph import KnowledgeNode
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import ForwardedAuthors
 from peer.trust.governance.squads import list_own_squads

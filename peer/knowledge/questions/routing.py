@@ -12,7 +12,6 @@ from collections import Counter
 from collections.abc import Iterable
 
 from peer.home.local_peer import LocalPeer
-from peer.home.storage.knowledge.index import NodeFilter
 from peer.knowledge.insights.beliefs import RATED_KINDS
 from peer.knowledge.questions.history import (
     MAX_ASSIGNMENTS,
@@ -20,6 +19,7 @@ from peer.knowledge.questions.history import (
     is_silent,
 )
 from peer.knowledge.reputation.scores import ReputationScorer
+from peer.knowledge.storage.index import NodeFilter
 from peer.trust.governance.authorization import get_authorization, list_live_members
 from peer.trust.governance.squads import list_squads_of
 from peer.trust.policy import Action, allows

@@ -20,9 +20,9 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 
-from peer.home.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.reputation.evidence import Evidence
 from peer.knowledge.reputation.scores import ReputationScorer
+from peer.knowledge.storage.graph import KnowledgeNode
 from peer.trust.governance.remote_members import list_open_links
 from soma_protocol.governance.documents import Roster
 from soma_protocol.relay import cluster_of

@@ -29,7 +29,6 @@ from peer.home.effective_documents import load_effective_roster
 from peer.home.extension_points import list_hooks
 from peer.home.storage import Home, state_keys, statistics
 from peer.home.storage.governance.misbehaviour import MisbehaviourProof
-from peer.home.storage.knowledge.graph import OpinionRecord
 from peer.knowledge.hooks import KnowledgeHooks, WorkResult
 from peer.knowledge.reputation.evidence import (
     Evidence,
@@ -38,6 +37,7 @@ from peer.knowledge.reputation.evidence import (
     sum_evidence,
     weigh_reports,
 )
+from peer.knowledge.storage.graph import OpinionRecord
 from peer.trust.governance.muting import list_muted
 from peer.trust.policy import Action, Classifier
 from soma_protocol.governance.documents import ROOT, Member, Roster

@@ -16,7 +16,7 @@ from peer.home.agent_config import list_agent_folders
 from peer.home.storage import Home, open_home_in, state_keys
 
 if TYPE_CHECKING:
-    from peer.home.storage.knowledge.graph import KnowledgeNode
+    from peer.knowledge.storage.graph import KnowledgeNode
 
 
 def list_muted(home: Home) -> list[str]:

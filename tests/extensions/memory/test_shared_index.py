@@ -16,8 +16,8 @@ from peer.extensions.memory.embedding import load_embedder, postgres
 from peer.extensions.memory.embedding import search as model_search
 from peer.extensions.memory.embedding.postgres import SharedIndex, SharedIndexError
 from peer.extensions.memory.embedding.semantic import SemanticIndex
-from peer.home.storage.knowledge.index import NodeFilter
 from peer.knowledge.insights.recall import ignore_progress
+from peer.knowledge.storage.index import NodeFilter
 from soma_protocol.messages import Insight
 from soma_protocol.records import replace
 from tests.support import network as in_memory

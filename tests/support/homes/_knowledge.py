@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from peer.home.storage.governance.documents import StoredDocument
-from peer.home.storage.knowledge.graph import KnowledgeNode, OpinionRecord
-from peer.home.storage.knowledge.index import NodeFilter
 from peer.home.storage.neighbours import Neighbour
+from peer.knowledge.storage.graph import KnowledgeNode, OpinionRecord
+from peer.knowledge.storage.index import NodeFilter
 from peer.trust.approvals.store import Approval, ApprovalStore
 from soma_protocol.governance.documents import DocumentHead
 from soma_protocol.governance.verify import StewardDocument

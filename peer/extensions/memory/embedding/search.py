@@ -12,9 +12,9 @@ from peer.extensions.memory.embedding.semantic import SemanticIndex
 from peer.extensions.memory.settings import MEMORY
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home
-from peer.home.storage.knowledge.index import NodeFilter
 from peer.home.text import format_count
 from peer.knowledge.hooks import Progress
+from peer.knowledge.storage.index import NodeFilter
 from soma_protocol.records import record
 
 MAX_EMBEDDINGS_PER_SEARCH = 500  # About ten seconds of work.

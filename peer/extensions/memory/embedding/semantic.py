@@ -22,7 +22,7 @@ from peer.extensions.memory.embedding.postgres import SharedIndex
 from peer.extensions.memory.embedding.vector_source import VectorSource
 from peer.extensions.memory.storage.vectors import VectorStore
 from peer.home.storage import Home
-from peer.home.storage.knowledge.index import NodeFilter
+from peer.knowledge.storage.index import NodeFilter
 
 Progress = Callable[[int, int, str], None]
 

@@ -18,8 +18,8 @@ from peer.extensions.memory.embedding.model import Embedder, decode_vector
 from peer.extensions.memory.embedding.postgres import SharedIndex, SharedIndexError
 from peer.extensions.memory.storage.vectors import NodeVector, VectorStore
 from peer.home.storage import Home
-from peer.home.storage.knowledge.graph import KnowledgeNode
-from peer.home.storage.knowledge.index import SEARCHABLE_KINDS, NodeFilter
+from peer.knowledge.storage.graph import KnowledgeNode
+from peer.knowledge.storage.index import SEARCHABLE_KINDS, NodeFilter
 from soma_protocol import canonical
 
 if TYPE_CHECKING:

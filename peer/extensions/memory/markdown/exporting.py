@@ -17,13 +17,13 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from peer.home.local_peer import LocalPeer
-from peer.home.storage.knowledge.graph import KnowledgeNode
 from peer.home.text import JsonModel, format_timestamp, one_line
 from peer.knowledge.globs import prefix_scope
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.models import label_author
 from peer.knowledge.insights.trust import filter_trustworthy
 from peer.knowledge.insights.visibility import build_owner_beliefs
+from peer.knowledge.storage.graph import KnowledgeNode
 from peer.platform.untrusted_files import open_untrusted_file, write_untrusted_file
 from peer.trust.governance.muting import is_muted
 from peer.trust.governance.secret_screening import refuse_closed_path

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from peer.home.storage.database import Row, Store
-from peer.home.storage.knowledge.index import NodeFilter
+from peer.knowledge.storage.index import NodeFilter
 
 _BATCH = 200
 _CROWDED_KEY_ROWS = 8

@@ -15,7 +15,7 @@ from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from peer.home.storage.database import Database, Store
-from peer.home.storage.knowledge.index import SEARCHABLE_KINDS, NodeFilter
+from peer.knowledge.storage.index import SEARCHABLE_KINDS, NodeFilter
 from soma_protocol import canonical
 
 _BATCH = 500  # Deletions per request.

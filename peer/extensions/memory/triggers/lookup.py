@@ -11,7 +11,7 @@ from peer.extensions.memory.triggers.derivation import derive_triggers
 from peer.extensions.memory.triggers.probe import MAX_CANDIDATES, TriggerProbe, list_possible_keys
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home
-from peer.home.storage.knowledge.index import NodeFilter
+from peer.knowledge.storage.index import NodeFilter
 from soma_protocol import canonical
 
 

@@ -34,9 +34,9 @@ from peer.extensions.tasks.storage.lessons import Lesson, LessonStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.home.local_peer import LocalPeer
-from peer.home.storage.knowledge.graph import KnowledgeNode
 from peer.knowledge.insights.trust import filter_trustworthy, has_linked_input
 from peer.knowledge.reputation.scores import ReputationScorer
+from peer.knowledge.storage.graph import KnowledgeNode
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_owner_squad
 from peer.trust.policy import (

@@ -37,7 +37,7 @@ class OutgoingStore(Store):
 
     def hold_item(self, item_id: str) -> None:
         """Hold a queued item for approval, and remove it from the knowledge graph meanwhile."""
-        from peer.home.storage.knowledge.graph import remove_node  # Deferred: rarely needed.
+        from peer.knowledge.storage.graph import remove_node  # Deferred: rarely needed.
 
         sql = "UPDATE item SET state = 'held' WHERE id = ? AND state = 'waiting'"
         if self._db.write(sql, item_id):
@@ -50,7 +50,7 @@ class OutgoingStore(Store):
 
     def drop_item(self, item_id: str) -> None:
         """Drop an item, unless it has already been sent."""
-        from peer.home.storage.knowledge.graph import remove_node
+        from peer.knowledge.storage.graph import remove_node
 
         sql = "UPDATE item SET state = 'dropped' WHERE id = ? AND state IN ('held', 'waiting')"
         if self._db.write(sql, item_id):

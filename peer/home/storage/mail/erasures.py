@@ -78,8 +78,8 @@ class ErasureStore(Store):
         """
         if not self._db.read_cached("SELECT 1 FROM forwarded_item WHERE relay = '' LIMIT 1"):
             return
-        from peer.home.storage.knowledge.graph import KnowledgeStore
-        from peer.home.storage.knowledge.relays import RelayStore
+        from peer.knowledge.storage.gossip import RelayStore
+        from peer.knowledge.storage.graph import KnowledgeStore
 
         knowledge = KnowledgeStore(self._db)
         with self._db.transaction():
@@ -127,8 +127,8 @@ class ErasureStore(Store):
 
     def _erase_content(self, author: str, item_id: str) -> None:
         """Remove a published item's content from every table. An opinion keeps its effect."""
-        from peer.home.storage.knowledge import relays
-        from peer.home.storage.knowledge.graph import KnowledgeStore
+        from peer.knowledge.storage import gossip as relays
+        from peer.knowledge.storage.graph import KnowledgeStore
 
         was_known = KnowledgeStore(self._db).erase(author, item_id, strip_content)
         row = self._db.read_one(

@@ -321,7 +321,7 @@ class RetentionStore(Store):
         Returns:
             Whether there was such an item.
         """
-        from peer.home.storage.knowledge import graph
+        from peer.knowledge.storage import graph
 
         row = self._db.read_one(
             "SELECT row_id, data FROM item WHERE id = ? AND is_local = 1"

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from peer.home.local_peer import LocalPeer
-from peer.home.storage.knowledge.graph import KnowledgeNode
-from peer.home.storage.knowledge.index import NodeFilter
 from peer.knowledge.insights.curation.editing import is_editable
 from peer.knowledge.insights.models import KnowledgeItem, describe_items
 from peer.knowledge.insights.trust import filter_trustworthy, list_approved_ids
 from peer.knowledge.insights.visibility import build_owner_beliefs, is_external
 from peer.knowledge.reputation.scores import ReputationScorer
+from peer.knowledge.storage.graph import KnowledgeNode
+from peer.knowledge.storage.index import NodeFilter
 from peer.trust.governance.muting import list_muted
 from soma_protocol.messages import Insight
 from soma_protocol.records import record

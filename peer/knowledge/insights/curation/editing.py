@@ -7,12 +7,12 @@ from peer.bus.mail.replies import retract_item
 from peer.bus.mail.send import Sent, send_items
 from peer.home.caller import require_user
 from peer.home.local_peer import LocalPeer
-from peer.home.storage.knowledge.graph import KnowledgeNode
 from peer.home.validation import validate_text
 from peer.knowledge.insights.beliefs import ID_CHARS, Beliefs
 from peer.knowledge.insights.feedback import find_insight
 from peer.knowledge.insights.scope import resolve_squad
 from peer.knowledge.insights.visibility import is_external
+from peer.knowledge.storage.graph import KnowledgeNode
 from soma_protocol import limits
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Insight, InsightTriggers

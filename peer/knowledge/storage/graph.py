@@ -6,7 +6,7 @@ that references it are old. Lasting items, such as insights, do not expire with 
 
 Many queries return authors in round-robin order, so that a prolific author cannot crowd out the
 others. The rules for belief are in `soma_protocol.knowledge`, and full-text search is in
-`peer.home.storage.knowledge.index`.
+`peer.knowledge.storage.index`.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from peer.home.extension_points import list_hooks
 from peer.home.item_kinds import load_stored_item
 from peer.home.storage.database import Database, Store, make_placeholders
 from peer.home.storage.hooks import StorageHooks
-from peer.home.storage.knowledge.index import remove_from_index
 from peer.home.storage.lasting_sql import LASTING_NODE_SQL
+from peer.knowledge.storage.index import remove_from_index
 from soma_protocol import canonical
 from soma_protocol.knowledge import EDGE_KINDS, EdgeKind, IncomingEdge, extract_edges
 from soma_protocol.messages import Dispute, Endorsement, Insight, Item, Question, Retraction

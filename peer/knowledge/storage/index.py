@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from typing import Any, NamedTuple
 
 from peer.home.storage.database import Database, Row, Store
-from peer.home.storage.tokenizer import STEMMING_TOKENIZER, extract_body_text
+from peer.knowledge.storage.tokenizer import STEMMING_TOKENIZER, extract_body_text
 from soma_protocol import canonical
 from soma_protocol.messages import Announcement, Answer, Insight, Question
 from soma_protocol.words import expand_for_index
