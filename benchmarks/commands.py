@@ -255,7 +255,7 @@ class _Commands:
             for number in range(INSIGHTS):
                 text = f"On `LookupError: supplier has no gate{number}`, fix app{number}/models.py."
                 head = ItemHead(author=peer.address, kind=Insight.kind, salt=f"{number:022}", at=0)
-                peer.home.knowledge.add(build_item(head, Insight(text=text)), ALL, (), 0)
+                peer.home.nodes.add(build_item(head, Insight(text=text)), ALL, (), 0)
 
     def tool_hook(self, event: str, tool: str, arguments: dict[str, str], **fields: str) -> float:
         run_tick(self._peers["warden"])

@@ -22,6 +22,7 @@ from peer.bus.mail.send import send_items
 from peer.extensions.memory import embedding
 from peer.extensions.sessions.runtime.registry import register_session
 from peer.home.local_peer import LocalPeer
+from peer.knowledge.storage.graph import KnowledgeStore
 from peer.platform.processes import describe_process
 from peer.service.tick.phases import run_tick
 from soma_protocol.messages import Endorsement, Insight
@@ -95,7 +96,7 @@ class _PromptHook:
 
     def receive_insights(self, number: int) -> None:
         """Publish insights, and let the reader receive up to `NEW_INSIGHTS` in each tick."""
-        knowledge = self._reader.home.knowledge
+        knowledge = self._reader.home[KnowledgeStore]
         expected_row_id = knowledge.get_newest_row_id() + number
         for published in range(BATCH_SIZE, number + 1, BATCH_SIZE):
             author, endorser = self._random.sample(AUTHORS, 2)

@@ -30,6 +30,7 @@ from peer.knowledge.insights.recall import (
     RecallResult,
     ignore_progress,
 )
+from peer.knowledge.storage.index import KnowledgeIndex
 from peer.service.tick.phases import run_tick
 from soma_protocol.messages import Endorsement, Insight, Item, ItemHead, build_item
 from soma_protocol.page import ALL
@@ -136,9 +137,9 @@ def _compare_ingestion(rounds: int) -> None:
                 send_items(
                     core, [ALL], [body for body in islice(bodies, PAGE_SIZE) if body is not None]
                 )
-            before = librarian.home.knowledge.get_newest_row_id()
+            before = librarian.home.nodes.get_newest_row_id()
             seconds = measure(lambda: run_tick(librarian))
-            assert librarian.home.knowledge.get_newest_row_id() - before == NEW_INSIGHTS
+            assert librarian.home.nodes.get_newest_row_id() - before == NEW_INSIGHTS
             return seconds
 
         def measure_inserts() -> float:
@@ -172,7 +173,7 @@ def _compare_opening(path: str, rounds: int) -> None:
     _populate(home, MANY)
     item = _build_insight(MANY + 1, Insight(text="one word is rare: zeugma"))
     with home.transaction(durable=False):
-        home.knowledge.add(item, ALL, (), 0)
+        home.nodes.add(item, ALL, (), 0)
     _search(home, "zeugma")
     home.close()
 
@@ -183,7 +184,7 @@ def _compare_opening(path: str, rounds: int) -> None:
 
     def open_only() -> None:
         home = open_home(path)
-        home.knowledge.get_newest_row_id()
+        home.nodes.get_newest_row_id()
         home.close()
 
     trials: dict[str, Trial] = {
@@ -207,10 +208,10 @@ def _populate(home: Home, count: int) -> None:
     for batch in iter(lambda: list(islice(items, 10_000)), []):
         with home.transaction(durable=False):
             for item in batch:
-                home.knowledge.add(item, ALL, item.body.topics, 0)  # type: ignore[union-attr]
+                home.nodes.add(item, ALL, item.body.topics, 0)  # type: ignore[union-attr]
                 if rng.random() < ENDORSED_FRACTION:
-                    home.knowledge.add(_build_endorsement(item, rng), ALL, (), 0)
-    home.knowledge_index.update()
+                    home.nodes.add(_build_endorsement(item, rng), ALL, (), 0)
+    home[KnowledgeIndex].update()
 
 
 def _generate_insights(seed: int) -> Iterator[Item]:

@@ -170,7 +170,7 @@ def _exclude_untrusted(peer: PeerHandle, messages: list[Message]) -> list[Messag
     if insights := [item.id for item in stored if item.id in hidden and item.kind == "insight"]:
         from peer.knowledge.insights.trust import filter_trustworthy
 
-        nodes = peer.home.knowledge.get_many(insights).values()
+        nodes = peer.home.nodes.get_many(insights).values()
         hidden -= {node.id for node in filter_trustworthy(peer.local, nodes)}
     return [message for message in messages if message.id not in hidden]
 

@@ -46,7 +46,7 @@ from soma_protocol.remote_text import RemoteText
 
 if TYPE_CHECKING:
     from peer.home.storage.mail.messages import StoredMessage
-    from peer.knowledge.storage.graph import KnowledgeNode
+    from peer.home.storage.nodes import KnowledgeNode
 
 WITHHELD_TEXT = "(from an untrusted peer; only the user can read it)"
 CURRENT_KEY: Final = "current"  # Stands for an author's key if the content has no signature.
@@ -270,7 +270,7 @@ class Classifier:
         """
         parties = [*map(self.classify, authors)]
         if item_id and (member := self._find_member(authors[0])):
-            key = self._home.knowledge.get_signing_keys([item_id]).get(item_id)
+            key = self._home.nodes.get_signing_keys([item_id]).get(item_id)
             if not self.is_valid_signer(f"{member.name}@{self._cluster}", key):
                 parties.append(Party.UNKNOWN)
         return is_allowed(action, parties)
@@ -458,7 +458,7 @@ def explain_refusal(peer: LocalPeer, message: ReceivedMessage) -> Literal["chart
 def list_askers(peer: LocalPeer, item_id: str) -> list[str]:
     """Return the peer for which an item's author has forwarded it, if it is such a question."""
     # A question enters the knowledge only when a tick processes it, and then outlives its message.
-    item: KnowledgeNode | StoredMessage | None = peer.home.knowledge.get(item_id)
+    item: KnowledgeNode | StoredMessage | None = peer.home.nodes.get(item_id)
     if item is None and item_id:
         with suppress(NotFoundError, UsageError):
             item = peer.home.messages.get(item_id)

@@ -325,7 +325,7 @@ def test_pruning_keeps_insights_and_recently_endorsed_items() -> None:
     network.send("scout", "all", Endorsement(), re=endorsed)
     network.run_rounds(1)
     with home.transaction():
-        home.knowledge.prune(homes.get_age_days(home) - 365)
+        home.nodes.prune(homes.get_age_days(home) - 365)
     assert (homes.get_node(home, old), homes.get_node(home, endorsed) is None) == (None, False)
     assert homes.get_node(home, insight) is not None
 
@@ -341,7 +341,7 @@ def test_pruning_to_size_limit_deletes_oldest_insights_of_most_prolific_author()
     (only,) = [publish_insight(network, "scout", make_insight("one insight"))]
     network.run_rounds(2)
     with home.transaction():
-        home.knowledge.prune(-1, max_nodes=3)
+        home.nodes.prune(-1, max_nodes=3)
     remaining = {node.id for node in homes.list_nodes(home, "insight")}
     assert remaining == {only, *first[-2:]}
     assert rank_by_belief(load_beliefs(network, "smith"), ["metal"])

@@ -10,9 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from peer.home.storage import Home, create_home, open_home
+from peer.home.storage.nodes import SEARCHABLE_KINDS
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.storage import index as knowledge_index
-from peer.knowledge.storage.index import SEARCHABLE_KINDS, NodeFilter
+from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
 from soma_protocol.messages import (
     Body,
     Dispute,
@@ -40,7 +41,7 @@ def add_item(
     )
     with home.transaction():
         topics = getattr(body, "topics", ())
-        home.knowledge.add(item, "all" if number % 5 else LOCAL_ADDRESS, topics, 0)
+        home.nodes.add(item, "all" if number % 5 else LOCAL_ADDRESS, topics, 0)
     return item
 
 
@@ -71,7 +72,7 @@ def search_index(
     home: Home, text: str, search_filter: NodeFilter | None = None, max_hits: int = 500
 ) -> list[int]:
     return list(
-        home.knowledge_index.search(split_query(text), search_filter or NodeFilter(), max_hits)
+        home[KnowledgeIndex].search(split_query(text), search_filter or NodeFilter(), max_hits)
     )
 
 
@@ -85,7 +86,7 @@ def test_search_matches_any_query_word_and_applies_stemming(indexed_home: Home) 
 def test_search_finds_cjk_text_by_its_characters(indexed_home: Home) -> None:
     """RECALL-3."""
     row_ids = search_index(indexed_home, "電気", max_hits=1)
-    assert "電気" in indexed_home.knowledge.get_by_row_ids(row_ids)[row_ids[0]].data.decode()
+    assert "電気" in indexed_home.nodes.get_by_row_ids(row_ids)[row_ids[0]].data.decode()
 
 
 @pytest.mark.integration
@@ -112,8 +113,8 @@ def test_search_filters_return_exactly_the_matching_items(
     indexed_home: Home, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Selective filters take a different path through the index, so both are tested."""
-    nodes = indexed_home.knowledge.get_by_row_ids(range(1, 201))
-    topics = indexed_home.knowledge.get_topics(range(1, 201))
+    nodes = indexed_home.nodes.get_by_row_ids(range(1, 201))
+    topics = indexed_home.nodes.get_topics(range(1, 201))
     filters = [
         (NodeFilter(topic="roof"), lambda row_id: "roof" in topics[row_id]),
         (NodeFilter(author=SMITH), lambda row_id: nodes[row_id].author == SMITH),
@@ -169,12 +170,12 @@ def test_flood_from_one_author_does_not_hide_other_authors_in_search(
                 ItemHead(author=REMOTE_AUTHOR, kind="insight", salt=f"{number:022}", at=number),
                 Insight(text="copper"),
             )
-            home.knowledge.add(item, "all", (), 0)
+            home.nodes.add(item, "all", (), 0)
     for number, witness in enumerate((LOCAL_ADDRESS, SCOUT), 5_001):
         add_item(home, number, Endorsement(), witness, re=wanted.id)
-    (node,) = home.knowledge.get_many([wanted.id]).values()
+    (node,) = home.nodes.get_many([wanted.id]).values()
     assert node.row_id in search_index(home, "copper conducts", max_hits=20)
-    assert home.knowledge_index.search_endorsed(["copper"], NodeFilter(), 1) == [node.row_id]
+    assert home[KnowledgeIndex].search_endorsed(["copper"], NodeFilter(), 1) == [node.row_id]
     assert node.row_id in search_index(
         home, "copper", max_hits=knowledge_index.RESERVED_PLACE_INTERVAL
     )
@@ -215,7 +216,7 @@ def test_item_erased_concurrently_is_not_added_to_the_index(
         monkeypatch.undo()
         other = open_home(path)
         with other.transaction():
-            other.knowledge.erase(SCOUT, item.id, lambda data: data)
+            other.nodes.erase(SCOUT, item.id, lambda data: data)
         other.close()
         return atomic()
 
@@ -232,9 +233,9 @@ def test_too_common_words_affect_the_order_on_request(monkeypatch: pytest.Monkey
     texts = ["copper wire", "copper roof", *["thin wire"] * 5, *["something else"] * 20]
     for number, text in enumerate(texts, 1):
         add_item(home, number, Insight(text=text))
-    index = home.knowledge_index
+    index = home[KnowledgeIndex]
     assert list(index.search(["copper", "wire"], NodeFilter(), 10)) == [2, 1]
-    corpus = index.select_corpus([home.knowledge.get_by_row_ids([1])[1].author])
+    corpus = index.select_corpus([home.nodes.get_by_row_ids([1])[1].author])
     frequencies = index.count_insights_with(["copper", "wire"], corpus)
     assert index.search_insights(frequencies, corpus, NodeFilter(), 10) == [1, 2]
 
@@ -243,8 +244,8 @@ def test_long_query_counts_rare_words_and_estimates_common_ones() -> None:
     home = make_home()
     for number in range(1, 121):
         add_item(home, number, Insight(text="copper" if number == 1 else f"wire{number % 2}"))
-    index = home.knowledge_index
-    corpus = index.select_corpus([home.knowledge.get_by_row_ids([1])[1].author])
+    index = home[KnowledgeIndex]
+    corpus = index.select_corpus([home.nodes.get_by_row_ids([1])[1].author])
     frequencies = index.count_insights_with(["copper", "wire0", *["tin"] * 2_000], corpus)
     assert frequencies == {"copper": 1, "wire0": 60, "tin": 0}
 
@@ -256,15 +257,15 @@ def test_endorsements_and_disputes_are_not_indexed_for_search() -> None:
     add_item(home, 2, Dispute(reason="zinc conducts better"), SMITH, re=insight.id)
     add_item(home, 3, Endorsement(), REMOTE_AUTHOR, re=insight.id)
     assert search_index(home, "zinc conducts") == [1]
-    assert home.knowledge_index.list_newest(NodeFilter(), 10) == [1]
-    assert home.knowledge_index.count(NodeFilter()) == 1
+    assert home[KnowledgeIndex].list_newest(NodeFilter(), 10) == [1]
+    assert home[KnowledgeIndex].count(NodeFilter()) == 1
     changes = home.db.get_change_stamp("knowledge_fts")
-    home.knowledge_index.update()
+    home[KnowledgeIndex].update()
     assert home.db.get_change_stamp("knowledge_fts") == changes, "nothing is new"
 
 
 def test_get_matched_words_returns_query_words_found_in_each_item(indexed_home: Home) -> None:
-    matches = indexed_home.knowledge_index.get_matched_words(
+    matches = indexed_home[KnowledgeIndex].get_matched_words(
         ["conducting", "copper", "tin", "銅"], [1, 2, 3]
     )
     assert matches == {1: ["銅"], 2: ["conducting", "tin"], 3: ["conducting", "copper"]}
@@ -277,7 +278,7 @@ def test_erasing_an_item_removes_its_words_from_the_index() -> None:
     add_item(home, 2, Insight(text="a mirror shines"))
     assert search_index(home, "vault mirror") == [1, 2]
     with home.transaction():
-        home.knowledge.erase(SCOUT, item.id, lambda data: data)
+        home.nodes.erase(SCOUT, item.id, lambda data: data)
     assert search_index(home, "vault mirror") == [2]
     rows = home.db.read("SELECT count(*) FROM knowledge_fts WHERE knowledge_fts MATCH 'vault'")
     assert rows == [(0,)]

@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from peer.home.storage import Home, create_home
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.provenance import Provenance
+from peer.knowledge.storage.graph import KnowledgeStore
 from soma_protocol import canonical
 from soma_protocol.knowledge import (
     Belief,
@@ -274,7 +275,7 @@ def test_knowledge_topics_are_ranked_by_number_of_authors_not_number_of_messages
     items = [make_item("l0@lab", n, Insight(text=f"x {n}", topics=junk)) for n in range(21)]
     items += [make_item(f"h{n}@lab", 99, Insight(text="y", topics=("metal",))) for n in range(2)]
     home = make_home(items)
-    assert home.knowledge.count_by_topic()[0] == ("metal", 2)
+    assert home[KnowledgeStore].count_by_topic()[0] == ("metal", 2)
 
 
 @pytest.mark.parametrize("topics", [("metal",), ()])

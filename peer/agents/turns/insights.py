@@ -12,13 +12,14 @@ from collections.abc import Sequence
 from peer.agents.turns.hooks import are_insights_shown
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
+from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import Row, one_line
 from peer.knowledge.insights import relevance
 from peer.knowledge.insights.relevance import build_scope
 from peer.knowledge.insights.trust import LinkedFilter, filter_trustworthy, record_linked_input
 from peer.knowledge.insights.visibility import build_owner_beliefs, filter_readable, is_external
-from peer.knowledge.storage.graph import KnowledgeNode
-from peer.knowledge.storage.index import NodeFilter
+from peer.knowledge.storage.graph import KnowledgeStore
+from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
 
 MAX_INSIGHT_BYTES = 2_000
 MAX_SUBJECTS = 10
@@ -36,7 +37,7 @@ def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Row]
         peer: The agent.
         subjects: The texts that the turn is about, such as its messages.
     """
-    knowledge = peer.home.knowledge
+    knowledge = peer.home[KnowledgeStore]
     newest_row_id = knowledge.get_newest_row_id()
     finder = _InsightFinder(peer)
     has_insights = knowledge.count_insights(0, newest_row_id)
@@ -76,7 +77,7 @@ class _InsightFinder:
 
     def list_candidates(self, subjects: Sequence[str]) -> tuple[list[KnowledgeNode], int]:
         """Return the insights for a briefing, and the number of further new linked ones."""
-        self._peer.home.knowledge_index.update(self._peer.progress)
+        self._peer.home[KnowledgeIndex].update(self._peer.progress)
         subjects = [*filter(None, subjects)][:MAX_SUBJECTS]
         matches = _interleave([self._match_team(subject) for subject in subjects])
         linked_matches = self._match_linked(subjects)
@@ -123,8 +124,8 @@ class _InsightFinder:
         """Return other peers' insights since the last successful turn, newest first."""
         home = self._peer.home
         cursor = home.state.get(state_keys.TURN_INSIGHT_CURSOR)
-        row_ids = home.knowledge_index.list_newest(node_filter, _SCANNED_INSIGHTS)
-        nodes = home.knowledge.get_by_row_ids([row_id for row_id in row_ids if row_id > cursor])
+        row_ids = home[KnowledgeIndex].list_newest(node_filter, _SCANNED_INSIGHTS)
+        nodes = home.nodes.get_by_row_ids([row_id for row_id in row_ids if row_id > cursor])
         newest_first = sorted(nodes.values(), key=lambda node: -node.row_id)
         return self._keep_current(
             [node for node in newest_first if node.author != self._peer.address]

@@ -13,12 +13,13 @@ from typing import TYPE_CHECKING, NamedTuple
 from peer.agents.turns.hooks import TurnHooks
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
+from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import Row, one_line
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.team_work import AnnouncedWork, list_announced_items
 from peer.knowledge.insights.visibility import build_owner_beliefs
 from peer.knowledge.reputation.scores import ReputationScorer
-from peer.knowledge.storage.graph import KnowledgeNode
+from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import OWNERS, Action, allows, classify, list_writers
 from soma_protocol.governance.documents import LINK_ROLE_PREFIX
@@ -105,7 +106,7 @@ def _build_record(
     peer: LocalPeer, beliefs: Beliefs, scorer: ReputationScorer, address: str
 ) -> list[Row]:
     """Count a teammate's insights, answers and their ratings on its strongest topics."""
-    knowledge = peer.home.knowledge
+    knowledge = peer.home[KnowledgeStore]
     nodes = beliefs.select_visible(
         knowledge.list_by_author(address, ("insight", "answer"), _SCANNED_ITEMS)
     )
@@ -127,7 +128,7 @@ def _build_record(
 def _list_topics(peer: LocalPeer, node: KnowledgeNode) -> list[str]:
     """Return an insight's topics, or for an answer those of a teammate's question."""
     topics = extract_topics(node.item)
-    question = peer.home.knowledge.get(node.item.head.re or "") if node.kind == "answer" else None
+    question = peer.home.nodes.get(node.item.head.re or "") if node.kind == "answer" else None
     if question is not None and allows(
         peer, Action.SHOW_TEXT, *list_writers(question), item_id=question.id
     ):

@@ -223,7 +223,7 @@ class Mailbox:
     def _exclude_other_squads(self, messages: list[Message]) -> list[Message]:
         """Leave out the published items of squads that this peer is not in (SQUAD-7)."""
         published = [message for message in messages if message.to == ALL]
-        required = self.home.knowledge.find_squads([message.id for message in published])
+        required = self.home.nodes.find_squads([message.id for message in published])
         for message in published:  # An item enters the graph only when a tick processes it.
             if "squad" in message.details:
                 required.setdefault(message.id, set()).add(message.details["squad"])
@@ -283,7 +283,7 @@ class Mailbox:
         if body.get("asker"):
             fields["asker"] = self._shorten(body["asker"])
         if "@" in self._shorten(stored.author):
-            bridges = self.home.knowledge.get_bridges([stored.id]).get(stored.id, [])
+            bridges = self.home.nodes.get_bridges([stored.id]).get(stored.id, [])
             fields["via"] = list(map(self._shorten, bridges))
             fields["unverified"] = bool(bridges) and self.is_author_unverified(stored)
         return fields

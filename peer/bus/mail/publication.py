@@ -100,7 +100,7 @@ def withdraw_insight(peer: LocalPeer, insight_id: str, reason: str, *, is_automa
             home[ApprovalStore].close(insight_id, "withdrawn")
         if state in ("held", "cancelled", "dropped", "erased"):
             return
-    retractions = home.knowledge.get_incoming_links([insight_id], ("retracts",))
+    retractions = home.nodes.get_incoming_links([insight_id], ("retracts",))
     if all(link.author != peer.address for link in retractions.get(insight_id, ())):
         queue_publication(peer, Retraction(reason=reason), is_automatic=is_automatic, re=insight_id)
 

@@ -17,6 +17,7 @@ from peer.knowledge.insights.relevance import (
 )
 from peer.knowledge.insights.trust import has_linked_input
 from peer.knowledge.reputation.scores import ReputationScorer
+from peer.knowledge.storage.index import KnowledgeIndex
 from peer.trust.policy import list_writers
 
 MAX_INSIGHTS = 8  # Further insights do not improve a teammate's rank, because publishing is cheap.
@@ -31,7 +32,7 @@ def build_digest(peer: LocalPeer) -> Row | None:
     The mentor is the teammate with the most insights, weighted by their support and by its
     reputation. The result is None if no teammate has shared an insight that may be shown.
     """
-    peer.home.knowledge_index.update(peer.progress)
+    peer.home[KnowledgeIndex].update(peer.progress)
     scorer = ReputationScorer(peer.home, peer.address)
     reads_linked = load_agent_config(peer.home).reads_linked_insights
     by_author: dict[str, list[RelevantInsight]] = defaultdict(list)

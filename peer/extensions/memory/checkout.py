@@ -27,7 +27,7 @@ from peer.extensions.engines.references import (
 )
 from peer.extensions.memory.storage.imports import ImportStore
 from peer.home.local_peer import LocalPeer
-from peer.knowledge.storage.graph import KnowledgeNode
+from peer.home.storage.nodes import KnowledgeNode
 from peer.platform.files import O_BINARY, O_NONBLOCK
 from soma_protocol import canonical
 

@@ -17,6 +17,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys, statistics
 from peer.home.storage.paths import get_home_root, read_private, write_private
 from peer.home.tick_report import TickReport
+from peer.knowledge.storage.index import KnowledgeIndex
 from soma_protocol.errors import HomeError
 
 MARKER_FILE = "embedding-model"
@@ -46,7 +47,7 @@ def prepare_for_hooks(peer: LocalPeer) -> None:
     from peer.knowledge.reputation.scores import ReputationScorer
 
     with suppress(HomeError):  # The next search does the work instead, or reports the error.
-        home.knowledge_index.update(peer.progress)
+        home[KnowledgeIndex].update(peer.progress)
         index_triggers(home)
         discredited = " ".join(ReputationScorer(home, peer.address).list_discredited())
         with home.transaction(durable=False):

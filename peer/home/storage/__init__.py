@@ -36,16 +36,15 @@ if TYPE_CHECKING:
     from peer.home.storage.mail.quarantine import QuarantineStore
     from peer.home.storage.mail.receipts import ReceiptStore
     from peer.home.storage.mail.received import ReceivedStore
+    from peer.home.storage.mail.relays import RelayStore
     from peer.home.storage.mail.restricted import RestrictedStore
     from peer.home.storage.mail.retention import RetentionStore
     from peer.home.storage.mail.sent import SentStore
     from peer.home.storage.neighbours import NeighbourStore
+    from peer.home.storage.nodes import NodeStore
     from peer.home.storage.problems import ProblemStore
     from peer.home.storage.routines import RoutineStore
     from peer.home.storage.turns import TurnStore
-    from peer.knowledge.storage.gossip import RelayStore
-    from peer.knowledge.storage.graph import KnowledgeStore
-    from peer.knowledge.storage.index import KnowledgeIndex
 
 
 StoreT = TypeVar("StoreT", bound=Store)
@@ -82,7 +81,7 @@ class _LazyStore(Generic[StoreT]):
 class Home:
     """All stores of one identity, sharing a single database connection.
 
-    The stores of the core are attributes. That of an extension is `home[ITS_CLASS]`.
+    The stores of this package are attributes. That of a higher layer is `home[ITS_CLASS]`.
     """
 
     outgoing: _LazyStore[OutgoingStore] = _LazyStore(".governance.outgoing", "OutgoingStore")
@@ -94,8 +93,6 @@ class Home:
     )
     expiry: _LazyStore[ExpiryStore] = _LazyStore(".mail.expiry", "ExpiryStore")
     journal: _LazyStore[JournalStore] = _LazyStore(".journal", "JournalStore")
-    knowledge: _LazyStore[KnowledgeStore] = _LazyStore(".knowledge.graph", "KnowledgeStore")
-    knowledge_index: _LazyStore[KnowledgeIndex] = _LazyStore(".knowledge.index", "KnowledgeIndex")
     message_events: _LazyStore[MessageEventStore] = _LazyStore(
         ".mail.message_events", "MessageEventStore"
     )
@@ -104,12 +101,13 @@ class Home:
         ".governance.misbehaviour", "MisbehaviourStore"
     )
     neighbours: _LazyStore[NeighbourStore] = _LazyStore(".neighbours", "NeighbourStore")
+    nodes: _LazyStore[NodeStore] = _LazyStore(".nodes", "NodeStore")
     problems: _LazyStore[ProblemStore] = _LazyStore(".problems", "ProblemStore")
     quarantine: _LazyStore[QuarantineStore] = _LazyStore(".mail.quarantine", "QuarantineStore")
     receipts: _LazyStore[ReceiptStore] = _LazyStore(".mail.receipts", "ReceiptStore")
     received: _LazyStore[ReceivedStore] = _LazyStore(".mail.received", "ReceivedStore")
     lasting: _LazyStore[LastingStore] = _LazyStore(".mail.lasting", "LastingStore")
-    relays: _LazyStore[RelayStore] = _LazyStore(".knowledge.relays", "RelayStore")
+    relays: _LazyStore[RelayStore] = _LazyStore(".mail.relays", "RelayStore")
     restricted: _LazyStore[RestrictedStore] = _LazyStore(".mail.restricted", "RestrictedStore")
     retention: _LazyStore[RetentionStore] = _LazyStore(".mail.retention", "RetentionStore")
     routines: _LazyStore[RoutineStore] = _LazyStore(".routines", "RoutineStore")

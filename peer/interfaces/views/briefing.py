@@ -19,6 +19,7 @@ from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.sections import Entry, Section
 from peer.home.storage import state_keys
+from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import one_line
 from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.interfaces.views.action_items import list_action_items
@@ -26,7 +27,7 @@ from peer.interfaces.views.hooks import ViewHooks
 from peer.knowledge.insights.models import MAX_SUMMARY_CHARS, label_author
 from peer.knowledge.insights.visibility import build_owner_beliefs
 from peer.knowledge.questions.history import MAX_QUESTIONS, find_closed_ids
-from peer.knowledge.storage.graph import KnowledgeNode
+from peer.knowledge.storage.graph import KnowledgeStore
 from peer.membership.stewards.verify import list_signed_goals, list_signed_halts
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import Action, allows, list_askers, list_own_machines
@@ -90,8 +91,10 @@ def list_sections(peer: LocalPeer, session_name: str = "") -> list[Section]:
         for message in mailbox.to_messages(home.messages.list_sent(_RECENT_MESSAGES))
         if _is_readable(peer, message.id)
     ]
-    asked = beliefs.select_visible(home.knowledge.list_questions_for(peer.address, MAX_QUESTIONS))
-    own_questions = home.knowledge.list_by_author(peer.address, (Question.kind,), MAX_QUESTIONS)
+    asked = beliefs.select_visible(
+        home[KnowledgeStore].list_questions_for(peer.address, MAX_QUESTIONS)
+    )
+    own_questions = home.nodes.list_by_author(peer.address, (Question.kind,), MAX_QUESTIONS)
     own_questions = [node for node in own_questions if _is_readable(peer, node.id)]
     announced = [*map(describe_node, beliefs.list_active_announcements())]
     feed = f"peer knowledge feed {peer.name}"
@@ -147,7 +150,7 @@ def _describe_message(peer: LocalPeer, message: Message) -> Entry:
     is_trusted = allows(peer, Action.SHOW_TEXT, message.sender, item_id=message.id)
     sender = message.sender_label if is_trusted else message.sender
     label = f"{message.id[:8]} {message.kind}, {sender} to {message.to}"
-    node = peer.home.knowledge.get(message.id)
+    node = peer.home.nodes.get(message.id)
     # An answer with insights repeats the text of an insight.
     if node and (node.kind == Insight.kind or getattr(node.item.body, "insights", None)):
         return Entry(label)

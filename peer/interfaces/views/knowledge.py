@@ -45,7 +45,7 @@ def search_knowledge(
     home = peer.home
     if (context := describe_caller(home, peer.caller)) and not context.may_read_private:
         query = replace(query, private=False)
-    squads = load_own_squads(home, peer.identity) if home.knowledge.has_squad_items() else ()
+    squads = load_own_squads(home, peer.identity) if home.nodes.has_squad_items() else ()
     # A simulated peer must not depend on the models of this machine.
     searches = (
         hooks.open_semantic_search(home, peer.folder, peer.identity)
@@ -100,7 +100,7 @@ def explain_insight(peer: LocalPeer, id: str) -> InsightExplanation:
         UsageError: Several items match, or the item is not an insight.
     """
     explanation = open_provenance(peer).explain_insight(id)
-    node = peer.home.knowledge.get(explanation.id)
+    node = peer.home.nodes.get(explanation.id)
     if node is None or explanation.state != "current":
         return explanation
     return replace(explanation, caveats=list_caveats(node, _open_history(peer)))

@@ -112,7 +112,7 @@ def _find_unanswered_questions(peer: LocalPeer) -> Iterator[tuple[StoredMessage,
     """Yield each direct question that was neither answered nor retracted, with its text."""
     read_since_ms = peer.clock.wall_ms() - _READ_QUESTION_LIFETIME_MS
     messages = peer.home.messages.list_unanswered(read_since_ms, _MAX_EXAMINED_MESSAGES)
-    links = peer.home.knowledge.get_incoming_links([message.id for message in messages])
+    links = peer.home.nodes.get_incoming_links([message.id for message in messages])
     for message in messages:
         is_retracted = any(
             edge.link == "retracts" and edge.author == message.author

@@ -12,6 +12,7 @@ from peer.home.text import JsonModel
 from peer.home.validation import check_utf8
 from peer.knowledge.reputation.evidence import Evidence
 from peer.knowledge.reputation.scores import ReputationScorer
+from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.governance.documents import Member
@@ -103,7 +104,7 @@ def describe_reputation(peer: LocalPeer, name: str) -> ReputationSummary:
         )
     scorer = ReputationScorer(peer.home, peer.address)
     evidence = scorer.list_evidence(address)
-    is_linked_author = address in peer.home.knowledge.list_forwarded_authors()
+    is_linked_author = address in peer.home[KnowledgeStore].list_forwarded_authors()
     if not (evidence or is_linked_author) and _find_active_member(peer, address) is None:
         raise NotFoundError(
             f"no peer named {name} is known; list the known peers with `peer member reputation`"

@@ -72,7 +72,7 @@ def _list_open_questions(peer: Peer) -> list[KnowledgeItem]:
     since = f"{limits.question_open_days}d"
     search = Query(kinds=("question",), since=since, limit=MAX_LISTED)
     hits = search_knowledge(peer.local, search, hybrid=False).hits
-    nodes = peer.home.knowledge.get_many([hit.id for hit in hits])
+    nodes = peer.home.nodes.get_many([hit.id for hit in hits])
     published = {node.id: node for node in nodes.values() if node.audience == ALL}
     open_ids = published.keys() - find_closed_ids(peer.local, published.values())
     return [hit for hit in hits if hit.id in open_ids]

@@ -18,6 +18,7 @@ from contextlib import suppress
 
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
+from peer.home.storage.nodes import KnowledgeNode
 from peer.home.tick_report import TickReport
 from peer.knowledge.gossip.link import (
     Link,
@@ -28,7 +29,8 @@ from peer.knowledge.gossip.link import (
 )
 from peer.knowledge.gossip.routing import route_messages
 from peer.knowledge.gossip.selection import BATCH_ITEMS, Selection
-from peer.knowledge.storage.graph import KnowledgeNode
+from peer.knowledge.storage.gossip import GossipStore
+from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import publish_remote_rosters
 from soma_protocol import limits
@@ -90,7 +92,7 @@ def _may_act(remote: LocalPeer) -> bool:
 def _start_link(peer: LocalPeer, cluster: str) -> None:
     """Reset a link, and record which of the peer's items predate it."""
     state = peer.home.state
-    newest = peer.home.knowledge.get_newest_row_id()
+    newest = peer.home.nodes.get_newest_row_id()
     start_key = state_keys.LINK_START_ROW_ID[cluster]
     is_current = state.has(start_key) and state.get(start_key) == newest
     if not is_current or state.has(state_keys.LINK_CURSOR[cluster]):
@@ -103,7 +105,7 @@ def _clear_link_state(peer: LocalPeer, cluster: str) -> None:
     """Delete the cursor and queue of a link. Must be called inside a transaction."""
     peer.home.state.delete(state_keys.LINK_START_ROW_ID[cluster])
     peer.home.state.delete(state_keys.LINK_CURSOR[cluster])
-    peer.home.relays.clear_pending(cluster)
+    peer.home[GossipStore].clear_pending(cluster)
 
 
 def _forward_queued_items(link: Link) -> int:
@@ -112,7 +114,7 @@ def _forward_queued_items(link: Link) -> int:
     _queue_new_items(link)
     if due_ids := _list_lost_items(link):
         with home.transaction(durable=False):
-            home.relays.add_pending(link.source, due_ids, link.peer.age_ms)
+            home[GossipStore].add_pending(link.source, due_ids, link.peer.age_ms)
     selection = Selection(link)
     selection.choose_items()
     if not selection.due:
@@ -122,8 +124,10 @@ def _forward_queued_items(link: Link) -> int:
     deferred = [(item_id, *delay) for item_id, delay in selection.deferred.items()]
     with home.transaction(durable=bool(bundles)):
         link.publish(bundles)
-        home.relays.postpone(link.source, deferred)
-        home.relays.remove_pending(link.source, sorted(selection.due.keys() - selection.deferred))
+        home[GossipStore].postpone(link.source, deferred)
+        home[GossipStore].remove_pending(
+            link.source, sorted(selection.due.keys() - selection.deferred)
+        )
         selection.priority.save_counts()
     return len(bundles)
 
@@ -131,8 +135,8 @@ def _forward_queued_items(link: Link) -> int:
 def _list_lost_items(link: Link) -> list[str]:
     """Return the ids of the items that another bridge withdrew although their author did not."""
     home = link.peer.home
-    lost_ids = home.relays.list_withdrawn(home.state.age_days - 7)
-    nodes = link.remote.home.knowledge.get_many(lost_ids).values()
+    lost_ids = home[GossipStore].list_withdrawn(home.state.age_days - 7)
+    nodes = link.remote.home.nodes.get_many(lost_ids).values()
     return [node.id for node in nodes if _is_forwardable(link, node)]
 
 
@@ -142,7 +146,7 @@ def _queue_new_items(link: Link) -> None:
     Of the items that predate the link, only insights and opinions are queued (LINK-23).
     """
     home = link.peer.home
-    knowledge = link.remote.home.knowledge
+    knowledge = link.remote.home[KnowledgeStore]
     cursor_key = state_keys.LINK_CURSOR[link.source]
     epoch_key = state_keys.LINK_CURSOR_EPOCH[link.source]
     newest = knowledge.get_newest_row_id()
@@ -166,9 +170,9 @@ def _queue_new_items(link: Link) -> None:
         disputes = knowledge.get_incoming_links(target_ids, ("refutes",)).values()
         nodes += knowledge.get_many([edge.id for edges in disputes for edge in edges]).values()
         ids = [node.id for node in nodes if _is_forwardable(link, node)]
-        ids += home.relays.get_pending(link.source, target_ids)
+        ids += home[GossipStore].get_pending(link.source, target_ids)
         with home.transaction(durable=False):
-            home.relays.add_pending(link.source, ids, link.peer.age_ms)
+            home[GossipStore].add_pending(link.source, ids, link.peer.age_ms)
             home.state.put_all({cursor_key: after, epoch_key: epoch})
 
 
@@ -194,16 +198,14 @@ def forward_erasures(link: Link) -> int:
         link.remote.home.erasures.list_erased_since(min(home.state.get(cursor_key), today))
     )
     erased_ids -= {
-        node.id
-        for node in link.remote.home.knowledge.get_many(erased_ids).values()
-        if has_body(node)
+        node.id for node in link.remote.home.nodes.get_many(erased_ids).values() if has_body(node)
     }
-    relays = home.relays.find_relays(erased_ids, link.peer.address) if erased_ids else []
+    relays = home[GossipStore].find_relays(erased_ids, link.peer.address) if erased_ids else []
     if relays or home.state.get(cursor_key) != today:
         surviving_ids = {
-            item_id for relay in relays for item_id in home.relays.list_relay_items(relay)
+            item_id for relay in relays for item_id in home[GossipStore].list_relay_items(relay)
         } - erased_ids
-        nodes = link.remote.home.knowledge.get_many(surviving_ids).values()
+        nodes = link.remote.home.nodes.get_many(surviving_ids).values()
         bundles = link.build_relays(node.item for node in nodes if has_body(node))
         hashes = [
             digest for relay_id in relays if (digest := home.erasures.get_item_hash(relay_id))

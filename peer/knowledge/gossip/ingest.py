@@ -9,6 +9,7 @@ from peer.knowledge.gossip.link import (
     discard_forged_withdrawals,
     get_forwarding_budget,
 )
+from peer.knowledge.storage.gossip import GossipStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import ForwardedAuthors, fetch_author_roster
 from soma_protocol.effect import Effect, Publish, Send
@@ -42,7 +43,7 @@ def ingest_relay(peer: LocalPeer, relay: Item) -> list[Item]:
         if cluster_of(item.head.author) != peer.identity.cluster
     ]
     day = peer.home.state.age_days
-    forwarded_count = peer.home.relays.count_forwarded(sender, source, day - 7) + len(items)
+    forwarded_count = peer.home[GossipStore].count_forwarded(sender, source, day - 7) + len(items)
     if forwarded_count > get_forwarding_budget(authorization, source, days=INGEST_BUDGET_DAYS):
         raise RuleError("LINK-12", f"bridge {sender} exceeded its forwarding budget for {source}")
     origin = cluster_of(page.header.author)
@@ -51,8 +52,8 @@ def ingest_relay(peer: LocalPeer, relay: Item) -> list[Item]:
     _reject_forged_withdrawals(peer, items, page.header.key)
     discard_forged_withdrawals(peer, items, page.header.key)
     ids = [item.id for item in items]
-    stored = peer.home.knowledge.get_many(ids)
-    seen_ids = peer.home.relays.filter_seen(ids)
+    stored = peer.home.nodes.get_many(ids)
+    seen_ids = peer.home[GossipStore].filter_seen(ids)
     peer.home.relays.record_forwarded(ids, page.header.key, relay.id, sender, source, day)
     for item in items:
         # The item was handled before, so store it without running its handler again.
@@ -73,7 +74,7 @@ def _reject_forged_withdrawals(peer: LocalPeer, items: list[Item], key: str) -> 
         if link in ("retracts", "supersedes")
     }
     authors = ForwardedAuthors(peer.home, get_authorization(peer).roster, peer.clock.wall_ms())
-    for target in peer.home.knowledge.get_many(target_ids).values():
+    for target in peer.home.nodes.get_many(target_ids).values():
         if (
             target.author == items[0].head.author
             and not authors.is_valid_signer(target.author, key)

@@ -11,9 +11,10 @@ from typing import NamedTuple
 from peer.home import ingest
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage import state_keys
+from peer.home.storage.nodes import KnowledgeNode
 from peer.home.storage.paths import get_home_root, list_identities
-from peer.knowledge.storage.gossip import ItemSource
-from peer.knowledge.storage.graph import KnowledgeNode
+from peer.knowledge.storage.gossip import GossipStore, ItemSource
+from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance import charter_rules
 from peer.trust.governance.authorization import Authorization, get_authorization
 from peer.trust.governance.refresh import refresh_documents
@@ -66,18 +67,20 @@ class Link:
     def count_forwarded(self) -> int:
         """Count the items that are charged to `budget`."""
         home = self.peer.home
-        return home.relays.count_forwarded(self.peer.address, self.source, home.state.age_days - 7)
+        return home[GossipStore].count_forwarded(
+            self.peer.address, self.source, home.state.age_days - 7
+        )
 
     def get_start_row_id(self) -> int:
         """Return the row id of the source's newest knowledge item that predates the link."""
         home = self.remote.home
         key = state_keys.LINK_START_ROW_ID[self.peer.identity.cluster]
-        return home.state.get(key) if home.state.has(key) else home.knowledge.get_newest_row_id()
+        return home.state.get(key) if home.state.has(key) else home.nodes.get_newest_row_id()
 
     def find_source(self, item_id: str) -> ItemSource | None:
         """Return the signed evidence for an item, or None if it is not in a signed page."""
         if item_id not in self._sources:
-            source = self.remote.home.relays.get_source(item_id)
+            source = self.remote.home[GossipStore].get_source(item_id)
             # Items of one page share one copy of it.
             self._sources[item_id] = source and self._pages.setdefault(source, source)
         return self._sources[item_id]
@@ -109,7 +112,7 @@ class Link:
 
         They must not spread further, because a retraction or erasure could no longer follow them.
         """
-        sources = self.remote.home.relays.get_source_clusters(ids)
+        sources = self.remote.home[GossipStore].get_source_clusters(ids)
         links = _count_bridges(get_authorization(self.remote)) if sources else ()
         return {item_id for item_id, clusters in sources.items() if clusters.isdisjoint(links)}
 
@@ -234,7 +237,7 @@ def discard_forged_withdrawals(peer: LocalPeer, items: list[Item], key: str) -> 
         items: The items of a forwarded page.
         key: The key that signed the page.
     """
-    knowledge = peer.home.knowledge
+    knowledge = peer.home[KnowledgeStore]
     authors = ForwardedAuthors(peer.home, get_authorization(peer).roster, peer.clock.wall_ms())
     edges = knowledge.get_incoming_links([item.id for item in items], ("retracts", "supersedes"))
     for item in items:

@@ -18,6 +18,7 @@ from peer.bus.delivery import cross_cluster
 from peer.home.item_kinds import load_stored_item
 from peer.home.storage import state_keys
 from peer.knowledge.gossip.link import Link
+from peer.knowledge.storage.gossip import GossipStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import fetch_remote_roster
 from peer.trust.policy import Action, allows
@@ -40,7 +41,7 @@ def route_messages(link: Link) -> int:
     epoch = link.remote.home.state.epoch
     cursor_key = state_keys.LINK_MAIL_CURSOR[link.source]
     cursor_epoch, _, after = (state.get(cursor_key) or "").partition(" ")
-    relays = link.remote.home.relays.list_direct_relays(
+    relays = link.remote.home[GossipStore].list_direct_relays(
         link.remote.address, int(after) if cursor_epoch == epoch else 0, MAX_RELAYS_PER_TICK
     )
     if not relays:
@@ -97,7 +98,7 @@ def _route_relay(link: Link, relay: Item, key: str) -> bool:
         or len(relay.data) > limits.item_bytes_max - _HOP_OVERHEAD_BYTES
         or _is_blocked(link, mail)
         or _select_next_cluster(link, destination, visited, relay.id) != local_cluster
-        or peer.home.relays.count_own_replies(thread)
+        or peer.home[GossipStore].count_own_replies(thread)
         or not _consume_rate_limit(link, mail.author, sender)
     ):
         return False
@@ -135,7 +136,7 @@ def _select_next_hop(link: Link, next_hops: list[str], mail_key: str) -> str:
     if len(next_hops) > 1:
         dead = {name for name, row in peer.home.neighbours.all().items() if row.state == "dead"}
         next_hops = [hop for hop in next_hops if peer.short_name(hop) not in dead] or next_hops
-    return next_hops[peer.home.relays.count_own_replies(mail_key) % len(next_hops)]
+    return next_hops[peer.home[GossipStore].count_own_replies(mail_key) % len(next_hops)]
 
 
 def _compute_mail_key(mail: RelayedMail) -> str:
@@ -218,7 +219,7 @@ def _report_unreachable(link: Link, mail: RelayedMail) -> None:
     peer = link.peer
     cluster = link.peer.identity.cluster
     item_id = mail.encrypted.item
-    if item_id is None or peer.home.relays.count_own_replies(item_id):
+    if item_id is None or peer.home[GossipStore].count_own_replies(item_id):
         return  # The author keeps retrying, but is notified only once.
     reason = (
         f"{cluster} has no member of that name"

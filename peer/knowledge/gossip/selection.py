@@ -27,12 +27,13 @@ from typing import NamedTuple
 
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
+from peer.home.storage.nodes import KnowledgeNode
 from peer.knowledge.gossip.link import Link, get_target_id, has_body
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.visibility import filter_visible
 from peer.knowledge.questions.history import find_closed_ids
-from peer.knowledge.storage.gossip import PendingForward
-from peer.knowledge.storage.graph import KnowledgeNode
+from peer.knowledge.storage.gossip import GossipStore, PendingForward
+from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import list_muted
 from peer.trust.policy import Action, allows
@@ -130,7 +131,7 @@ class Selection:
         # All items that wait for budget compete as soon as there is any, so the best ones win.
         limits = {OVER_BUDGET: self._link.budget, IN_BACKLOG: self._backlog_limit}
         reasons = [reason for reason, limit in limits.items() if self._used < limit]
-        due = self._peer.home.relays.list_due(self._link.source, self._age_ms, reasons)
+        due = self._peer.home[GossipStore].list_due(self._link.source, self._age_ms, reasons)
         ranked = _rank_candidates(list(self._check_entries(due)))
         by_id = {candidate.id: candidate for candidate in ranked}
         for candidate in ranked:
@@ -146,18 +147,18 @@ class Selection:
             self._choose_opinions([by_id[item_id] for item_id in self.chosen if item_id in by_id])
         for node in self._opinions.values():
             target_id = get_target_id(node)
-            if self._peer.home.relays.get_pending(self._link.source, [target_id]):
+            if self._peer.home[GossipStore].get_pending(self._link.source, [target_id]):
                 self.deferred[node.id] = self._age_ms + self._peer.next_tick_ms, _AFTER_TARGET
 
     def _check_entries(self, entries: Sequence[PendingForward]) -> Iterator[_Candidate]:
         """Yield the eligible insights and questions, and set the eligible opinions aside."""
-        knowledge = self._remote.home.knowledge
+        knowledge = self._remote.home[KnowledgeStore]
         for start in range(0, len(entries), BATCH_ITEMS):
             if not self._peer.should_continue():
                 return
             batch = {entry.id: entry for entry in entries[start : start + BATCH_ITEMS]}
             self.due |= batch
-            missing_ids = batch.keys() - self._peer.home.knowledge.get_many(batch).keys()
+            missing_ids = batch.keys() - self._peer.home.nodes.get_many(batch).keys()
             nodes = knowledge.get_many(missing_ids)
             self._loaded = self._loaded or nodes
             visible = filter_visible(self._remote, [self._peer.address], nodes.values())
@@ -211,17 +212,17 @@ class Selection:
             self.visits[node.id] = self._link.allot_visits(node)
             return self.visits[node.id] > 0
         home = self._remote.home
-        question = home.knowledge.get(get_target_id(node)) if node.kind == Answer.kind else None
+        question = home.nodes.get(get_target_id(node)) if node.kind == Answer.kind else None
         if question is None or question.kind != Question.kind:
             return True
-        sources = home.relays.get_source_clusters([question.id]).get(question.id, ())
+        sources = home[GossipStore].get_source_clusters([question.id]).get(question.id, ())
         return self._peer.identity.cluster in (cluster_of(question.author), *sources)
 
     def _is_revision(self, node: KnowledgeNode) -> bool:
         """Return whether an insight supersedes one of its author's that the destination has."""
         body = node.item.body
         ids = body.supersedes if isinstance(body, Insight) else ()
-        earlier = self._peer.home.knowledge.get_many(ids).values()
+        earlier = self._peer.home.nodes.get_many(ids).values()
         return any(insight.author == node.author for insight in earlier)
 
     def _is_obsolete(self, node: KnowledgeNode, edges: list[IncomingEdge]) -> bool:
@@ -255,7 +256,7 @@ class Selection:
 
     def _choose_retraction(self, node: KnowledgeNode) -> None:
         """Let one retraction follow its author's item, regardless of the budget and the policy."""
-        target = self._peer.home.knowledge.get(get_target_id(node))
+        target = self._peer.home.nodes.get(get_target_id(node))
         if target is None or target.author != node.author or target.kind == Retraction.kind:
             return
         side = target.id, node.kind
@@ -267,7 +268,7 @@ class Selection:
     def _choose_opinions(self, insights: list[_Candidate]) -> None:
         """Choose the most trusted opinion on each side of each chosen or forwarded insight."""
         opinion_ids = {opinion_id for insight in insights for opinion_id in insight.opinion_ids}
-        waiting = self._peer.home.relays.get_pending(
+        waiting = self._peer.home[GossipStore].get_pending(
             self._link.source, opinion_ids - self.due.keys()
         )
         list(self._check_entries([*waiting.values()]))
@@ -296,7 +297,7 @@ class Selection:
 
     def _is_outranked(self, opinion: KnowledgeNode, target_id: str) -> bool:
         """Return whether this bridge has forwarded an equally trusted opinion on the same side."""
-        knowledge = self._peer.home.knowledge
+        knowledge = self._peer.home[KnowledgeStore]
         edges = knowledge.get_incoming_links([target_id], (_EDGE_BY_KIND[opinion.kind],))[target_id]
         bridges = knowledge.get_bridges([edge.id for edge in edges])
         trust = self._appraiser.get_trust(opinion.author, opinion.id)
@@ -315,7 +316,7 @@ class Selection:
             self.deferred[item_id] = (self._age_ms // DAY_MS + 1) * DAY_MS, reason
         elif self._link.find_source(item_id) is None:
             self._defer(item_id, _UNPUBLISHED, 0)
-        elif node := self._loaded.get(item_id) or self._remote.home.knowledge.get(item_id):
+        elif node := self._loaded.get(item_id) or self._remote.home.nodes.get(item_id):
             self.chosen[item_id] = node
             self._used += 1
             self._reserve.record(node.author)
@@ -329,7 +330,7 @@ class Selection:
 
     def _is_known(self, item_id: str) -> bool:
         """Return whether the destination has an item, or gets it in this tick."""
-        return item_id in self.chosen or self._peer.home.knowledge.get(item_id) is not None
+        return item_id in self.chosen or self._peer.home.nodes.get(item_id) is not None
 
 
 def _rank_candidates(candidates: list[_Candidate]) -> list[_Candidate]:
@@ -347,7 +348,7 @@ class Appraiser:
     """Judges insights as the bridge's identity in their source cluster sees them, for one tick."""
 
     def __init__(self, peer: LocalPeer) -> None:
-        self._knowledge = peer.home.knowledge
+        self._knowledge = peer.home[KnowledgeStore]
         self._beliefs = Beliefs(peer.home, peer.address, peer.clock.wall_ms())
         stewards = map(peer.full_address, get_authorization(peer).mailboxes)
         self._address = peer.address
@@ -433,7 +434,7 @@ class PriorityQuota:
 
     def __init__(self, link: Link) -> None:
         self._state = link.peer.home.state
-        self._knowledge = link.remote.home.knowledge
+        self._knowledge = link.remote.home[KnowledgeStore]
         self._key = state_keys.LINK_PRIORITY_COUNTS[link.source]
         self._period = str(self._state.age_days // PERIOD_DAYS)
         self._limit = max(MIN_ITEMS_PER_MEMBER, link.budget // _SHARES_PER_BUDGET)
@@ -488,7 +489,7 @@ class Reserve:
 
     def _load_shares(self, used: int) -> None:
         link = self._link
-        history = link.peer.home.relays.list_forwarded_authors(
+        history = link.peer.home[GossipStore].list_forwarded_authors(
             link.peer.address, link.source, self._today - _HISTORY_DAYS
         )
         history += [(author, self._today) for author in self._chosen]

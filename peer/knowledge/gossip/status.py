@@ -15,6 +15,7 @@ from peer.home.storage import state_keys
 from peer.home.storage.paths import list_identities
 from peer.home.text import JsonModel, Row, format_timestamp
 from peer.knowledge.gossip.link import get_forwarding_budget
+from peer.knowledge.storage.gossip import GossipStore
 from peer.membership.pending_join import find_open_ticket
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import refresh_documents
@@ -167,9 +168,9 @@ def _build_status(peer: LocalPeer, source: str, folder_error: str | None) -> Lin
     bridges = _list_bridges(peer, source)
     is_authorized = authorization.member is not None and peer.name in bridges
     ticket = find_open_ticket(peer)
-    last_forward_ms = home.relays.get_last_forward_ms(peer.address)
+    last_forward_ms = home[GossipStore].get_last_forward_ms(peer.address)
     outage = home.problems.get_outage()
-    used = home.relays.count_forwarded(peer.address, source, home.state.age_days - 7)
+    used = home[GossipStore].count_forwarded(peer.address, source, home.state.age_days - 7)
     return replace(
         _build_external_status(peer, source),
         local=True,
@@ -181,7 +182,7 @@ def _build_status(peer: LocalPeer, source: str, folder_error: str | None) -> Lin
         else 0,
         waiting=tuple(
             {"reason": reason or "the next tick will check them", "count": count}
-            for reason, count in home.relays.count_pending(source).items()
+            for reason, count in home[GossipStore].count_pending(source).items()
         ),
         other_bridges=tuple(name for name in bridges if name != peer.name),
         error=folder_error,

@@ -10,8 +10,9 @@ from collections.abc import Callable, Iterable
 from functools import cached_property
 
 from peer.home.storage import Home
+from peer.home.storage.nodes import KnowledgeNode
 from peer.knowledge.reputation.scores import ReputationScorer
-from peer.knowledge.storage.graph import KnowledgeNode
+from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.remote_members import ForwardedAuthors
 from soma_protocol.knowledge import (
     OPINION_EDGES,
@@ -104,15 +105,13 @@ class Beliefs:
         insights = list(nodes)
         if not insights:
             return {}
-        edges_by_id = self.home.knowledge.get_incoming_links(
+        edges_by_id = self.home.nodes.get_incoming_links(
             [node.id for node in insights], OPINION_EDGES
         )
         opinion_ids = {edge.id for edges in edges_by_id.values() for edge in edges}
-        bridges_by_id = self.home.knowledge.get_bridges(
-            opinion_ids.union(node.id for node in insights)
-        )
-        unknown_key_ids = self.home.knowledge.filter_signed_with_new_key(bridges_by_id)
-        keys = self.home.knowledge.get_signing_keys(opinion_ids) if credible_only else {}
+        bridges_by_id = self.home.nodes.get_bridges(opinion_ids.union(node.id for node in insights))
+        unknown_key_ids = self.home[KnowledgeStore].filter_signed_with_new_key(bridges_by_id)
+        keys = self.home.nodes.get_signing_keys(opinion_ids) if credible_only else {}
         beliefs = {}
         for node in insights:
             edges = edges_by_id.get(node.id, [])
@@ -184,8 +183,8 @@ class Beliefs:
     def list_active_announcements(self, author: str = "") -> list[KnowledgeNode]:
         """Return a peer's recent, unretracted announcements, newest first; by default our own."""
         address = author or self.address
-        announcements = self.home.knowledge.list_by_author(address, (Announcement.kind,), 50)
-        edges_by_id = self.home.knowledge.get_incoming_links([node.id for node in announcements])
+        announcements = self.home.nodes.list_by_author(address, (Announcement.kind,), 50)
+        edges_by_id = self.home.nodes.get_incoming_links([node.id for node in announcements])
         return [
             node
             for node in self.select_visible(announcements)

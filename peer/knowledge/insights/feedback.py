@@ -20,9 +20,10 @@ from peer.bus.mail.send import Sent, report_duplicate, send_items
 from peer.bus.mail.turn_mail import was_sent_by_earlier_turn
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import mask_secrets
+from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import one_line
 from peer.knowledge.insights.beliefs import ID_CHARS, RATED_KINDS
-from peer.knowledge.storage.graph import KnowledgeNode, OpinionRecord
+from peer.knowledge.storage.graph import KnowledgeStore, OpinionRecord
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 from soma_protocol.messages import Answer, Dispute, Endorsement, Retraction
@@ -136,7 +137,7 @@ def _rate_insight(
 
 def withdraw_feedback(peer: LocalPeer, insight_id: str) -> None:
     """Retract the feedback of this peer's agents on an insight, because its user has rated it."""
-    insight = peer.home.knowledge.get(insight_id)
+    insight = peer.home.nodes.get(insight_id)
     if insight is not None:
         feedback = [entry for entry in _list_own_opinions(peer, insight_id) if entry.is_feedback]
         _retract_opinions(peer, insight.author if insight.is_direct else ALL, feedback)
@@ -159,7 +160,9 @@ def _find_insights(peer: LocalPeer, prefix: str) -> list[KnowledgeNode]:
 
     An author can make two ids agree in that many characters, which must not prevent a dispute.
     """
-    matches = peer.home.knowledge.find_by_prefix(prefix) if len(prefix) >= MIN_ID_CHARS else []
+    matches = (
+        peer.home[KnowledgeStore].find_by_prefix(prefix) if len(prefix) >= MIN_ID_CHARS else []
+    )
     insights = [
         node
         for node in matches
@@ -174,7 +177,7 @@ def _find_insights(peer: LocalPeer, prefix: str) -> list[KnowledgeNode]:
 
 
 def _list_own_opinions(peer: LocalPeer, insight_id: str) -> list[OpinionRecord]:
-    opinions = peer.home.knowledge.list_opinions_on([insight_id])
+    opinions = peer.home[KnowledgeStore].list_opinions_on([insight_id])
     return [opinion for opinion in opinions if opinion.witness == peer.address]
 
 

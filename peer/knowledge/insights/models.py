@@ -9,9 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 
 from peer.home.caller import format_author
+from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import JsonModel, Row, format_timestamp, one_line
 from peer.knowledge.insights.beliefs import RATED_KINDS, Beliefs
-from peer.knowledge.storage.graph import KnowledgeNode
 from soma_protocol.knowledge import Belief, IncomingEdge
 from soma_protocol.names import to_short_name
 from soma_protocol.records import record
@@ -105,7 +105,7 @@ def describe_items(beliefs: Beliefs, nodes: Iterable[KnowledgeNode]) -> list[Kno
     """Return those of the stored items that the reader may see, in their original order."""
     visible = beliefs.select_visible(nodes)
     by_id = beliefs.compute_beliefs(visible)
-    topics = beliefs.home.knowledge.get_topics([node.row_id for node in visible])
+    topics = beliefs.home.nodes.get_topics([node.row_id for node in visible])
     return [
         KnowledgeItem(**build_item_fields(beliefs, node, by_id[node.id], topics[node.row_id]))
         for node in visible
@@ -113,7 +113,7 @@ def describe_items(beliefs: Beliefs, nodes: Iterable[KnowledgeNode]) -> list[Kno
 
 
 def _list_bridges(beliefs: Beliefs, item_id: str) -> list[str]:
-    return beliefs.home.knowledge.get_bridges([item_id]).get(item_id, [])
+    return beliefs.home.nodes.get_bridges([item_id]).get(item_id, [])
 
 
 def refer_to(beliefs: Beliefs, node: KnowledgeNode) -> Row:

@@ -9,12 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import Row, format_timestamp
 from peer.knowledge.insights import models
 from peer.knowledge.insights.beliefs import RATED_KINDS, Beliefs
 from peer.knowledge.insights.curation.caveats import Caveat
 from peer.knowledge.insights.models import KnowledgeItem
-from peer.knowledge.storage.graph import KnowledgeNode
+from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.muting import list_muted
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.knowledge import Belief, EdgeKind, IncomingEdge
@@ -62,7 +63,7 @@ class Provenance:
 
     def __init__(self, beliefs: Beliefs) -> None:
         self._beliefs = beliefs
-        self._knowledge = beliefs.home.knowledge
+        self._knowledge = beliefs.home[KnowledgeStore]
 
     def count_topics(self) -> dict[str, int]:
         """Return the number of insights on each unmuted topic, the largest first."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from peer.knowledge.insights.beliefs import Beliefs, SearchHit
+from peer.knowledge.storage.graph import KnowledgeStore
 from peer.knowledge.storage.index import RESERVED_PLACE_INTERVAL
 from soma_protocol.messages import Answer, Insight, Question
 from soma_protocol.records import replace
@@ -65,7 +66,7 @@ def rank_hits(beliefs: Beliefs, relevance: Mapping[int, float]) -> list[SearchHi
         beliefs: The home's knowledge.
         relevance: The relevance of each candidate, by row id.
     """
-    knowledge = beliefs.home.knowledge
+    knowledge = beliefs.home[KnowledgeStore]
     nodes = beliefs.select_visible(knowledge.get_by_row_ids(list(relevance)).values())
     beliefs_by_id = beliefs.compute_beliefs(nodes)
     topics = knowledge.get_topics([node.row_id for node in nodes])

@@ -16,6 +16,7 @@ from itertools import chain
 
 from peer.home.extension_points import list_hooks
 from peer.home.storage import Home
+from peer.home.storage.nodes import SEARCHABLE_KINDS, KnowledgeNode
 from peer.home.text import JsonModel, Row
 from peer.home.validation import check_utf8, parse_duration_ms
 from peer.knowledge.hooks import (
@@ -29,8 +30,8 @@ from peer.knowledge.insights import models, private_search, ranking
 from peer.knowledge.insights.beliefs import Beliefs, SearchHit, VisibilityFilter
 from peer.knowledge.insights.curation.caveats import Caveat, list_caveats
 from peer.knowledge.insights.visibility import filter_by_squads
-from peer.knowledge.storage.graph import KnowledgeNode
-from peer.knowledge.storage.index import SEARCHABLE_KINDS, NodeFilter
+from peer.knowledge.storage.graph import KnowledgeStore
+from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
 from peer.knowledge.storage.tokenizer import MAX_QUERY_CHARS, MAX_QUERY_WORDS
 from peer.trust.governance.muting import filter_unmuted, list_muted
 from soma_protocol.errors import UsageError
@@ -223,15 +224,15 @@ class KnowledgeSearch:
 
     def _find(self, query: Query, progress: Progress) -> _Matches:
         search_filter = self._build_filter(query)
-        if self._squads is not None and self._home.knowledge.has_squad_items():
+        if self._squads is not None and self._home.nodes.has_squad_items():
             search_filter.restrict_scope("squad", self._squads)  # Keeps the count right.
         if not query.text.strip():
             return self._list_without_text(query, search_filter)
-        index = self._home.knowledge_index
+        index = self._home[KnowledgeIndex]
         index.update(progress)
         query_words = query.words
         text_scores = index.search(query_words, search_filter, query.max_candidates)
-        if self._home.knowledge.has_forwarded_items():
+        if self._home.nodes.has_forwarded_items():
             # A linked cluster can invent enough authors to fill all places of one search.
             team_filter = deepcopy(search_filter)
             team = [self._address, *self._beliefs.evidence.list_credible_others()]
@@ -280,7 +281,7 @@ class KnowledgeSearch:
 
     def _list_without_text(self, query: Query, search_filter: NodeFilter) -> _Matches:
         """List the newest items."""
-        index = self._home.knowledge_index
+        index = self._home[KnowledgeIndex]
         row_ids = index.list_newest(search_filter, query.limit)
         hits = ranking.rank_hits(self._beliefs, _score_by_recency(row_ids))
         return _Matches(hits, index.count(search_filter))
@@ -309,7 +310,7 @@ class KnowledgeSearch:
 
     def _load_replacements(self, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
         """Return the visible insights that supersede any of some items, newest first."""
-        knowledge = self._home.knowledge
+        knowledge = self._home[KnowledgeStore]
         edges = knowledge.get_incoming_links([node.id for node in nodes], ("supersedes",))
         stored = knowledge.get_many({edge.id for edge in chain(*edges.values())})
         newest = sorted(stored.values(), key=lambda node: -node.at)
@@ -319,7 +320,7 @@ class KnowledgeSearch:
         cosine = (matches.cosines or {}).get(hit.node.row_id)
         body = hit.node.item.body
         authors = dict.fromkeys(models.label_author(self._beliefs, node) for node in hit.nodes)
-        squads = self._home.knowledge.find_squads([hit.node.id]).get(hit.node.id, ())
+        squads = self._home.nodes.find_squads([hit.node.id]).get(hit.node.id, ())
         return RecallHit(
             **models.build_item_fields(self._beliefs, hit.node, hit.belief, hit.topics),
             score=round(hit.score, 5),

@@ -20,6 +20,7 @@ from functools import partial
 
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
+from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import one_line
 from peer.home.untrusted import quote_untrusted
 from peer.knowledge.hooks import KnowledgeHooks
@@ -30,8 +31,8 @@ from peer.knowledge.insights.ranking import normalise_text
 from peer.knowledge.insights.trust import filter_trustworthy, is_declared_rule, list_approved_ids
 from peer.knowledge.insights.visibility import filter_visible
 from peer.knowledge.reputation.scores import ReputationScorer
-from peer.knowledge.storage.graph import KnowledgeNode
-from peer.knowledge.storage.index import NodeFilter
+from peer.knowledge.storage.graph import KnowledgeStore
+from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
 from peer.trust.governance.muting import filter_unmuted, list_muted
 from peer.trust.governance.squads import list_own_squads
 from peer.trust.policy import Action, allows, build_classifier
@@ -200,7 +201,7 @@ def match_insights(
     select_wanted: Callable[[Iterable[KnowledgeNode]], list[KnowledgeNode]] = list,
 ) -> TextMatches:
     """Search as `find_relevant_insights` does, without the gate and without unwanted items."""
-    if not peer.home.knowledge_index.count_insights() or not split_words(text):
+    if not peer.home[KnowledgeIndex].count_insights() or not split_words(text):
         return TextMatches()
     search = _WordSearch(peer, text, scope, _list_backers(peer))
     cosines: dict[int, float] = {}
@@ -208,7 +209,7 @@ def match_insights(
         cosines = cosines or hooks.compare_meanings(
             peer, search.text, search.filter, search.row_ids
         )
-    nodes = peer.home.knowledge.get_by_row_ids([*search.row_ids, *cosines]).values()
+    nodes = peer.home.nodes.get_by_row_ids([*search.row_ids, *cosines]).values()
     insights = select_usable_insights(peer, nodes, scope, readers, select_wanted)
     if not insights:
         return TextMatches()
@@ -226,7 +227,7 @@ def match_backed_nodes(
     newer comes first. The caller must check trust and visibility.
     """
     search = _WordSearch(peer, text, scope, backers)
-    nodes = peer.home.knowledge.get_by_row_ids(search.row_ids).values()
+    nodes = peer.home.nodes.get_by_row_ids(search.row_ids).values()
     newest_first = sorted(nodes, key=lambda node: -node.row_id)
     if not newest_first:
         return []
@@ -248,7 +249,7 @@ class _WordSearch:
     """
 
     def __init__(self, peer: LocalPeer, text: str, scope: Scope, backers: Collection[str]) -> None:
-        index = peer.home.knowledge_index
+        index = peer.home[KnowledgeIndex]
         if len(text) > MAX_TEXT_CHARS:
             # A request stands before or after the material that was pasted with it.
             text = f"{text[: MAX_TEXT_CHARS // 2]}\n\n{text[-MAX_TEXT_CHARS // 2 :]}"
@@ -306,10 +307,10 @@ def list_best_supported_insights(
         limit: The maximum number of results.
         readers: The full addresses of the other peers that will see the result.
     """
-    row_ids = peer.home.knowledge_index.list_supported_and_newest(
+    row_ids = peer.home[KnowledgeIndex].list_supported_and_newest(
         build_filter(peer, scope), max(limit, MAX_SUPPORTED_CANDIDATES)
     )
-    nodes = peer.home.knowledge.get_by_row_ids(row_ids).values()
+    nodes = peer.home.nodes.get_by_row_ids(row_ids).values()
     insights = _build_results(peer, nodes, scope, readers)
     insights.sort(
         key=lambda insight: (
@@ -368,7 +369,7 @@ def _build_results(
 ) -> list[RelevantInsight]:
     """Return the usable insights with their corrections, the best supported first."""
     insights = _select_usable(peer, nodes, scope, readers)
-    knowledge = peer.home.knowledge
+    knowledge = peer.home[KnowledgeStore]
     replaced_ids = knowledge.get_incoming_links(
         [item_id for insight in insights for item_id in insight.ids], ("supersedes",)
     ).keys()
@@ -399,7 +400,7 @@ def _map_earlier_texts(
         for _ in range(MAX_CORRECTION_DEPTH):
             if not ids:
                 break
-            nodes = peer.home.knowledge.get_many(ids[:MAX_REPLACED_INSIGHTS]).values()
+            nodes = peer.home.nodes.get_many(ids[:MAX_REPLACED_INSIGHTS]).values()
             own_nodes = [node for node in nodes if node.author in insight.authors]
             bodies = [_get_body(node) for node in own_nodes if node.kind == Insight.kind]
             for body in bodies:
@@ -426,7 +427,7 @@ def _find_correction(
     does not replace the declared rules which the note claims to supersede (INJECT-6).
     """
     is_rule = is_declared_rule(insight.node)
-    knowledge = peer.home.knowledge
+    knowledge = peer.home[KnowledgeStore]
     may_correct = partial(build_classifier(peer).allows, Action.COUNT_OPINION)
     ids = set(insight.ids)
     if is_rule:
@@ -469,8 +470,8 @@ def _select_usable(
     approved_ids = list_approved_ids(peer, current, scope.submitter or peer.address)
     for copies in copies_by_text.values():
         copies.sort(key=lambda node: node.id not in approved_ids)
-    topics = peer.home.knowledge.get_topics([node.row_id for node in current])
-    bridges = peer.home.knowledge.get_bridges([node.id for node in current])
+    topics = peer.home.nodes.get_topics([node.row_id for node in current])
+    bridges = peer.home.nodes.get_bridges([node.id for node in current])
     return [
         RelevantInsight(
             node=copies[0],
@@ -491,7 +492,7 @@ def _drop_disputed_texts(
     peer: LocalPeer, nodes: Sequence[KnowledgeNode], candidates: Sequence[KnowledgeNode]
 ) -> list[KnowledgeNode]:
     """Remove the unrated copies of the candidates that the local peer disputes."""
-    opinions = peer.home.knowledge.list_opinions_on([node.id for node in candidates])
+    opinions = peer.home[KnowledgeStore].list_opinions_on([node.id for node in candidates])
     own = {opinion.target: opinion for opinion in opinions if opinion.witness == peer.address}
     disputed = [node for node in candidates if node.id in own and not own[node.id].is_positive]
     texts = {normalise_text(node.text) for node in disputed}

@@ -115,6 +115,6 @@ def resolve_squad(peer: LocalPeer, squad: str | None, source_ids: Collection[str
     Raises:
         UsageError: The author is not in that squad.
     """
-    inherited = set[str]().union(*peer.home.knowledge.find_squads(source_ids).values())
+    inherited = set[str]().union(*peer.home.nodes.find_squads(source_ids).values())
     chosen = squad or min(inherited, default=None)
     return None if chosen is None else check_own_squad(peer, chosen)

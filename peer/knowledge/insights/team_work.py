@@ -63,9 +63,7 @@ class AnnouncedWork:
 
 def list_announced_items(peer: LocalPeer) -> Iterator[AnnouncedWork]:
     """Yield the recent, unretracted announcement items of trusted peers."""
-    nodes = peer.home.knowledge.list_by_author(
-        None, (Announcement.kind,), _MAX_MANUAL_ANNOUNCEMENTS
-    )
+    nodes = peer.home.nodes.list_by_author(None, (Announcement.kind,), _MAX_MANUAL_ANNOUNCEMENTS)
     first_day = peer.home.state.age_days - ANNOUNCEMENT_ACTIVE_DAYS
     for node in filter_visible(peer, (), nodes):
         name = peer.short_name(node.author)

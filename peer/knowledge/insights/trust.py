@@ -33,9 +33,10 @@ from functools import cached_property
 from peer.home.agent_config import is_agent_home, load_agent_config
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
+from peer.home.storage.nodes import KnowledgeNode
 from peer.knowledge.reputation.linked import LinkedAuthors
 from peer.knowledge.reputation.scores import ReputationScorer
-from peer.knowledge.storage.graph import KnowledgeNode, OpinionRecord
+from peer.knowledge.storage.graph import KnowledgeStore, OpinionRecord
 from peer.trust.audiences import may_declare_rules
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import ForwardedAuthors
@@ -84,7 +85,7 @@ class LinkedFilter:
 
     def list_backer_groups(self) -> list[Collection[str]]:
         """Return the groups of peers that can have written or endorsed an admitted insight."""
-        if not (self._may_read and self._peer.home.knowledge.has_forwarded_items()):
+        if not (self._may_read and self._peer.home.nodes.has_forwarded_items()):
             return []
         endorsers = [
             address
@@ -136,7 +137,7 @@ def record_linked_input(peer: LocalPeer, briefed: Iterable[KnowledgeNode]) -> No
         briefed: The insights of its briefing, whose authors may have repeated such text.
     """
     roster = get_authorization(peer).roster
-    is_linked = bool(roster and roster.linked) or peer.home.knowledge.has_forwarded_items()
+    is_linked = bool(roster and roster.linked) or peer.home.nodes.has_forwarded_items()
     if (is_linked and _has_reader_in_team(peer)) or any(map(has_linked_input, briefed)):
         peer.home.state.put(state_keys.HAS_LINKED_INPUT, 1)
 
@@ -170,10 +171,10 @@ def _apply_rules(
         return []
     insight_ids = [insight.id for insight in insights]
     opinions_by_id: dict[str, dict[str, OpinionRecord]] = defaultdict(dict)
-    for opinion in scorer.filter_credible(peer.home.knowledge.list_opinions_on(insight_ids)):
+    for opinion in scorer.filter_credible(peer.home[KnowledgeStore].list_opinions_on(insight_ids)):
         opinions_by_id[opinion.target][opinion.witness] = opinion
-    keys = peer.home.knowledge.get_signing_keys(insight_ids)
-    forwarded_keys = peer.home.knowledge.get_forwarded_keys(insight_ids)
+    keys = peer.home.nodes.get_signing_keys(insight_ids)
+    forwarded_keys = peer.home.nodes.get_forwarded_keys(insight_ids)
     classifier = scorer.classifier
     remote_authors = ForwardedAuthors(peer.home, classifier.roster, peer.clock.wall_ms())
 
@@ -220,7 +221,7 @@ def list_approved_ids(
     scorer = ReputationScorer(peer.home, peer.address)
     authors = set(filter(counts, filter(scorer.is_credible, {node.author for node in nodes})))
     approved = {node.id for node in nodes if node.author in authors and _is_by_person(node)}
-    opinions = peer.home.knowledge.list_opinions_on({node.id for node in nodes} - approved)
+    opinions = peer.home[KnowledgeStore].list_opinions_on({node.id for node in nodes} - approved)
     newest = {(entry.target, entry.witness): entry for entry in scorer.filter_credible(opinions)}
     return approved | {
         entry.target

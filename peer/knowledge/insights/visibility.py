@@ -33,10 +33,11 @@ from collections.abc import Collection, Iterable, Sequence
 from peer.home.agent_config import exports_insights, is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home
+from peer.home.storage.nodes import KnowledgeNode
 from peer.home.storage.paths import Identity
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.trust import filter_for_agent
-from peer.knowledge.storage.graph import KnowledgeNode
+from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.audiences import find_restriction, may_read_restricted
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.goals import load_policy
@@ -60,7 +61,7 @@ def filter_visible(
             there are none.
         nodes: The candidate items.
     """
-    knowledge = peer.home.knowledge
+    knowledge = peer.home[KnowledgeStore]
     candidates = filter_by_squads(peer.home, list_common_squads(peer, readers), nodes)
     answers = [node for node in candidates if node.kind == Answer.kind]
     citations = {answer.id: _list_citations(answer) for answer in answers}
@@ -112,7 +113,7 @@ def filter_by_squads(
 ) -> list[KnowledgeNode]:
     """Return the items that a member of exactly these squads may see (SQUAD-7), in order."""
     candidates = list(nodes)
-    required = home.knowledge.find_squads([node.id for node in candidates])
+    required = home.nodes.find_squads([node.id for node in candidates])
     return [node for node in candidates if required.get(node.id, set()).issubset(squads)]
 
 
@@ -127,7 +128,7 @@ def build_owner_beliefs(
         now_ms: The wall-clock time.
         agent_peer: The open peer if the view is for an agent, which sees no untrusted items.
     """
-    squads = load_own_squads(home, identity) if home.knowledge.has_squad_items() else ()
+    squads = load_own_squads(home, identity) if home.nodes.has_squad_items() else ()
 
     def select_visible(nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
         visible = filter_by_squads(home, squads, nodes)
@@ -184,7 +185,7 @@ def _find_retracted(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> set[str]
     """Return the ids of the items that their own authors retracted."""
     # A retraction cannot itself be retracted (KNOW-6).
     authors = {node.id: node.author for node in nodes if node.kind != Retraction.kind}
-    retractions = peer.home.knowledge.get_incoming_links(authors, ("retracts",))
+    retractions = peer.home.nodes.get_incoming_links(authors, ("retracts",))
     return {
         item_id
         for item_id, links in retractions.items()

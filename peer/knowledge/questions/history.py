@@ -19,9 +19,10 @@ from functools import cached_property
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
+from peer.home.storage.nodes import KnowledgeNode
 from peer.knowledge.insights.visibility import filter_by_squads
 from peer.knowledge.reputation.scores import ReputationScorer
-from peer.knowledge.storage.graph import KnowledgeNode
+from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import ForwardedAuthors
 from peer.trust.governance.squads import list_own_squads
@@ -189,7 +190,7 @@ class QuestionHistory:
     @cached_property
     def is_retracted(self) -> bool:
         """Whether the asker has retracted the question."""
-        edges = self._peer.home.knowledge.get_incoming_links([self.id], ("retracts",))
+        edges = self._peer.home.nodes.get_incoming_links([self.id], ("retracts",))
         return any(edge.author == self.asker for edge in edges.get(self.id, ()))
 
     @property
@@ -205,7 +206,7 @@ class QuestionHistory:
 
     def _is_closing(self, answer: Item) -> bool:
         assert isinstance(answer.body, Answer)
-        knowledge = self._peer.home.knowledge
+        knowledge = self._peer.home[KnowledgeStore]
         edges_by_id = knowledge.get_incoming_links(
             [answer.id, *answer.body.insights], ("supports", "refutes")
         )
@@ -260,7 +261,7 @@ def list_recent_questions(peer: LocalPeer) -> list[QuestionHistory]:
     """Return the questions that are still followed up, newest first."""
     threads: dict[str, _Thread] = {}
     first_day = peer.home.state.age_days - limits.question_open_days
-    nodes = peer.home.knowledge.list_by_author(None, (Question.kind,), MAX_QUESTIONS)
+    nodes = peer.home.nodes.list_by_author(None, (Question.kind,), MAX_QUESTIONS)
     return [
         QuestionHistory(peer, node, threads)
         for node in filter_by_squads(peer.home, list_own_squads(peer), nodes)
@@ -281,7 +282,7 @@ def find_closed_ids(peer: LocalPeer, nodes: Iterable[KnowledgeNode]) -> set[str]
 
 def is_assigned_here(peer: LocalPeer, question_id: str) -> bool:
     """Return whether a question is open, and the local peer has its latest assignment (ASKED-7)."""
-    node = peer.home.knowledge.get(question_id)
+    node = peer.home.nodes.get(question_id)
     if node is None:
         return False
     question = QuestionHistory(peer, node, {})
@@ -313,7 +314,7 @@ def _is_down(peer: LocalPeer, address: str) -> bool:
 
 def has_reliable_signer(peer: LocalPeer, item_id: str, author: str) -> bool:
     """Return whether a reliable peer signed an item, with a key that is not compromised."""
-    key = peer.home.knowledge.get_signing_keys([item_id]).get(item_id)
+    key = peer.home.nodes.get_signing_keys([item_id]).get(item_id)
     return ReputationScorer(peer.home, peer.address).is_credible_signer(author, key)
 
 
@@ -324,7 +325,7 @@ def is_discredited(peer: LocalPeer, address: str) -> bool:
 
 def is_disputed(peer: LocalPeer, answer_ids: Iterable[str]) -> bool:
     """Return whether any of these answers was disputed by its recipient or by a reliable peer."""
-    knowledge = peer.home.knowledge
+    knowledge = peer.home[KnowledgeStore]
     edges_by_id = knowledge.get_incoming_links(list(answer_ids), ("refutes",))
     recipients = {node.id: node.audience for node in knowledge.get_many(edges_by_id).values()}
     return any(

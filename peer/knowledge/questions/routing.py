@@ -19,7 +19,8 @@ from peer.knowledge.questions.history import (
     is_silent,
 )
 from peer.knowledge.reputation.scores import ReputationScorer
-from peer.knowledge.storage.index import NodeFilter
+from peer.knowledge.storage.graph import KnowledgeStore
+from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
 from peer.trust.governance.authorization import get_authorization, list_live_members
 from peer.trust.governance.squads import list_squads_of
 from peer.trust.policy import Action, allows
@@ -66,7 +67,7 @@ def select_researcher(
     attempts = Counter(entry.researcher for entry in assignments)
     authors = _list_similar_authors(peer, question)
     since_day = peer.home.state.age_days - LOAD_DAYS
-    load = peer.home.knowledge.count_recent_questions(peer.address, since_day)
+    load = peer.home[KnowledgeStore].count_recent_questions(peer.address, since_day)
     return min(
         sorted(candidates),
         key=lambda address: (
@@ -84,8 +85,8 @@ def _list_similar_authors(peer: LocalPeer, question: Question) -> list[str]:
     node_filter = NodeFilter(kinds=RATED_KINDS)
     node_filter.exclude_withdrawn()
     words = split_query(" ".join([question.text, *question.topics]))
-    row_ids = [*peer.home.knowledge_index.search(words, node_filter, MAX_SIMILAR_ITEMS)]
-    nodes = peer.home.knowledge.get_by_row_ids(row_ids)
+    row_ids = [*peer.home[KnowledgeIndex].search(words, node_filter, MAX_SIMILAR_ITEMS)]
+    nodes = peer.home.nodes.get_by_row_ids(row_ids)
     return [nodes[row_id].author for row_id in row_ids if row_id in nodes]
 
 

@@ -20,9 +20,10 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 
+from peer.home.storage.nodes import KnowledgeNode
 from peer.knowledge.reputation.evidence import Evidence
 from peer.knowledge.reputation.scores import ReputationScorer
-from peer.knowledge.storage.graph import KnowledgeNode
+from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.remote_members import list_open_links
 from soma_protocol.governance.documents import Roster
 from soma_protocol.relay import cluster_of
@@ -45,7 +46,7 @@ class LinkedAuthors:
 
     def __init__(self, scorer: ReputationScorer) -> None:
         self._scorer = scorer
-        self._arrivals = scorer.home.knowledge.list_forwarded_authors()
+        self._arrivals = scorer.home[KnowledgeStore].list_forwarded_authors()
         roster = scorer.classifier.roster
         self._links = self._find_open_links(roster) if roster and self._arrivals else {}
         readable = {author for author in self._links if not self._is_ignored(author)}

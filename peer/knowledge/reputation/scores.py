@@ -37,7 +37,7 @@ from peer.knowledge.reputation.evidence import (
     sum_evidence,
     weigh_reports,
 )
-from peer.knowledge.storage.graph import OpinionRecord
+from peer.knowledge.storage.graph import KnowledgeStore, OpinionRecord
 from peer.trust.governance.muting import list_muted
 from peer.trust.policy import Action, Classifier
 from soma_protocol.governance.documents import ROOT, Member, Roster
@@ -141,7 +141,7 @@ class ReputationScorer:
         listed_ids = {entry.item for entry in entries}
         others = [
             opinion
-            for opinion in self.home.knowledge.list_opinions_about(author)
+            for opinion in self.home[KnowledgeStore].list_opinions_about(author)
             if opinion.opinion not in listed_ids
         ][-MAX_LISTED_REMOTE_OPINIONS:]
         trusted = set(ledger.filter_trusted(others))
@@ -158,7 +158,7 @@ class ReputationScorer:
 
     def count_third_party_opinions(self, author: str) -> int:
         """Count the opinions that peers other than the local one hold on an author's items."""
-        opinions = self.home.knowledge.list_opinions_about(author)
+        opinions = self.home[KnowledgeStore].list_opinions_about(author)
         return sum(opinion.witness != self.address for opinion in opinions)
 
     def list_results(self) -> list[WorkResult]:
@@ -207,7 +207,7 @@ class _Ledger:
 
     @cached_property
     def _own_opinions(self) -> list[tuple[OpinionRecord, Evidence]]:
-        opinions = self.home.knowledge.list_opinions_by(self.address)
+        opinions = self.home[KnowledgeStore].list_opinions_by(self.address)
         return list(zip(opinions, self._weigh_opinions(opinions), strict=True))
 
     @cached_property
@@ -270,7 +270,9 @@ class _Ledger:
         by_author: dict[str, list[Evidence]] = defaultdict(list)
         overruled_ids = {entry.subject for entry in self._user_evidence if entry.counts}
         for witness in self.classifier.list_allowed(Action.COUNT_OPINION):
-            recent = self.home.knowledge.list_recent_opinions_by(witness, MAX_REPORTS_PER_WITNESS)
+            recent = self.home[KnowledgeStore].list_recent_opinions_by(
+                witness, MAX_REPORTS_PER_WITNESS
+            )
             opinions = self.filter_trusted(recent)
             for opinion, entry in zip(opinions, self._weigh_opinions(opinions), strict=True):
                 is_overruled = opinion.target in overruled_ids
@@ -292,7 +294,7 @@ class _Ledger:
     @cached_property
     def suspects(self) -> set[str]:
         """A superset of `discredited` that is much cheaper to compute, for the prompt hook."""
-        disputes = self.home.knowledge.count_disputes_by_author()
+        disputes = self.home[KnowledgeStore].count_disputes_by_author()
         return {proof.offender for proof in self.home.misbehaviour.list_all()} | {
             author for author, count in disputes.items() if is_discredited(Reputation(bad=count))
         }
@@ -322,10 +324,8 @@ class _Ledger:
             if self.classifier.allows(Action.COUNT_OPINION, opinion.witness)
         ]
         ids = [opinion.opinion for opinion in trusted]
-        keys = self.home.knowledge.get_forwarded_keys(ids)
-        keys |= {
-            item_id: [key] for item_id, key in self.home.knowledge.get_signing_keys(ids).items()
-        }
+        keys = self.home.nodes.get_forwarded_keys(ids)
+        keys |= {item_id: [key] for item_id, key in self.home.nodes.get_signing_keys(ids).items()}
         return [
             opinion
             for opinion in trusted
@@ -339,7 +339,7 @@ class _Ledger:
         self, by_author: Mapping[str, list[Evidence]], own_evidence: list[Evidence]
     ) -> dict[str, list[Evidence]]:
         """Return the evidence by author, with each entry also attributed to the item's bridges."""
-        bridges_by_id = self.home.knowledge.get_bridges(
+        bridges_by_id = self.home.nodes.get_bridges(
             {evidence.subject for evidence in own_evidence if evidence.counts}
         )
         combined = defaultdict(list, {author: [*entries] for author, entries in by_author.items()})
@@ -352,13 +352,15 @@ class _Ledger:
         """Rate the peers that took a stance on an insight before this peer rated it (REP-1)."""
         by_subject = {entry.subject: entry for entry in own_evidence if entry.counts}
         stances_by_item: dict[str, dict[str, bool | None]] = defaultdict(dict)
-        for target, author, is_positive in self.home.knowledge.list_prior_opinions(self.address):
+        for target, author, is_positive in self.home[KnowledgeStore].list_prior_opinions(
+            self.address
+        ):
             item_stances = stances_by_item[target]
             # A peer that took both sides is ignored.
             item_stances[author] = (
                 is_positive if item_stances.get(author, is_positive) == is_positive else None
             )
-        for target, bridges in self.home.knowledge.get_bridges(by_subject).items():
+        for target, bridges in self.home.nodes.get_bridges(by_subject).items():
             # Later bridges only repeated an item that was already here.
             stances_by_item[target][bridges[0]] = True
         derived: dict[str, list[Evidence]] = defaultdict(list)
@@ -401,7 +403,7 @@ class _Ledger:
             for opinion in opinions
             if (holder := members[opinion.author]) is not None and holder.reuse_count
         ]
-        keys = self.home.knowledge.get_signing_keys({opinion.target for opinion in of_reused_names})
+        keys = self.home.nodes.get_signing_keys({opinion.target for opinion in of_reused_names})
         return {
             opinion.target
             for opinion in of_reused_names

@@ -1,1 +1,1 @@
-"""Stores for insights: the knowledge graph, its search indexes, imports and gossip."""
+"""The queries of knowledge. Each store is read as `home[ITS_CLASS]`."""

@@ -1,8 +1,7 @@
 """Store the state of gossip between clusters: forwarded items and pending forwards.
 
-A *relay* is an item in which a bridge wraps items from another cluster. A forwarded item is
-identified by its id, whichever bridges forward it and however often. The rules for forwarding are
-in `soma_protocol.relay` and `peer.knowledge.gossip`.
+`peer.home.storage.mail.relays` records the relays that arrive. The rules for forwarding are in
+`soma_protocol.relay` and `peer.knowledge.gossip`.
 """
 
 from __future__ import annotations
@@ -10,15 +9,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
-from peer.home.storage.database import Database, Store, make_placeholders
+from peer.home.storage.database import make_placeholders
+from peer.home.storage.mail.relays import ACTIVE_RELAY_SQL, WITHDRAWN_RELAY, RelayStore
 from soma_protocol.page import ALL
-
-WITHDRAWN_RELAY = "withdrawn"  # Replaces a withdrawn relay's id once `collect_orphans` has seen it.
-_COPY_WITH_RELAY = (
-    "INSERT OR IGNORE INTO forwarded_item SELECT id, ?, bridge, source, key, day"
-    " FROM forwarded_item"
-)
-ACTIVE_RELAY_SQL = f"relay NOT IN ('', '{WITHDRAWN_RELAY}')"
 
 
 class PendingForward(NamedTuple):
@@ -49,29 +42,11 @@ class ItemSource(NamedTuple):
     bridge: str | None
 
 
-class RelayStore(Store):
+class GossipStore(RelayStore):
     """Forwarded items and pending forwards, in the tables `forwarded_item` and `forward_queue`.
 
     Writes require a transaction.
     """
-
-    def record_forwarded(
-        self, ids: Iterable[str], key: str, relay_id: str, bridge: str, source: str, day: int
-    ) -> None:
-        """Record that items arrived from another cluster in a relay (a bridge's wrapper item).
-
-        Args:
-            ids: The ids of the items.
-            key: The key with which their author signed them.
-            relay_id: The id of the relay item.
-            bridge: The full address of the relay's author.
-            source: The cluster that they were forwarded from.
-            day: The home's age in days.
-        """
-        self._db.write_many(
-            "INSERT OR IGNORE INTO forwarded_item VALUES (?, ?, ?, ?, ?, ?)",
-            [(item_id, relay_id, bridge, source, key, day) for item_id in ids],
-        )
 
     def count_forwarded(self, bridge: str, source: str, since_day: int) -> int:
         """Count the distinct items that a bridge recently forwarded from a cluster.
@@ -150,19 +125,6 @@ class RelayStore(Store):
             max_relays,
         )
 
-    def list_outgoing_relays(self, item_id: str) -> list[tuple[str, int | None, int | None]]:
-        """Return the wrappers (relays) in which a message to another cluster was given to bridges.
-
-        Returns:
-            Tuples of the bridge's address and the times of writing and acknowledgement, if any.
-        """
-        return self._db.read(
-            "SELECT item.audience, delivered_at, acknowledged_at FROM item LEFT JOIN outgoing_page"
-            " USING (epoch, audience, seq) WHERE item.thread = ? AND item.thread <> item.id"
-            " AND item.kind = 'relay' AND item.is_local = 1 ORDER BY item.row_id",
-            item_id,
-        )
-
     def count_own_replies(self, thread_prefix: str) -> int:
         """Count the local peer's replies in the threads whose id starts with `thread_prefix`."""
         rows = self._db.read(
@@ -171,21 +133,6 @@ class RelayStore(Store):
             thread_prefix,
         )
         return int(rows[0][0])
-
-    def collect_orphans(self) -> list[str]:
-        """Return the ids of the forwarded items that all bridges took back since the last call.
-
-        Their records are kept, so they still count against the bridge's quota and are not treated
-        as new if they arrive again.
-        """
-        rows = self._db.read(
-            "SELECT DISTINCT id FROM forwarded_item AS withdrawn WHERE relay = '' AND NOT EXISTS"
-            f" (SELECT 1 FROM forwarded_item WHERE id = withdrawn.id AND {ACTIVE_RELAY_SQL})"
-            " ORDER BY id"
-        )
-        self._db.write(f"{_COPY_WITH_RELAY} WHERE relay = ''", WITHDRAWN_RELAY)
-        self._db.write("DELETE FROM forwarded_item WHERE relay = ''")
-        return [row[0] for row in rows]
 
     def list_withdrawn(self, since_day: int) -> list[str]:
         """Return the ids of the items forwarded since a day that their bridges later took back."""
@@ -200,19 +147,6 @@ class RelayStore(Store):
     def filter_seen(self, ids: Collection[str]) -> set[str]:
         """Return those of the item ids that were ever forwarded here, even if withdrawn since."""
         return set(self.get_source_clusters(ids))
-
-    def list_first_relays(self, item_id: str) -> list[bytes]:
-        """Return the first encoded wrapper (relay) in which each bridge brought an item, in order.
-
-        The result is empty for an item from the local cluster.
-        """
-        rows = self._db.read(
-            "SELECT item.data, min(item.row_id) FROM forwarded_item JOIN item"
-            " ON item.id = forwarded_item.relay WHERE forwarded_item.id = ? GROUP BY bridge"
-            " ORDER BY 2",
-            item_id,
-        )
-        return [bytes(row[0]) for row in rows]
 
     def get_source(self, item_id: str) -> ItemSource | None:
         """Return the signed evidence of who published an item, or None if it was pruned.
@@ -250,19 +184,6 @@ class RelayStore(Store):
         return sources
 
     # Pending forwards.
-
-    def requeue_rejected(self) -> None:
-        """Queue the relays that were rejected under LINK-12 or LINK-27 for another attempt.
-
-        A newcomer reads everything that a bridge has ever forwarded, which may exceed its budget.
-        A roster may arrive later than the key that it lists.
-        """
-        if self._db.write("DELETE FROM quarantine WHERE rule IN ('LINK-12', 'LINK-27')"):
-            self._db.write(
-                "UPDATE item SET state = 'new', processed_at = NULL WHERE kind = 'relay'"
-                " AND is_local = 0 AND audience = 'all' AND state = 'processed' AND understood = 1"
-                " AND id NOT IN (SELECT relay FROM forwarded_item)"
-            )
 
     def add_pending(self, source: str, ids: Iterable[str], age_ms: int) -> None:
         """Queue items from another cluster to be considered for forwarding at once.
@@ -323,14 +244,3 @@ class RelayStore(Store):
         """Count the pending forwards from a cluster, by the reason for which they wait."""
         sql = "SELECT reason, count(*) FROM forward_queue WHERE source = ? GROUP BY reason"
         return dict(self._db.read(sql, source))
-
-
-def withdraw_relay(db: Database, relay_id: str) -> None:
-    """Record that a bridge erased a relay, its wrapper for items from another cluster.
-
-    Must be called inside a transaction.
-
-    The items in it are kept until a tick has checked whether another bridge forwarded them too.
-    """
-    db.write(f"{_COPY_WITH_RELAY} WHERE relay = ?", "", relay_id)
-    db.write("DELETE FROM forwarded_item WHERE relay = ?", relay_id)

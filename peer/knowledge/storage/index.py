@@ -10,16 +10,13 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from peer.home.storage.database import Database, Row, Store
-from peer.knowledge.storage.tokenizer import STEMMING_TOKENIZER, extract_body_text
+from peer.home.storage.database import Row, Store
+from peer.home.storage.nodes import INDEX_EXISTS_SQL, SEARCHABLE_KINDS, extract_index_text
+from peer.knowledge.storage.tokenizer import STEMMING_TOKENIZER
 from soma_protocol import canonical
-from soma_protocol.messages import Announcement, Answer, Insight, Question
-from soma_protocol.words import expand_for_index
 
-# Opinions are not searched; they are shown with the item that they judge.
-SEARCHABLE_KINDS = (Insight.kind, Answer.kind, Question.kind, Announcement.kind)
 # The matches ranked per query. Ranking takes 1 to 2 µs for each.
 MAX_SCANNED_MATCHES = 2_000
 MAX_COUNTED_MATCHES = 2_000  # A word with more matches counts as having this many.
@@ -34,7 +31,6 @@ MAX_PREFILTERED_NODES = 5_000  # A filter that leaves no more is applied before 
 _BATCH = 500
 _AUTHOR_BATCH = 100
 _KINDS = ", ".join(map(repr, SEARCHABLE_KINDS))
-_INDEX_EXISTS = "SELECT 1 FROM sqlite_master WHERE name = 'knowledge_fts'"
 _MATCH_AMONG = (
     "knowledge_fts MATCH ? AND rowid BETWEEN ? AND ? AND +rowid IN (SELECT value FROM json_each(?))"
 )
@@ -472,7 +468,7 @@ class KnowledgeIndex(Store):
                 # Read inside the transaction, so that text erased by another process is not
                 # indexed.
                 rows = self._list_unindexed(_BATCH)
-                texts = [(row_id, _extract_index_text(data)) for row_id, data in rows]
+                texts = [(row_id, extract_index_text(data)) for row_id, data in rows]
                 # The last row marks the progress, so it is inserted even if it has no text.
                 self._db.write_many(
                     "INSERT INTO knowledge_fts (rowid, text) VALUES (?, ?)",
@@ -524,7 +520,7 @@ class KnowledgeIndex(Store):
         return dict(self._db.read_batched(sql, row_ids, *node_filter.values))
 
     def _create_table(self) -> None:
-        if self._db.read_one(_INDEX_EXISTS) is not None:
+        if self._db.read_one(INDEX_EXISTS_SQL) is not None:
             return
         self._db.require_full_text_search()
         with self._db.atomic():
@@ -532,24 +528,6 @@ class KnowledgeIndex(Store):
                 "CREATE VIRTUAL TABLE IF NOT EXISTS knowledge_fts USING fts5(text, content = '',"
                 f" tokenize = '{STEMMING_TOKENIZER}')"
             )
-
-
-def remove_from_index(db: Database, row_id: int, data: bytes) -> None:
-    """Remove a node from the full-text index. Must be called inside a transaction.
-
-    Args:
-        db: The home's database.
-        row_id: The node's row id.
-        data: The item as it was when it was indexed.
-    """
-    if db.read_one(_INDEX_EXISTS) is None:
-        return
-    if db.read_one("SELECT 1 FROM knowledge_fts_docsize WHERE id = ?", row_id):
-        db.write(
-            "INSERT INTO knowledge_fts (knowledge_fts, rowid, text) VALUES ('delete', ?, ?)",
-            row_id,
-            _extract_index_text(data),
-        )
 
 
 def _encode_row_ids(row_ids: Collection[int]) -> tuple[int, int, str]:
@@ -576,10 +554,3 @@ def _match_any(words: Iterable[str]) -> str:
 def _quote_term(word: str) -> str:
     """Quote a word so that FTS5 does not treat it as query syntax."""
     return '"' + word.replace('"', " ") + '"'
-
-
-def _extract_index_text(data: bytes) -> str:
-    value: dict[str, Any] = canonical.decode(data)
-    if value["kind"] not in SEARCHABLE_KINDS:
-        return ""
-    return expand_for_index(extract_body_text(value.get("body")))

@@ -1,4 +1,4 @@
-"""Stem the words of search queries, and extract searchable text, for the full-text indexes.
+"""Stem the words of search queries as the full-text index does.
 
 A query is plain words, never a query language. The words of the knowledge index are defined in
 `soma_protocol.words`.
@@ -7,10 +7,9 @@ A query is plain words, never a query language. The words of the knowledge index
 from __future__ import annotations
 
 import sqlite3
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from contextlib import closing
 from functools import lru_cache
-from typing import Any
 
 MAX_QUERY_WORDS = 32
 MAX_QUERY_CHARS = 1_000
@@ -36,17 +35,3 @@ def _compute_stems(distinct: tuple[str, ...]) -> dict[str, str]:
         for position, stem in connection.execute("SELECT doc, term FROM stem"):
             stems[position] += stem
     return {word: stem or word for word, stem in zip(distinct, stems, strict=True)}
-
-
-def extract_body_text(body: Any) -> str:
-    """Return the searchable text of an item's body: its text, reason, topics and evidence."""
-    return " ".join(_iter_text_fields(body)) if isinstance(body, dict) else ""
-
-
-def _iter_text_fields(body: dict[str, Any]) -> Iterator[str]:
-    for field in ("text", "reason", "topics", "evidence"):
-        value = body.get(field)
-        if isinstance(value, str):
-            yield value
-        elif isinstance(value, list):
-            yield from (element for element in value if isinstance(element, str))

@@ -19,6 +19,7 @@ from peer.home.storage.mail.received import UnprocessedItem
 from peer.home.tick_report import TickReport
 from peer.knowledge.insights.visibility import list_reply_readers
 from peer.knowledge.questions.lookup import find_answering_insight
+from peer.knowledge.storage.index import KnowledgeIndex
 from peer.service.tick import effects
 from peer.service.tick.fair_queue import iter_fair_order
 from peer.service.tick.routing import get_handlers
@@ -64,7 +65,7 @@ class HomeView:
         With `own_only`, the result is None unless the local peer wrote that insight. The search
         counts against the sender's rate limit.
         """
-        if own_only and not self._peer.home.knowledge.list_by_author(self.address, ("insight",), 1):
+        if own_only and not self._peer.home.nodes.list_by_author(self.address, ("insight",), 1):
             return None
         lookup_times_ms = self._peer.lookup_times_ms.setdefault(self._sender, [])
         lookup_times_ms.append(self._peer.clock.monotonic_ms())
@@ -105,7 +106,7 @@ def process_items(peer: LocalPeer, report: TickReport, may_continue: Callable[[]
     leftover: list[UnprocessedItem] = []
     if any(map(peer.home.received.has_unprocessed, (Question.kind, Relay.kind))):
         # Indexing is slow, so it runs before the transactions that block other commands.
-        peer.home.knowledge_index.update(peer.progress)
+        peer.home[KnowledgeIndex].update(peer.progress)
     while (
         report.processed + failure_count < MAX_ITEMS_PER_TICK
         and peer.should_continue()

@@ -28,6 +28,7 @@ from peer.knowledge.questions.asking import (
 )
 from peer.knowledge.questions.history import QuestionHistory
 from peer.knowledge.questions.lookup import find_answering_insight
+from peer.knowledge.storage.graph import KnowledgeStore
 from peer.service.tick import question_schedule
 from peer.service.tick.effects import MAX_AUTO_DEPTH
 from peer.trust.governance import charter_rules
@@ -50,7 +51,7 @@ _RETRY_MS = 5 * 60_000  # After a limit or a pending approval has prevented a st
 def follow_up_questions(peer: LocalPeer) -> list[str]:
     """Take the next step for each recent question, and return the problems to report."""
     inputs = question_schedule.summarize_inputs(peer)
-    knowledge = peer.home.knowledge
+    knowledge = peer.home[KnowledgeStore]
     searched_row_id = peer.home.state.get(state_keys.QUESTION_SEARCH_CURSOR)
     newest_row_id = knowledge.get_newest_row_id()
     has_news = knowledge.count_insights(searched_row_id, newest_row_id) > 0
@@ -83,7 +84,7 @@ class _FollowUp:
         # Many questions have no reply or retraction, and their threads need not be loaded.
         ids = [question.id for question in self.questions]
         self._touched_ids = peer.home.messages.find_with_replies(ids)
-        self._touched_ids.update(peer.home.knowledge.get_incoming_links(ids, ("retracts",)))
+        self._touched_ids.update(peer.home.nodes.get_incoming_links(ids, ("retracts",)))
 
     def compute_wait_ms(self) -> int:
         """Return how long no further step can become possible through the passing of time alone."""
@@ -156,7 +157,7 @@ class _FollowUp:
     ) -> FoundInsight | None:
         """Return the insight that answers a question, if it arrived after the question did."""
         insight = find_answering_insight(self._peer, question.body, readers)
-        node = self._peer.home.knowledge.get(insight.item.id) if insight else None
+        node = self._peer.home.nodes.get(insight.item.id) if insight else None
         return insight if node and node.row_id > question.node.row_id else None
 
     def _dismiss_useless_quotations(self, question: QuestionHistory) -> None:

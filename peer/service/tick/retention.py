@@ -87,7 +87,7 @@ def _prune_home(peer: LocalPeer, retention: RetentionStore, day: int) -> int:
     with peer.home.transaction():
         retention.record_day(day, ITEM_DAYS + 1)
         retention.prune_received_pages(MAX_TRACKED_PAGES, day - FEED_PAGE_DAYS)
-        peer.home.knowledge.prune(day - ITEM_DAYS)
+        peer.home.nodes.prune(day - ITEM_DAYS)
         unread = retention.prune_items(retention.get_cutoff(day - ITEM_DAYS))
         peer.home.relays.requeue_rejected()
         peer.home.erasures.prune(day - ITEM_DAYS - FEED_PAGE_DAYS, peer.address)

@@ -16,7 +16,7 @@ from peer.home.agent_config import list_agent_folders
 from peer.home.storage import Home, open_home_in, state_keys
 
 if TYPE_CHECKING:
-    from peer.knowledge.storage.graph import KnowledgeNode
+    from peer.home.storage.nodes import KnowledgeNode
 
 
 def list_muted(home: Home) -> list[str]:
@@ -79,5 +79,5 @@ def filter_unmuted(home: Home, nodes: Sequence[KnowledgeNode]) -> list[Knowledge
     """Return the items whose author, cluster and topics are not muted."""
     if not list_muted(home):
         return list(nodes)
-    topics = home.knowledge.get_topics([node.row_id for node in nodes])
+    topics = home.nodes.get_topics([node.row_id for node in nodes])
     return [node for node in nodes if not is_muted(home, node.author, topics.get(node.row_id, ()))]

@@ -113,7 +113,7 @@ class ForwardedAuthors:
 
     def is_unverified(self, item_id: str, author: str) -> bool:
         """Return whether an item was forwarded, and its author rests on the bridge's word alone."""
-        keys = self._home.knowledge.get_forwarded_keys([item_id]).get(item_id)
+        keys = self._home.nodes.get_forwarded_keys([item_id]).get(item_id)
         return keys is not None and not any(self.is_valid_signer(author, key) for key in keys)
 
     def label_author(self, item_id: str, author: str) -> str:

@@ -12,8 +12,8 @@ from peer.extensions.memory.markdown.sections import parse_document
 from peer.extensions.memory.selection.selector import select_insights
 from peer.extensions.memory.selection.situation import Situation
 from peer.home.local_peer import LocalPeer
+from peer.home.storage.nodes import KnowledgeNode
 from peer.knowledge.insights.relevance import build_scope
-from peer.knowledge.storage.graph import KnowledgeNode
 from peer.trust.governance.secret_screening import screen_body
 from soma_protocol.errors import SecretError
 from soma_protocol.messages import Insight, InsightTriggers

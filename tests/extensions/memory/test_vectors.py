@@ -19,7 +19,7 @@ def add_node(home: Home, row_id: int, body: Body, re: str | None = None) -> Item
         ItemHead(author=AUTHOR, kind=body.kind, salt=f"{row_id:022}", at=row_id, re=re), body
     )
     with home.transaction():
-        home.knowledge.add(item, "all", (), 0)
+        home.nodes.add(item, "all", (), 0)
     return item
 
 
@@ -48,7 +48,7 @@ def test_erasing_an_insight_deletes_its_search_embedding() -> None:
     items = [add_node(home, row_id, Insight(text=f"number {row_id}")) for row_id in range(1, 5)]
     embed_batch(home, 10)
     with home.transaction():
-        home.knowledge.erase(AUTHOR, items[1].id, lambda data: data)
+        home.nodes.erase(AUTHOR, items[1].id, lambda data: data)
     assert sorted(home[VectorStore].list_row_ids()) == [1, 3, 4]
     assert home.db.read("SELECT row_id FROM vector ORDER BY row_id") == [(1,), (3,), (4,)]
     assert home[VectorStore].count_unembedded() == 0
@@ -60,7 +60,7 @@ def test_insight_erased_while_being_embedded_gets_no_search_embedding() -> None:
     items = [add_node(home, row_id, Insight(text=f"number {row_id}")) for row_id in range(1, 4)]
     row_ids = home[VectorStore].list_unembedded(10)
     with home.transaction():
-        home.knowledge.erase(AUTHOR, items[2].id, lambda data: data)
+        home.nodes.erase(AUTHOR, items[2].id, lambda data: data)
     home[VectorStore].put(make_vectors(row_ids))
     assert sorted(home[VectorStore].list_row_ids()) == [1, 2]
     assert home.db.read("SELECT count(*) FROM vector") == [(2,)]

@@ -18,8 +18,8 @@ from peer.extensions.sessions.hooks.hooks import handle_hook
 from peer.home.caller import UNREGISTERED, Caller
 from peer.home.config.settings_editor import save_setting
 from peer.home.local_peer import LocalPeer
+from peer.home.storage.nodes import KnowledgeNode
 from peer.home.storage.paths import get_home_root
-from peer.knowledge.storage.graph import KnowledgeNode
 from soma_protocol.messages import Insight
 from tests.support import homes
 from tests.support.agents.sessions import make_repository

@@ -6,8 +6,10 @@ from collections.abc import Iterable, Sequence
 
 from peer.home.storage.governance.documents import StoredDocument
 from peer.home.storage.neighbours import Neighbour
-from peer.knowledge.storage.graph import KnowledgeNode, OpinionRecord
-from peer.knowledge.storage.index import NodeFilter
+from peer.home.storage.nodes import KnowledgeNode
+from peer.knowledge.storage.gossip import GossipStore
+from peer.knowledge.storage.graph import KnowledgeStore, OpinionRecord
+from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
 from peer.trust.approvals.store import Approval, ApprovalStore
 from soma_protocol.governance.documents import DocumentHead
 from soma_protocol.governance.verify import StewardDocument
@@ -42,34 +44,34 @@ def list_approvals(owner: HomeOwner) -> list[Approval]:
 
 def get_node(owner: HomeOwner, item_id: str) -> KnowledgeNode | None:
     """Return the knowledge node for an item id, or None."""
-    return _get_home(owner).knowledge.get(item_id)
+    return _get_home(owner)[KnowledgeStore].get(item_id)
 
 
 def list_nodes(owner: HomeOwner, *kinds: str) -> list[KnowledgeNode]:
     """Return the knowledge nodes of these kinds."""
-    return _get_home(owner).knowledge.list_by_author(None, kinds, 1_000)
+    return _get_home(owner)[KnowledgeStore].list_by_author(None, kinds, 1_000)
 
 
 def list_incoming_links(owner: HomeOwner, item_id: str) -> list[IncomingEdge]:
     """Return the edges that point to an item, whether or not it is known."""
-    return _get_home(owner).knowledge.get_incoming_links([item_id])[item_id]
+    return _get_home(owner)[KnowledgeStore].get_incoming_links([item_id])[item_id]
 
 
 def list_nodes_on_topic(owner: HomeOwner, topic: str, limit: int = 9) -> list[KnowledgeNode]:
     """Return up to `limit` insights on a topic."""
-    return _get_home(owner).knowledge.list_by_topics([topic], limit)
+    return _get_home(owner)[KnowledgeStore].list_by_topics([topic], limit)
 
 
 def count_search_hits(owner: HomeOwner, text: str) -> int:
     """Count the nodes that a full-text search for a text finds, up to 1,000."""
-    return len(_get_home(owner).knowledge_index.search(split_query(text), NodeFilter(), 1_000))
+    return len(_get_home(owner)[KnowledgeIndex].search(split_query(text), NodeFilter(), 1_000))
 
 
 def find_most_endorsed_match(owner: HomeOwner, text: str) -> KnowledgeNode:
     """Return the most endorsed node that contains a word of a text."""
     home = _get_home(owner)
-    (row_id,) = home.knowledge_index.search_endorsed(split_query(text), NodeFilter(), 1)
-    return home.knowledge.get_by_row_ids([row_id])[row_id]
+    (row_id,) = home[KnowledgeIndex].search_endorsed(split_query(text), NodeFilter(), 1)
+    return home.nodes.get_by_row_ids([row_id])[row_id]
 
 
 def age_knowledge(owner: HomeOwner, days: int) -> None:
@@ -83,7 +85,7 @@ def add_knowledge(
 ) -> None:
     """Add an item to the knowledge graph directly."""
     with _get_home(owner).db.atomic():
-        _get_home(owner).knowledge.add(item, audience, topics, day)
+        _get_home(owner)[KnowledgeStore].add(item, audience, topics, day)
 
 
 def set_neighbour_state(owner: HomeOwner, name: str, state: str) -> None:
@@ -111,32 +113,32 @@ def list_open_approvals(owner: HomeOwner, decider: str = "steward") -> list[Appr
 
 def get_nodes(owner: HomeOwner, ids: Sequence[str]) -> dict[str, KnowledgeNode]:
     """Return the knowledge nodes for those item ids that are known."""
-    return _get_home(owner).knowledge.get_many(ids)
+    return _get_home(owner)[KnowledgeStore].get_many(ids)
 
 
 def list_questions_for(owner: HomeOwner, address: str, limit: int) -> list[KnowledgeNode]:
     """Return other peers' questions for an address, newest first."""
-    return _get_home(owner).knowledge.list_questions_for(address, limit)
+    return _get_home(owner)[KnowledgeStore].list_questions_for(address, limit)
 
 
 def list_opinions_by(owner: HomeOwner, witness: str) -> list[OpinionRecord]:
     """Return a peer's endorsements and disputes, oldest first."""
-    return _get_home(owner).knowledge.list_opinions_by(witness)
+    return _get_home(owner)[KnowledgeStore].list_opinions_by(witness)
 
 
 def list_outgoing_links(owner: HomeOwner, node: KnowledgeNode) -> list[tuple[str, str]]:
     """Return the (link type, target id) pairs of a node."""
-    return _get_home(owner).knowledge.get_outgoing_links(node.row_id)
+    return _get_home(owner)[KnowledgeStore].get_outgoing_links(node.row_id)
 
 
 def list_bridges(owner: HomeOwner, item_id: str) -> list[str]:
     """Return the bridges that forwarded an item, earliest first."""
-    return _get_home(owner).knowledge.get_bridges([item_id])[item_id]
+    return _get_home(owner)[KnowledgeStore].get_bridges([item_id])[item_id]
 
 
 def find_relays(owner: HomeOwner, ids: Sequence[str], bridge: str) -> list[str]:
     """Return the ids of the relays in which a bridge forwarded these items."""
-    return _get_home(owner).relays.find_relays(ids, bridge)
+    return _get_home(owner)[GossipStore].find_relays(ids, bridge)
 
 
 def list_documents(owner: HomeOwner, type_: str) -> list[StoredDocument]:
@@ -146,4 +148,4 @@ def list_documents(owner: HomeOwner, type_: str) -> list[StoredDocument]:
 
 def get_signing_keys(owner: HomeOwner, ids: Sequence[str]) -> dict[str, str]:
     """Return the key that vouches for each received item, by id."""
-    return _get_home(owner).knowledge.get_signing_keys(ids)
+    return _get_home(owner)[KnowledgeStore].get_signing_keys(ids)

@@ -36,6 +36,7 @@ from peer.knowledge.insights.visibility import (
     is_blocked_by_charter,
     list_unexporting_agents,
 )
+from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import build_classifier
 from soma_protocol import DAY_MS, HOUR_MS, limits
@@ -60,7 +61,7 @@ def compute_input_stamp(peer: LocalPeer) -> str:
         state.get(SUMMARY_REVISION),
         sorted(get_authorization(peer).all_halts),
         statistics.get_last_item_row_id(peer.home.db),
-        peer.home.knowledge.get_newest_row_id(),
+        peer.home.nodes.get_newest_row_id(),
         _measure_cluster(peer),
         _list_confirmations(peer),
     )
@@ -167,7 +168,7 @@ def _list_critical_alerts(peer: LocalPeer) -> list[Item]:
     latest: dict[tuple[str, str], Item] = {}
     rows = statistics.list_published_alerts(peer.home.db)
     items = [load_stored_item(data, understood=True) for data in rows]
-    keys = peer.home.knowledge.get_signing_keys([item.id for item in items])
+    keys = peer.home.nodes.get_signing_keys([item.id for item in items])
     is_valid_signer = build_classifier(peer).is_valid_signer
     items = [item for item in items if is_valid_signer(item.head.author, keys.get(item.id))]
     # Pages can arrive out of order, and an update always follows the alert that it refers to.
@@ -189,7 +190,7 @@ def _quote_alert(peer: LocalPeer, alert: Item) -> OpenAlert:
 
 def _list_topics(peer: LocalPeer) -> tuple[str, ...]:
     """Return the most frequent topics of the members' insights that may leave the cluster."""
-    knowledge = peer.home.knowledge
+    knowledge = peer.home[KnowledgeStore]
     names = sorted(get_authorization(peer).active_members)
     nodes = [
         node

@@ -18,8 +18,8 @@ from peer.extensions.memory.embedding.model import Embedder, decode_vector
 from peer.extensions.memory.embedding.postgres import SharedIndex, SharedIndexError
 from peer.extensions.memory.storage.vectors import NodeVector, VectorStore
 from peer.home.storage import Home
-from peer.knowledge.storage.graph import KnowledgeNode
-from peer.knowledge.storage.index import SEARCHABLE_KINDS, NodeFilter
+from peer.home.storage.nodes import SEARCHABLE_KINDS, KnowledgeNode
+from peer.knowledge.storage.index import KnowledgeIndex, NodeFilter
 from soma_protocol import canonical
 
 if TYPE_CHECKING:
@@ -76,9 +76,9 @@ class VectorSource:
         with self._catch_failure():
             for limit in _SEARCH_LIMITS:
                 item_ids = self._shared.find_nearest(vector, limit)
-                nodes = self._home.knowledge.get_many(item_ids)
+                nodes = self._home.nodes.get_many(item_ids)
                 row_ids = [nodes[item_id].row_id for item_id in item_ids if item_id in nodes]
-                allowed = set(self._home.knowledge_index.filter_row_ids(row_ids, search_filter))
+                allowed = set(self._home[KnowledgeIndex].filter_row_ids(row_ids, search_filter))
                 if len(allowed) >= count:
                     break
             matches = [row_id for row_id in row_ids if row_id in allowed]
@@ -87,7 +87,7 @@ class VectorSource:
     def verify_copies(self, row_ids: Sequence[int]) -> None:
         """Recompute these items' vectors, and correct the shared index where it was wrong."""
         copies = self._home[VectorStore].load_embeddings(row_ids)
-        nodes = list(self._home.knowledge.get_by_row_ids(list(copies)).values())
+        nodes = list(self._home.nodes.get_by_row_ids(list(copies)).values())
         vectors = self._compute(nodes)
         corrections = {}
         for node in nodes:
@@ -103,7 +103,7 @@ class VectorSource:
             with self._catch_failure():
                 stored = self._home[VectorStore].load_embeddings(row_ids)
                 nodes = self._filter_published(
-                    self._home.knowledge.get_by_row_ids(list(stored)).values()
+                    self._home.nodes.get_by_row_ids(list(stored)).values()
                 )
                 present = self._shared.load([node.id for node in nodes])
                 vectors = {
@@ -156,7 +156,7 @@ class VectorSource:
 
     def _load_missing(self, row_ids: Collection[int]) -> list[KnowledgeNode]:
         missing = self._home[VectorStore].filter_missing(row_ids)
-        return list(self._home.knowledge.get_by_row_ids(missing).values())
+        return list(self._home.nodes.get_by_row_ids(missing).values())
 
     def _filter_published(self, nodes: Iterable[KnowledgeNode]) -> list[KnowledgeNode]:
         public = [node for node in nodes if node.is_public and node.kind in SEARCHABLE_KINDS]

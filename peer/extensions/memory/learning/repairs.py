@@ -20,7 +20,7 @@ _PRIVATE_WORD = re.compile(r"(?i)\w@[a-z]|://|\[secret]")
 def derive_new_trigger(peer: LocalPeer, scope: Scope, line: str, root: str = "") -> str:
     """Return the trigger for an error line, or "" if it is generic or an insight explains it."""
     matches = find_triggered(peer, build_filter(peer, scope), error=line)
-    nodes = peer.home.knowledge.get_by_row_ids([match.row_id for match in matches]).values()
+    nodes = peer.home.nodes.get_by_row_ids([match.row_id for match in matches]).values()
     if select_usable_insights(peer, nodes, scope, (), list):
         return ""
     # Secrets are removed first, because their formats are lost when a line is normalised.

@@ -17,13 +17,14 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from peer.home.local_peer import LocalPeer
+from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import JsonModel, format_timestamp, one_line
 from peer.knowledge.globs import prefix_scope
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.models import label_author
 from peer.knowledge.insights.trust import filter_trustworthy
 from peer.knowledge.insights.visibility import build_owner_beliefs
-from peer.knowledge.storage.graph import KnowledgeNode
+from peer.knowledge.storage.graph import KnowledgeStore
 from peer.platform.untrusted_files import open_untrusted_file, write_untrusted_file
 from peer.trust.governance.muting import is_muted
 from peer.trust.governance.secret_screening import refuse_closed_path
@@ -105,7 +106,7 @@ def export_insights(peer: LocalPeer, directory: str) -> ExportResult:
 
 def _iter_current_insights(peer: LocalPeer, beliefs: Beliefs) -> Iterator[list[KnowledgeNode]]:
     """Yield the unmuted insights that are not expired, superseded or retracted, oldest first."""
-    knowledge = peer.home.knowledge
+    knowledge = peer.home[KnowledgeStore]
     last_row_id = 0
     while batch := knowledge.list_public(last_row_id, _BATCH, with_restricted=True):
         last_row_id = batch[-1].row_id

@@ -21,6 +21,7 @@ from peer.interfaces.formatting import output
 from peer.interfaces.operation import Note, Result, operation
 from peer.interfaces.parameters import Param
 from peer.knowledge.insights.scope import check_own_squad, describe_repository, resolve_repository
+from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust import audiences
 from peer.trust.governance.squads import list_squad_members
 from soma_protocol.errors import SomaError, UsageError
@@ -199,7 +200,7 @@ def share_lessons(
     count = sum(
         restriction.repository == repository
         and audiences.have_same_user(peer, restriction.owner, peer.address)
-        for node in peer.home.knowledge.list_restricted_insights()
+        for node in peer.home[KnowledgeStore].list_restricted_insights()
         if (restriction := node.item.head.restriction)
     )
     place = describe_repository(repository)

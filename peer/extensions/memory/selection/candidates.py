@@ -19,6 +19,7 @@ from peer.extensions.memory.triggers.probe import TriggerProbe
 from peer.home.local_peer import LocalPeer
 from peer.knowledge.insights import gate, relevance
 from peer.knowledge.insights.relevance import RelevantInsight
+from peer.knowledge.storage.index import KnowledgeIndex
 
 MAX_MATCHES = 3  # Per prompt or error.
 _MAX_RULE_CANDIDATES = 400
@@ -68,7 +69,7 @@ class CandidateFinder:
     def list_opening(self) -> list[RelevantInsight]:
         """Return possible rules and lessons by support."""
         scope = self._situation.scope
-        index = self._peer.home.knowledge_index
+        index = self._peer.home[KnowledgeIndex]
         node_filter = relevance.build_filter(self._peer, scope)
         insights = self._load(
             [
@@ -143,7 +144,7 @@ class CandidateFinder:
         return [(by_row[match.row_id], match) for match in matches if match.row_id in by_row]
 
     def _load(self, row_ids: Sequence[int]) -> list[RelevantInsight]:
-        nodes = self._peer.home.knowledge.get_by_row_ids([*set(row_ids)]).values()
+        nodes = self._peer.home.nodes.get_by_row_ids([*set(row_ids)]).values()
         situation = self._situation
         return relevance.select_usable_insights(
             self._peer, nodes, situation.scope, situation.readers, self._checkout.exclude_loaded

@@ -15,7 +15,8 @@ from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 from peer.home.storage.database import Database, Store
-from peer.knowledge.storage.index import SEARCHABLE_KINDS, NodeFilter
+from peer.home.storage.nodes import SEARCHABLE_KINDS
+from peer.knowledge.storage.index import NodeFilter
 from soma_protocol import canonical
 
 _BATCH = 500  # Deletions per request.

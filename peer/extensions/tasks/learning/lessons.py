@@ -34,9 +34,10 @@ from peer.extensions.tasks.storage.lessons import Lesson, LessonStore
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.home.local_peer import LocalPeer
+from peer.home.storage.nodes import KnowledgeNode
 from peer.knowledge.insights.trust import filter_trustworthy, has_linked_input
 from peer.knowledge.reputation.scores import ReputationScorer
-from peer.knowledge.storage.graph import KnowledgeNode
+from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.squads import is_owner_squad
 from peer.trust.policy import (
@@ -186,7 +187,9 @@ def _list_recalled_insights(peer: LocalPeer, tasks: list[Task]) -> list[Knowledg
         for ancestor in store.list_ancestry(task)
         for prefix in store.list_shown_insights(ancestor)
     }
-    return [node for prefix in prefixes for node in peer.home.knowledge.find_by_prefix(prefix)]
+    return [
+        node for prefix in prefixes for node in peer.home[KnowledgeStore].find_by_prefix(prefix)
+    ]
 
 
 def _may_have_linked_input(
@@ -194,7 +197,7 @@ def _may_have_linked_input(
 ) -> bool:
     """Return whether a linked cluster's text can have reached a task, such as through its text."""
     is_from_agent = any(map(build_classifier(peer).is_agent, contributors))
-    has_linked_text = is_from_agent and peer.home.knowledge.has_forwarded_items()
+    has_linked_text = is_from_agent and peer.home.nodes.has_forwarded_items()
     return has_linked_text or any(map(has_linked_input, recalled))
 
 

@@ -37,11 +37,11 @@ class OutgoingStore(Store):
 
     def hold_item(self, item_id: str) -> None:
         """Hold a queued item for approval, and remove it from the knowledge graph meanwhile."""
-        from peer.knowledge.storage.graph import remove_node  # Deferred: rarely needed.
+        from peer.home.storage.nodes import NodeStore  # Deferred: rarely needed.
 
         sql = "UPDATE item SET state = 'held' WHERE id = ? AND state = 'waiting'"
         if self._db.write(sql, item_id):
-            remove_node(self._db, item_id)
+            NodeStore(self._db).discard(item_id)
 
     def release_item(self, item_id: str) -> bool:
         """Queue a held item, and return whether it was held."""
@@ -50,11 +50,11 @@ class OutgoingStore(Store):
 
     def drop_item(self, item_id: str) -> None:
         """Drop an item, unless it has already been sent."""
-        from peer.knowledge.storage.graph import remove_node
+        from peer.home.storage.nodes import NodeStore
 
         sql = "UPDATE item SET state = 'dropped' WHERE id = ? AND state IN ('held', 'waiting')"
         if self._db.write(sql, item_id):
-            remove_node(self._db, item_id)
+            NodeStore(self._db).discard(item_id)
 
     def is_superseded(self, item_id: str) -> bool:
         """Return whether the local peer has written an insight that replaces one of its own."""

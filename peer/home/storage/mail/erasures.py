@@ -78,10 +78,10 @@ class ErasureStore(Store):
         """
         if not self._db.read_cached("SELECT 1 FROM forwarded_item WHERE relay = '' LIMIT 1"):
             return
-        from peer.knowledge.storage.gossip import RelayStore
-        from peer.knowledge.storage.graph import KnowledgeStore
+        from peer.home.storage.mail.relays import RelayStore
+        from peer.home.storage.nodes import NodeStore
 
-        knowledge = KnowledgeStore(self._db)
+        knowledge = NodeStore(self._db)
         with self._db.transaction():
             for item_id in RelayStore(self._db).collect_orphans():
                 node = knowledge.get(item_id)
@@ -127,10 +127,10 @@ class ErasureStore(Store):
 
     def _erase_content(self, author: str, item_id: str) -> None:
         """Remove a published item's content from every table. An opinion keeps its effect."""
-        from peer.knowledge.storage import gossip as relays
-        from peer.knowledge.storage.graph import KnowledgeStore
+        from peer.home.storage.mail import relays
+        from peer.home.storage.nodes import NodeStore
 
-        was_known = KnowledgeStore(self._db).erase(author, item_id, strip_content)
+        was_known = NodeStore(self._db).erase(author, item_id, strip_content)
         row = self._db.read_one(
             "SELECT row_id, data FROM item WHERE id = ? AND author = ? AND audience = 'all'",
             item_id,

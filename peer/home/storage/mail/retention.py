@@ -321,7 +321,7 @@ class RetentionStore(Store):
         Returns:
             Whether there was such an item.
         """
-        from peer.knowledge.storage import graph
+        from peer.home.storage.nodes import NodeStore
 
         row = self._db.read_one(
             "SELECT row_id, data FROM item WHERE id = ? AND is_local = 1"
@@ -339,7 +339,7 @@ class RetentionStore(Store):
             strip_content(data),
             row_id,
         )
-        graph.remove_node(self._db, item_id)
+        NodeStore(self._db).discard(item_id)
         return True
 
     def prune_stale_rows(self, tick: int) -> None:

@@ -8,6 +8,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.validation import validate_topics
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param
+from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import list_muted, set_muted, set_muted_in_agents
 from soma_protocol import names
@@ -52,7 +53,7 @@ def mute(
     if remove and not changed:
         raise NotFoundError(f"{subject} is not muted; `peer knowledge mute` lists the muted ones")
     summary = f"{subject} is no longer muted" if remove else f"{subject} is muted"
-    if not (remove or peer.home.knowledge.has_subject(subject)):
+    if not (remove or peer.home[KnowledgeStore].has_subject(subject)):
         summary += "; no stored knowledge matches it yet"
     muted = list_muted(peer.home)
     return Result(muted, [summary], json={"muted": muted, "changed": changed})

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from peer.home.storage.nodes import KnowledgeNode
 from peer.home.text import JsonModel
 from peer.home.untrusted import quote_untrusted
 from peer.knowledge.hooks import PathHistory
 from peer.knowledge.insights.beliefs import ID_CHARS
-from peer.knowledge.storage.graph import KnowledgeNode
 from soma_protocol.messages import Insight
 from soma_protocol.records import record
 

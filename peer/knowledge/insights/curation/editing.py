@@ -7,12 +7,13 @@ from peer.bus.mail.replies import retract_item
 from peer.bus.mail.send import Sent, send_items
 from peer.home.caller import require_user
 from peer.home.local_peer import LocalPeer
+from peer.home.storage.nodes import KnowledgeNode
 from peer.home.validation import validate_text
 from peer.knowledge.insights.beliefs import ID_CHARS, Beliefs
 from peer.knowledge.insights.feedback import find_insight
 from peer.knowledge.insights.scope import resolve_squad
 from peer.knowledge.insights.visibility import is_external
-from peer.knowledge.storage.graph import KnowledgeNode
+from peer.knowledge.storage.graph import KnowledgeStore
 from soma_protocol import limits
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Insight, InsightTriggers
@@ -67,7 +68,7 @@ def retract_versions(peer: LocalPeer, insight_id: str, reason: str) -> list[Sent
     versions = [find_insight(peer, insight_id)]
     for node in versions:  # The list grows as earlier versions are found.
         if node.author == peer.address and isinstance(body := node.item.body, Insight):
-            earlier = peer.home.knowledge.get_many(body.supersedes).values()
+            earlier = peer.home.nodes.get_many(body.supersedes).values()
             own = [old for old in earlier if old.author == peer.address and old not in versions]
             beliefs = view.compute_beliefs(own)
             versions += [old for old in own if beliefs[old.id].state == "superseded"]
@@ -109,7 +110,7 @@ def _draft_version(peer: LocalPeer, insight_id: str) -> tuple[KnowledgeNode, Ins
 
 def complete_replacement(peer: LocalPeer, body: Insight) -> Insight:
     """Make an insight that supersedes others keep their errors as triggers."""
-    knowledge = peer.home.knowledge
+    knowledge = peer.home[KnowledgeStore]
     errors = dict.fromkeys(
         error
         for node in knowledge.get_many(body.supersedes).values()
