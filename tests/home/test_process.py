@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.home.child_process import TaskProcess
+from peer.home.processes.child_process import TaskProcess
 
 pytestmark = pytest.mark.integration
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.home.subprocesses import CommandResult, run_command
+from peer.home.processes.subprocesses import CommandResult, run_command
 
 pytestmark = pytest.mark.integration
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.home.child_process import kill_leftover_processes, locate_group_records
+from peer.home.processes.child_process import kill_leftover_processes, locate_group_records
 from peer.platform.process_trees import (
     find_recorded_groups,
     signal_process_tree,
@@ -115,9 +115,10 @@ def test_process_that_reuses_the_pid_of_a_leftover_is_not_killed(
 ) -> None:
     with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as unrelated:
         monkeypatch.setattr(
-            "peer.home.child_process.find_processes_by_variable", lambda *_: [unrelated.pid]
+            "peer.home.processes.child_process.find_processes_by_variable",
+            lambda *_: [unrelated.pid],
         )
-        monkeypatch.setattr("peer.home.child_process.sleep_ms", lambda _: None)
+        monkeypatch.setattr("peer.home.processes.child_process.sleep_ms", lambda _: None)
         kill_leftover_processes(str(tmp_path), "attempt")
         unrelated.communicate(b"\n")
     assert unrelated.returncode == 0

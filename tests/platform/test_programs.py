@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.home import subprocesses
+from peer.home.processes import subprocesses
 from peer.platform import programs
 from peer.platform.programs import (
     absolute_path_entries,

@@ -8,7 +8,7 @@ from collections import deque
 
 from peer.agents.runner.context import RunningTurn
 from peer.agents.turns.result import TurnResult
-from peer.home.child_process import TaskProcess
+from peer.home.processes.child_process import TaskProcess
 from peer.home.version import PEER_COMMAND
 from peer.platform.shell import build_shell_command
 

@@ -13,8 +13,8 @@ from peer.agents.turns.result import CANCELLED, TurnResult
 from peer.home import lock
 from peer.home.agent_config import is_agent_home, load_agent_config
 from peer.home.caller import PROGRAM_VARIABLE, TURN_PROGRAM, TURN_VARIABLE
-from peer.home.child_process import TaskProcess
 from peer.home.local_peer import LocalPeer
+from peer.home.processes.child_process import TaskProcess
 from peer.home.storage import state_keys
 from peer.home.storage.paths import get_home_root, open_private
 from peer.home.text import format_exact_duration

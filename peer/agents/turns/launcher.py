@@ -167,7 +167,7 @@ def end_dead_turn(peer: LocalPeer) -> None:
     if (turn := find_dead_turn(peer)) is None:
         return
     from peer.agents.turns.lifecycle import end_turn
-    from peer.home.child_process import kill_leftover_processes
+    from peer.home.processes.child_process import kill_leftover_processes
 
     assert peer.folder is not None
     # The lock keeps a late process from starting the turn while it is being ended.

@@ -40,7 +40,6 @@ from peer.extensions.engines.interface.turn_progress import TurnProgress
 from peer.extensions.engines.json_fields import Json, clean_text, read_number, read_text
 from peer.extensions.engines.selection.billing import estimate_cost
 from peer.extensions.engines.selection.rate_limits import record_usage_windows
-from peer.home.child_process import TaskProcess
 from peer.home.local_peer import LocalPeer
 from soma_protocol.records import field_names, replace
 

@@ -13,8 +13,8 @@ from peer.extensions.tasks.storage.statistics import list_task_roles
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.storage.worker_files import slot_lock_name
 from peer.home import lock
-from peer.home.departure import DEPARTURE_REASON, announce_departure
 from peer.home.local_peer import LocalPeer
+from peer.home.processes.departure import DEPARTURE_REASON, announce_departure
 from peer.service.scheduling.service import wait_until
 from peer.service.tick.phases import run_tick
 

@@ -14,6 +14,7 @@ from peer.home.git_remote.repository import (
     converting_local_errors,
     open_temporary_repository,
 )
+from peer.home.processes.subprocesses import run_command
 from peer.home.storage.location import get_network_drive_type
 from peer.home.storage.paths import (
     SANDBOX_FOLDER_PREFIX,
@@ -21,7 +22,6 @@ from peer.home.storage.paths import (
     get_share_directory,
     is_git_url,
 )
-from peer.home.subprocesses import run_command
 from peer.platform.drives import is_inside
 from soma_protocol.errors import UsageError
 from soma_registry.git import objects

@@ -20,7 +20,7 @@ from typing import IO, Any
 
 from peer.home.git_remote.errors import CONNECTION_ADVICE, REPAIR_ADVICE, classify_failure
 from peer.home.git_remote.local_remote import NO_HOOKS_OPTION, require_harmless_settings
-from peer.home.subprocesses import MAX_STDERR_BYTES, kill_process_tree, run_bounded
+from peer.home.processes.subprocesses import MAX_STDERR_BYTES, kill_process_tree, run_bounded
 from peer.platform.deletion import delete_tree
 from peer.platform.files import replace_file
 from peer.platform.process_trees import start_process_tree

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from peer.home.agent_programs import PROGRAM_NAMES
-from peer.home.child_process import kill_leftover_processes
+from peer.home.processes.child_process import kill_leftover_processes
 from peer.home.version import PEER_COMMAND
 from peer.platform.programs import require_program
 from peer.platform.shell import join_command

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 
 from peer.home import lock
 from peer.home.clock import Clock, sleep_ms
-from peer.home.departure import DEPARTURE_TIMEOUT_S
+from peer.home.processes.departure import DEPARTURE_TIMEOUT_S
 from peer.home.storage.reserve import make_room
 from peer.home.version import PACKAGE_ROOT, python_command
 from peer.platform.process_trees import (

@@ -11,8 +11,8 @@ from peer.home import marks
 from peer.home.environment import build_rehearsal_environment, record_user_environment
 from peer.home.findings import Finding, Findings, finding_critical, finding_ok, finding_warn
 from peer.home.local_peer import open_peer
+from peer.home.processes.subprocesses import run_command
 from peer.home.storage.paths import Identity, get_home_root, read_identity
-from peer.home.subprocesses import run_command
 from peer.service.scheduling import install, service
 from peer.service.scheduling.job import build_job
 

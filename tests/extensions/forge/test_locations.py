@@ -11,7 +11,7 @@ from peer.extensions.forge.clients.errors import OutageError, UnknownForgeError
 from peer.extensions.forge.clients.locations import locate_forge
 from peer.extensions.forge.clients.tokens import StoredToken, store_token
 from peer.home.http import HttpResponse
-from peer.home.subprocesses import CommandResult
+from peer.home.processes.subprocesses import CommandResult
 
 MISSING = HttpResponse(404, {}, "", ())
 

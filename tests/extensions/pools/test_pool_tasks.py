@@ -34,9 +34,9 @@ from peer.extensions.tasks.transfer.usage import list_usage_records
 from peer.extensions.tasks.wire.task_messages import Assigner, TaskEvent
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.home.config import settings
-from peer.home.departure import DEPARTURE_REASON
 from peer.home.encryption.keyring import find_cluster_key, get_writing_key
 from peer.home.local_peer import LocalPeer
+from peer.home.processes.departure import DEPARTURE_REASON
 from peer.interfaces.views.network import list_members
 from peer.interfaces.views.spending import collect_usage
 from peer.membership.stewards.halts import sign_halt

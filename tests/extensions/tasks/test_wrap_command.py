@@ -96,7 +96,7 @@ def test_broken_wrapper_fails_the_task_before_anything_runs(
 def test_hanging_task_wrapper_command_times_out(
     cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("peer.home.child_process.PROBE_TIMEOUT_S", 1)
+    monkeypatch.setattr("peer.home.processes.child_process.PROBE_TIMEOUT_S", 1)
     start = time.monotonic()
     task = run_task(
         open_wrapped_peer(cli, write_wrapper(cli.base, "import time; time.sleep(100)")), "true"

@@ -16,8 +16,8 @@ from pathlib import Path
 
 from peer.extensions.tasks.storage.rows import Task
 from peer.home import lock
-from peer.home.child_process import kill_leftover_processes
 from peer.home.local_peer import LocalPeer
+from peer.home.processes.child_process import kill_leftover_processes
 from peer.home.storage.paths import make_private_folder
 from peer.platform.deletion import delete_tree
 from soma_protocol.records import record

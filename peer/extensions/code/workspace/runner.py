@@ -29,8 +29,8 @@ from peer.extensions.tasks.lifecycle import faults
 from peer.extensions.tasks.lifecycle.baselines import TIMEOUT_STATUS
 from peer.extensions.tasks.policy.confinement import describe_missing_sandbox
 from peer.extensions.tasks.workspace.resources import ExceededLimit, ResourceMonitor
-from peer.home.child_process import TaskProcess
 from peer.home.local_peer import LocalPeer
+from peer.home.processes.child_process import TaskProcess
 from peer.home.text import one_line
 from peer.platform.shell import build_shell_command, find_posix_shell, join_posix
 from soma_protocol.errors import HumanNeededError, MachineFaultError, SomaError

@@ -22,7 +22,7 @@ from peer.extensions.engines.sandbox.policy import open_sandbox
 from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.state_keys import SANDBOX_PROBE
 from peer.home.local_peer import LocalPeer
-from peer.home.subprocesses import run_command
+from peer.home.processes.subprocesses import run_command
 from peer.home.text import one_line
 from peer.platform.deletion import delete_tree
 from peer.platform.programs import find_program, require_program

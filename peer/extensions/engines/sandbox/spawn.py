@@ -10,9 +10,9 @@ from peer.extensions.engines.sandbox.launch import Launch
 from peer.extensions.engines.sandbox.secret_sources import list_secret_sources
 from peer.extensions.engines.settings import WORK
 from peer.home.caller import TASK_VARIABLE
-from peer.home.child_process import TaskProcess, check_wrap_command
 from peer.home.config.settings import strip_privileged_variables
 from peer.home.local_peer import LocalPeer
+from peer.home.processes.child_process import TaskProcess, check_wrap_command
 from peer.home.secret_files import remove_stored_tokens
 from peer.platform.programs import resolve_command, restrict_search_path
 from peer.platform.shell import split_command

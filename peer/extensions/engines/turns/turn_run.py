@@ -25,7 +25,7 @@ from peer.extensions.engines.supervisor import EngineSupervisor, RunState, Sessi
 from peer.extensions.engines.turns import conversations
 from peer.extensions.engines.turns.tool_journal import ToolJournal
 from peer.home.caller import GATEWAY_VARIABLE, TURN_VARIABLE
-from peer.home.child_process import TaskProcess, locate_group_records
+from peer.home.processes.child_process import TaskProcess, locate_group_records
 from peer.home.secrets import mask_own_secrets
 from peer.home.storage.paths import make_private_folder
 from peer.home.text import one_line

@@ -15,7 +15,7 @@ from peer.extensions.forge.clients.errors import OutageError, RateLimitError, Un
 from peer.extensions.forge.clients.records import ForgeKind, ForgeLocation
 from peer.extensions.forge.clients.rest import classify_failure, read_message, send
 from peer.extensions.forge.clients.tokens import GITHUB_URL, list_known_servers
-from peer.home.subprocesses import run_command
+from peer.home.processes.subprocesses import run_command
 from soma_protocol.records import record
 
 _SCP_ADDRESS = re.compile(r"((?:[^/@]+@)?(?:\[[^/]+\]|[^/:\\]{2,})):(?!:|//)(.+)")

@@ -29,8 +29,8 @@ from peer.home.config.settings import (
     environment_name,
     load_settings,
 )
-from peer.home.departure import announce_departure
 from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.processes.departure import announce_departure
 from peer.home.storage.location import diagnose_network_drive
 from peer.home.storage.paths import is_git_url, write_private
 from peer.membership.pending_join import JoinRefusedError

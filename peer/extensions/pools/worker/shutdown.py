@@ -15,8 +15,8 @@ from peer.extensions.tasks.hand_back import hand_back_work
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.worker.open_attempts import clean_up_attempts
 from peer.home.clock import SystemClock, sleep_ms
-from peer.home.departure import announce_departure
 from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.processes.departure import announce_departure
 from peer.home.storage.paths import get_home_root, read_identity
 from peer.platform.processes import (
     KILL,

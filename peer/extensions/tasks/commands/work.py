@@ -13,9 +13,9 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
 from peer.extensions.tasks.worker.loop import TaskRunner, run_worker
 from peer.extensions.tasks.worker.methods import make_task_runner
-from peer.home.departure import begin_process_departure
 from peer.home.environment import use_user_environment
 from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.processes.departure import begin_process_departure
 from peer.home.text import format_count
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.options import PeerCommand

@@ -54,8 +54,8 @@ from peer.extensions.tasks.wire.tasks import (
 )
 from peer.home.caller import get_agent_name
 from peer.home.clock import read_clock
-from peer.home.departure import DEPARTURE_REASON
 from peer.home.local_peer import LocalPeer
+from peer.home.processes.departure import DEPARTURE_REASON
 from peer.home.storage.neighbours import Neighbour
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_policy

@@ -11,8 +11,8 @@ from peer.extensions.tasks.state_keys import WORK_REVISION
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.wire.heartbeat import Capacity
 from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS, SHELL, WORK_VERSION
-from peer.home.departure import is_departing
 from peer.home.local_peer import LocalPeer
+from peer.home.processes.departure import is_departing
 from peer.home.validation import validate_topics
 from peer.trust.governance.squads import is_pool_worker
 from soma_protocol import limits

@@ -37,10 +37,10 @@ from peer.extensions.tasks.wire.tasks import BUILTIN_METHODS
 from peer.extensions.tasks.workspace.in_use import list_tasks_with_workspace
 from peer.home import lock
 from peer.home.caller import TASK_VARIABLE
-from peer.home.departure import is_departing
 from peer.home.environment import start_user_process
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
+from peer.home.processes.departure import is_departing
 from peer.home.storage.paths import get_home_root, write_private
 from peer.home.version import PEER_COMMAND
 from peer.platform.process_trees import CAN_LEAVE_PROCESS_TREE

@@ -32,8 +32,8 @@ from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.task_secrets import open_detector
 from peer.extensions.tasks.wire import tasks
 from peer.extensions.tasks.wire.tasks import Event, ReasonCode
-from peer.home.departure import DEPARTURE_REASON
 from peer.home.local_peer import LocalPeer
+from peer.home.processes.departure import DEPARTURE_REASON
 from peer.home.schedule import Schedule, parse_schedule
 from peer.home.text import one_line
 from peer.trust.governance.squads import is_pool_worker

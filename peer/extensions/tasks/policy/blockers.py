@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from peer.extensions.tasks.lifecycle.leases import is_stale_coordinator
-from peer.home.departure import DEPARTURE_REASON, is_departing
 from peer.home.local_peer import LocalPeer
+from peer.home.processes.departure import DEPARTURE_REASON, is_departing
 from peer.home.storage import state_keys
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import read_local_documents

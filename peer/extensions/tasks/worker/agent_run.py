@@ -53,6 +53,8 @@ from peer.home.child_process import TaskProcess, locate_group_records
 from peer.home.departure import is_departing
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
+from peer.home.processes.child_process import TaskProcess, locate_group_records
+from peer.home.processes.departure import is_departing
 from peer.home.text import one_line
 from peer.home.version import PEER_COMMAND
 from soma_protocol.errors import UsageError

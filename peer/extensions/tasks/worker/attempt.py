@@ -44,10 +44,10 @@ from peer.extensions.tasks.worker.open_attempts import record_attempt, record_di
 from peer.extensions.tasks.workspace.resources import ResourceMonitor
 from peer.home import lock
 from peer.home.caller import AGENT_VARIABLE, PROGRAM_VARIABLE, TASK_VARIABLE
-from peer.home.child_process import TaskProcess
 from peer.home.clock import sleep_ms
-from peer.home.departure import is_departing
 from peer.home.local_peer import LocalPeer, load_announced_interval_ms
+from peer.home.processes.child_process import TaskProcess
+from peer.home.processes.departure import is_departing
 from peer.home.secrets import mask_own_secrets
 from peer.home.storage import state_keys
 from peer.home.storage.paths import get_home_root, make_private_folder

@@ -17,8 +17,8 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.home.clock import sleep_ms
-from peer.home.departure import is_departing
 from peer.home.local_peer import LocalPeer
+from peer.home.processes.departure import is_departing
 from peer.platform.deletion import delete_tree
 from soma_protocol.errors import HomeError, SomaError
 from soma_protocol.records import replace

@@ -48,11 +48,11 @@ from peer.extensions.tasks.worker.hooks import AttemptHooks
 from peer.extensions.tasks.worker.merge_thread import MergeQueueThread
 from peer.extensions.tasks.worker.open_attempts import clean_up_attempts
 from peer.home import lock
-from peer.home.child_process import kill_leftover_processes
 from peer.home.clock import sleep_ms
-from peer.home.departure import DEPARTURE_REASON, is_departing
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
+from peer.home.processes.child_process import kill_leftover_processes
+from peer.home.processes.departure import DEPARTURE_REASON, is_departing
 from peer.platform.sleep import SleepInhibitor
 from peer.trust.approvals.kinds import withdraw_obsolete_requests
 

@@ -32,9 +32,9 @@ from peer.extensions.tasks.worker.hooks import AttemptHooks
 from peer.extensions.tasks.worker.work import Work, run_and_save
 from peer.home.clock import sleep_ms
 from peer.home.config.settings import load_settings
-from peer.home.departure import is_departing
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
+from peer.home.processes.departure import is_departing
 from peer.home.text import one_line
 from peer.platform.shell import build_shell_command, split_command
 from soma_protocol import canonical

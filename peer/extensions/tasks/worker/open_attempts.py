@@ -24,6 +24,7 @@ from peer.home import lock
 from peer.home.child_process import kill_leftover_processes
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
+from peer.home.processes.child_process import kill_leftover_processes
 from peer.home.storage.paths import make_private_folder
 from peer.platform.deletion import delete_tree
 from peer.platform.temporary import delete_temporary_directory

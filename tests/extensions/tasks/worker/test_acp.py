@@ -27,8 +27,8 @@ from peer.extensions.tasks.task_paths import LOG, get_task_dir
 from peer.extensions.tasks.worker.attempt import Attempt, format_attempt_id
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
-from peer.home.child_process import locate_group_records
 from peer.home.config import settings, settings_editor
+from peer.home.processes.child_process import locate_group_records
 from peer.home.version import python_command
 from peer.platform.process_trees import find_recorded_groups
 from soma_protocol.records import replace

@@ -25,13 +25,13 @@ from peer.extensions.tasks.views import tasks
 from peer.extensions.tasks.worker import agent_run, attempt
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
-from peer.home import child_process as process
 from peer.home import environment as user_environment
 from peer.home import lock
-from peer.home.child_process import TaskProcess
 from peer.home.config import settings, settings_editor
 from peer.home.environment import record_user_environment
 from peer.home.local_peer import LocalPeer
+from peer.home.processes import child_process as process
+from peer.home.processes.child_process import TaskProcess
 from peer.home.untrusted import quote_untrusted
 from peer.interfaces.views.action_items import list_action_items
 from peer.service.tick.runner import run_monitored_tick
@@ -293,7 +293,7 @@ def test_free_slot_gets_a_second_worker_only_if_the_first_has_died(
 def test_endless_output_is_bounded_in_memory_and_in_the_log(
     harness: WorkerHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("peer.home.subprocesses.MAX_QUEUED_CHUNKS", 2)
+    monkeypatch.setattr("peer.home.processes.subprocesses.MAX_QUEUED_CHUNKS", 2)
     monkeypatch.setattr(attempt, "MAX_LOG_BYTES", 1_000)
     copy = harness.base / "copy"
     child = TaskProcess(

@@ -21,7 +21,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 
 from peer.extensions.engines.json_fields import get_text
 from peer.extensions.engines.jsonc import JsonError, parse_json
-from peer.home.subprocesses import run_command
+from peer.home.processes.subprocesses import run_command
 from peer.platform.system import build_keychain_query
 from soma_protocol.errors import UsageError
 from soma_protocol.records import record

@@ -37,7 +37,7 @@ from peer.extensions.engines.programs.opencode.login import (
 from peer.extensions.engines.sandbox.launch import Launch
 from peer.home.clock import SystemClock
 from peer.home.config.settings import strip_privileged_variables
-from peer.home.subprocesses import run_command
+from peer.home.processes.subprocesses import run_command
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 

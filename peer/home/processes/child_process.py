@@ -22,7 +22,7 @@ from typing import Final
 
 from peer.home.caller import TASK_VARIABLE, TURN_VARIABLE
 from peer.home.clock import sleep_ms
-from peer.home.subprocesses import STDERR, STDOUT, ProcessPipes, wait_for_exit
+from peer.home.processes.subprocesses import STDERR, STDOUT, ProcessPipes, wait_for_exit
 from peer.home.text import one_line
 from peer.platform.process_trees import (
     CAN_INHERIT_LOCKS,

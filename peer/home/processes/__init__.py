@@ -1,0 +1,1 @@
+"""Run and supervise child processes, and tell them when their machine stops."""
