@@ -41,6 +41,7 @@ from peer.extensions.engines.json_fields import Json, clean_text, read_number, r
 from peer.extensions.engines.selection.billing import estimate_cost
 from peer.extensions.engines.selection.rate_limits import record_usage_windows
 from peer.home.local_peer import LocalPeer
+from peer.home.processes.child_process import TaskProcess
 from soma_protocol.records import field_names, replace
 
 POLL_INTERVAL_S = 0.5

@@ -57,7 +57,7 @@ class TaskServiceHooks(ServiceHooks):
 
     def clean_up(self, folder: str, peer: LocalPeer | None) -> None:
         from peer.extensions.tasks.worker.open_attempts import clean_up_attempts
-        from peer.home.child_process import kill_leftover_processes
+        from peer.home.processes.child_process import kill_leftover_processes
 
         for path in Path(folder).glob(f"{OPEN_ATTEMPTS}/*"):
             with suppress(OSError), open(path, encoding="utf-8", errors="replace") as record:

@@ -24,7 +24,7 @@ from peer.extensions.tasks.repository.repositories import identify_task_reposito
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.home.local_peer import LocalPeer
-from peer.home.storage.knowledge.graph import KnowledgeNode
+from peer.home.storage.nodes import KnowledgeNode
 from peer.home.untrusted import UNTRUSTED_NOTICE
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.messages import format_search_hit

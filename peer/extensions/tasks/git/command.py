@@ -24,7 +24,7 @@ from typing import IO, NamedTuple
 
 from peer.extensions.engines.sandbox.environment import allowed_environment
 from peer.extensions.tasks.git.facts import ObjectFacts
-from peer.home.subprocesses import run_bounded
+from peer.home.processes.subprocesses import run_bounded
 from peer.home.text import one_line
 from peer.platform.encoding import decode_losslessly, encode_losslessly
 from peer.platform.process_trees import (

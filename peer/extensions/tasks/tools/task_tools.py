@@ -42,7 +42,6 @@ from peer.extensions.tasks.views.task_notes import format_note
 from peer.home.caller import TASK_VARIABLE, CallingTask
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import mask_secrets
-from peer.home.storage.nodes import KnowledgeNode
 from peer.home.untrusted import UNTRUSTED_NOTICE
 from peer.home.validation import validate_text
 from peer.interfaces.api.peer import Peer

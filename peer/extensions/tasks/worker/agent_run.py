@@ -49,8 +49,6 @@ from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.equipment import EquipmentError, install_equipment
 from peer.extensions.tasks.worker.hooks import AttemptHooks
 from peer.extensions.tasks.worker.prompt import build_opening_prompt, build_prompt, join_sections
-from peer.home.child_process import TaskProcess, locate_group_records
-from peer.home.departure import is_departing
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.child_process import TaskProcess, locate_group_records

@@ -21,7 +21,6 @@ from peer.extensions.tasks.storage.worker_files import (
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.worker.hooks import AttemptHooks
 from peer.home import lock
-from peer.home.child_process import kill_leftover_processes
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.child_process import kill_leftover_processes

@@ -19,7 +19,7 @@ from peer.extensions.engines.interface.turn_progress import TurnProgress
 from peer.extensions.engines.programs.claude.engine import ClaudeEngine
 from peer.extensions.engines.programs.codex.engine import CodexEngine
 from peer.extensions.engines.supervisor import clean_event
-from peer.home import child_process as process
+from peer.home.processes import child_process as process
 from peer.home.version import PEER_COMMAND
 from peer.platform.processes import is_process_running
 from tests.support.agents.stub_engines import StubWorker, open_stub_worker, print_events
