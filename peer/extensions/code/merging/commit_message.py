@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from peer.extensions.code.git import task_commits
 from peer.extensions.code.git.message_text import parse_message
 from peer.extensions.code.merging.message_hook import HookRejectedError, run_message_hook
 from peer.extensions.code.merging.unmerged import TaskCommit, UserBranch
@@ -111,9 +112,9 @@ def _load_message(peer: LocalPeer, task: Task, index: int) -> CommitMessage:
     queue = peer.home[MergeQueueStore].get(task.code.queue)
     mirror = open_mirror(peer, queue)
     if index < len(task.code.landed):
-        message = saved_work.read_message(peer, mirror, task, task.code.landed[index])
+        message = task_commits.read_message(peer, mirror, task, task.code.landed[index])
     else:
-        message = saved_work.propose_message(peer, mirror, task, queue.state.tip)
+        message = task_commits.propose_message(peer, mirror, task, queue.state.tip)
     return CommitMessage(task.id, index, message.format())
 
 

@@ -12,6 +12,7 @@ from collections.abc import Callable, Hashable, Sequence
 from functools import partial
 from typing import NamedTuple
 
+from peer.extensions.code.git import task_commits
 from peer.extensions.code.queue.batching import BatchPlanner
 from peer.extensions.code.queue.merge_batches import PassedResult, record_batch
 from peer.extensions.code.verification.base_run import BaseRunner, Landing, Log, remove_commits
@@ -24,7 +25,6 @@ from peer.extensions.code.verification.fingerprints import (
 from peer.extensions.code.workspace import checks
 from peer.extensions.code.workspace.checks import CheckResult
 from peer.extensions.engines.omissions import Omission
-from peer.extensions.tasks.git import saved_work
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.git.user_repository import name_integration_branch
 from peer.extensions.tasks.lifecycle import merge_state
@@ -340,7 +340,7 @@ class BatchCheck:
             merge_state.record_failed_check(peer, self._queue, member.task, reason, metadata)
 
     def _describe(self, member: StackedResult, check: CheckSummary | None) -> ResultMetadata:
-        changes = saved_work.summarize_changes(self._mirror, member.commits)
-        metadata = saved_work.add_changes(member.task.result_metadata, changes)
+        changes = task_commits.summarize_changes(self._mirror, member.commits)
+        metadata = task_commits.add_changes(member.task.result_metadata, changes)
         branch = name_integration_branch(self._peer.name, self._queue.state.target)
         return replace(metadata, branch=branch, check=check)

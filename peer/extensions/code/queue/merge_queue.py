@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 
+from peer.extensions.code.git import task_commits
 from peer.extensions.code.merging.peer_branch import update_user_branch
 from peer.extensions.code.merging.refresh import refresh_queues
 from peer.extensions.code.queue.batch_check import (
@@ -398,7 +399,7 @@ class _Step:
             return None if is_uncertain else StackedResult(task, parent, parent, tree)
         attempts = peer.home[TaskStore].list_attempts(task)
         author = (attempts[-1].worker if attempts else "") or peer.address
-        message = saved_work.propose_message(peer, mirror, task, parent).format(task.id)
+        message = task_commits.propose_message(peer, mirror, task, parent).format(task.id)
         commit = mirror.git.create_commit(tree, [parent], author, message)
         return StackedResult(task, parent, commit, tree)
 
@@ -415,11 +416,11 @@ class _Step:
             return mirror.git.resolve_tree(tip)
         merged_commits = []
         if task.code.is_withdrawn:
-            merged_commits = saved_work.list_merged_commits(mirror, task, saved, root)
+            merged_commits = task_commits.list_merged_commits(mirror, task, saved, root)
             is_merged = bool(merged_commits)
         else:
             is_possible = merge_state.may_have_landed_elsewhere(peer, task)
-            is_merged = is_possible and saved_work.has_task_commit(mirror, task, root)
+            is_merged = is_possible and task_commits.has_task_commit(mirror, task, root)
         if is_merged:
             with peer.home.transaction():
                 merge_state.record_manual_merge(peer, queue, task, merged_commits)
