@@ -12,6 +12,7 @@ from peer.platform.shell import join_command
 VERSION = "0.5.0"
 NAME = f"soma-network {VERSION}"
 PACKAGE_ROOT = os.path.abspath(os.path.join(__file__, *[os.pardir] * 3))
+_LAUNCHER = os.path.join(PACKAGE_ROOT, "peer", "kernel", "base", "launcher.py")  # Jobs name it.
 # -E ignores PYTHONPATH and -P the current directory, so a project's `protocol.py` or
 # `sitecustomize.py` is never imported. -I would also hide packages from `pip install --user`.
 ISOLATED_PYTHON = (get_console_python(), "-E", "-P")
@@ -25,7 +26,7 @@ def python_command(module: str) -> tuple[str, ...]:
     # `-m` is preferred because it survives an upgrade of Python, which renames site-packages.
     if PACKAGE_ROOT in site.getsitepackages():
         return (*ISOLATED_PYTHON, "-m", module)
-    return (*ISOLATED_PYTHON, os.path.join(PACKAGE_ROOT, "peer", "launcher.py"), module)
+    return (*ISOLATED_PYTHON, _LAUNCHER, module)
 
 
 PEER_COMMAND = python_command("peer")

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 
 MAX_BROAD_EXCEPTS = 3
 MAX_DIRECTORY_MODULES = 32
+LAUNCHER = "peer/kernel/base/launcher.py"  # A script whose path installed jobs and hooks name.
 PACKAGE_DIRECTORIES = ("peer", "protocol/soma_protocol", "registry/soma_registry")
 IMPORT_STATEMENT = re.compile(r"(?:from \S+ )?import (?:\([^)]*|.*)")
 SLOW_LIBRARIES = {"croniter", "mcp", "nats", "numpy", "pydantic", "pydantic_core"}
@@ -66,14 +67,21 @@ def test_import_contracts_exempt_no_import(root: Path) -> None:
     assert not [each["id"] for each in contracts if "ignore_imports" in each]
 
 
-def test_every_module_of_the_core_belongs_to_a_layer(root: Path, sources: list[Source]) -> None:
+def test_contract_of_the_core_lists_exactly_the_directories(
+    root: Path, sources: list[Source]
+) -> None:
     config = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))
     [layers] = [
         c["layers"] for c in config["tool"]["importlinter"]["contracts"] if c["id"] == "layers"
     ]
-    prefixes = tuple(layer.replace(".", "/") for layer in layers)
-    paths = [source.path for source in sources if source.path.startswith("peer/")]
-    assert not [path for path in paths if not path.startswith(prefixes) and "__init__" not in path]
+    paths = {source.path for source in sources if source.path.startswith("peer/")}
+    paths -= {"peer/__init__.py", LAUNCHER}
+    assert {path.split("/")[1].removesuffix(".py") for path in paths} == set(layers)
+    assert not [path for path in paths if "/base/" in path]
+    table = re.findall(r"(?m)^\| `peer/(\w+)/` \|", (root / "ARCHITECTURE.md").read_text("utf-8"))
+    assert table == layers[:0:-1]
+    [launcher] = [source for source in sources if source.path == LAUNCHER]
+    assert set(find_imported_names(launcher.tree)) <= sys.stdlib_module_names
 
 
 def test_no_import_cycle_passes_through_the_init_module_of_a_package() -> None:
@@ -100,7 +108,8 @@ PLANTED = [
     ("soma_protocol.errors", "soma_registry.interface", "Top-level packages"),
     ("soma_registry.interface", "peer.home.clock", "Top-level packages"),
     ("peer.home.clock", "peer.service.tick.phases", "Layers of the core"),
-    ("peer.bus.delivery.remote_epochs", "peer.bus.mail.send", "Layers of the core"),
+    ("peer.bus.delivery.remote_epochs", "peer.knowledge.globs", "Layers of the core"),
+    ("peer.agents.turns.limits", "peer.service.hooks", "Layers of the core"),
     ("peer.home.storage.key_value", "peer.trust.governance.charter_rules", "Layers of the core"),
     (
         "peer.extensions.tasks.budgets.limits",

@@ -3,6 +3,10 @@
 `python launcher.py MODULE ARGUMENTS` behaves like `python -m MODULE ARGUMENTS`, but it imports the
 packages that this file belongs to. `peer.home.version.python_command` uses it instead of
 PYTHONPATH, which is under the control of whichever project the user is working in.
+
+This file must not move: scheduled jobs and the hooks of agent programs name its path, and Codex
+asks the user again whenever a hook's command changes. Its directories are neither packages nor a
+layer, and it imports nothing of the project.
 """
 
 import os
@@ -10,7 +14,7 @@ import runpy
 import sys
 
 if __name__ == "__main__":
-    package_root = os.path.abspath(os.path.join(__file__, *[os.pardir] * 2))
+    package_root = os.path.abspath(os.path.join(__file__, *[os.pardir] * 4))
     # A checkout keeps `soma_protocol` and `soma_registry` one level below the root.
     directories = [package_root] + [
         os.path.join(package_root, name)
