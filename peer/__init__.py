@@ -14,9 +14,9 @@ if TYPE_CHECKING:
     from typing import Any
 
     from peer.agents import turn
-    from peer.agents.turns.briefing import TurnBriefing as TurnBriefing
-    from peer.agents.turns.briefing import TurnMessage as TurnMessage
-    from peer.agents.turns.routines.status import RoutineStatus as RoutineStatus
+    from peer.agents.briefing.builder import TurnBriefing as TurnBriefing
+    from peer.agents.briefing.builder import TurnMessage as TurnMessage
+    from peer.agents.routines.status import RoutineStatus as RoutineStatus
     from peer.bus.mail.cancel import Cancelled as Cancelled
     from peer.bus.mail.erase import Erased as Erased
     from peer.bus.mail.message import Message as Message
@@ -53,8 +53,8 @@ if TYPE_CHECKING:
 _MODULES = {
     "peer.interfaces.api.peer": ("Peer",),
     "peer.agents.turn": ("Turn",),
-    "peer.agents.turns.briefing": ("TurnBriefing", "TurnMessage"),
-    "peer.agents.turns.routines.status": ("RoutineStatus",),
+    "peer.agents.briefing.builder": ("TurnBriefing", "TurnMessage"),
+    "peer.agents.routines.status": ("RoutineStatus",),
     "peer.bus.mail.cancel": ("Cancelled",),
     "peer.bus.mail.erase": ("Erased",),
     "peer.bus.mail.message": ("Message",),

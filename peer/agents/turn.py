@@ -19,25 +19,24 @@ from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Generic, Literal, Protocol, TypeVar, cast
 
+from peer.agents.briefing.builder import TurnBriefing, TurnMessage, build_briefing
+from peer.agents.briefing.prompt import fit_briefing, format_briefing
+from peer.agents.routines import reminders
+from peer.agents.routines.status import RoutineStatus, list_routines
 from peer.agents.turns import lifecycle
-from peer.agents.turns.briefing import TurnBriefing, TurnMessage, build_briefing
 from peer.agents.turns.launcher import TURN_LOCK
-from peer.agents.turns.prompt import fit_briefing, format_briefing
-from peer.agents.turns.result import TurnResult
-from peer.agents.turns.routines import reminders
-from peer.agents.turns.routines.status import RoutineStatus, list_routines
+from peer.agents.turns.store import TurnRecord, TurnResult
 from peer.home import lock
 from peer.home.caller import TURN_PROGRAM, UNREGISTERED, Caller
 from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely
-from peer.home.storage.turns import TurnRecord
 from peer.home.text import Row
 from peer.knowledge.reputation.scores import ReputationScorer
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
-    from peer.agents.turns.team import Announced
+    from peer.agents.briefing.team import Announced
     from peer.bus.mail.message import Message
     from peer.bus.mail.send import Kind, Sent
     from peer.knowledge.insights.feedback import Verdict

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from zlib import crc32
 
 from peer.home import keys
-from peer.home.agent_config import find_host_folder
+from peer.home.agent_facts import find_host_folder
 from peer.home.caller import Caller, get_agent_name
 from peer.home.clock import Clock, Entropy, SystemClock, SystemEntropy
 from peer.home.config.settings import SETTINGS_FILE, Settings, load_settings

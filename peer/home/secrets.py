@@ -30,7 +30,7 @@ from typing import TYPE_CHECKING
 
 from peer.home import keys
 from peer.home.agent_access import list_identity_folders
-from peer.home.agent_config import find_host_folder, load_agent_config
+from peer.home.agent_facts import find_host_folder, load_agent_config
 from peer.home.extension_points import list_hooks
 from peer.home.repository import list_working_trees, query_git
 from peer.home.secret_files import list_stored_tokens

@@ -19,7 +19,7 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import TYPE_CHECKING
 
-from peer.home.agent_config import find_host_folder
+from peer.home.agent_facts import find_host_folder
 from peer.home.storage import paths
 from soma_protocol.errors import HomeError, NotFoundError, ShareError, UsageError, WrongShareError
 from soma_protocol.records import replace

@@ -15,7 +15,7 @@ from peer.bus.delivery import key_state
 from peer.bus.delivery.card import publish_card
 from peer.bus.delivery.write_heartbeat import publish_heartbeat
 from peer.home import keys, lock
-from peer.home.agent_config import find_host_folder, list_agent_folders
+from peer.home.agent_facts import find_host_folder, list_agent_folders
 from peer.home.clock import Clock, Entropy
 from peer.home.effective_documents import apply_revocations
 from peer.home.git_remote.access import require_private

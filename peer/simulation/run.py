@@ -23,11 +23,11 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
+from peer.agents.definition.directory import CHECKLIST_FILE
 from peer.agents.turn import PeerFactory, Turn, TurnFunction, run_turn_in_process
-from peer.agents.turns.directory import CHECKLIST_FILE
 from peer.agents.turns.lifecycle import may_begin_turn
 from peer.bus.mail.send import build_message_body, send_items
-from peer.home.agent_config import AgentConfig
+from peer.home.agent_facts import AgentConfig
 from peer.home.caller import AGENT_MARKERS
 from peer.home.clock import seed_random_module
 from peer.service.tick.phases import run_tick

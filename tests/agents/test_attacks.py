@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 
 from peer import Turn
-from peer.agents.turns import briefing, launcher, lifecycle
+from peer.agents.briefing import builder as briefing
+from peer.agents.turns import launcher, lifecycle
 from peer.agents.turns.limits import build_agent_status
-from peer.agents.turns.result import TurnResult
+from peer.agents.turns.store import TurnResult
 from peer.bus.mail.send import send_items
 from peer.home.caller import UNREGISTERED, Caller
 from soma_protocol import DAY_MS, HOUR_MS

@@ -8,11 +8,11 @@ from datetime import timedelta
 import pytest
 
 from peer import Turn
+from peer.agents.routines.status import list_routines
+from peer.agents.status import list_agent_turns, list_agents
 from peer.agents.turns import lifecycle
 from peer.agents.turns.limits import pause_agent, resume_agent
-from peer.agents.turns.result import TurnResult
-from peer.agents.turns.routines.status import list_routines
-from peer.interfaces.views.agents import list_agent_turns, list_agents
+from peer.agents.turns.store import TurnResult
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import NotFoundError
 from tests.support import homes

@@ -9,11 +9,11 @@ import pytest
 from peer import Turn
 from peer.agents.runner import __main__ as runner
 from peer.agents.runner.context import RunningTurn
+from peer.agents.status import list_agents
 from peer.agents.turns import lifecycle
 from peer.agents.turns.limits import pause_agent, resume_agent
-from peer.agents.turns.result import TurnResult
+from peer.agents.turns.store import TurnResult
 from peer.interfaces.views.action_items import list_action_items
-from peer.interfaces.views.agents import list_agents
 from peer.membership.stewards.halts import sign_halt, sign_resume
 from soma_protocol import DAY_MS, HOUR_MS
 from tests.support import homes

@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from peer.home.agent_config import IDLE_AGENTS_PER_TICK
+from peer.home.agent_facts import IDLE_AGENTS_PER_TICK
 from peer.home.storage import state_keys
 from peer.home.tick_report import TickReport
 from peer.service.tick import runner

@@ -14,9 +14,9 @@ from fnmatch import fnmatch
 from itertools import pairwise
 from pathlib import PurePath
 
+from peer.agents.definition.directory import SCRIPT_SUFFIXES
 from peer.agents.definition.hooks import AgentRequest, DefinitionHooks
-from peer.agents.turns.directory import SCRIPT_SUFFIXES
-from peer.home.agent_config import (
+from peer.home.agent_facts import (
     AgentConfig,
     find_host_folder,
     is_agent_home,

@@ -16,7 +16,7 @@ from peer.agents.runner.context import RunningTurn
 from peer.agents.runner.ticker import Ticker, load_ticker
 from peer.agents.turns import launcher
 from peer.agents.turns.hooks import TurnHooks
-from peer.agents.turns.result import TurnResult
+from peer.agents.turns.store import TurnResult
 from peer.home import lock
 from peer.home.caller import TURN_PROGRAM, Caller
 from peer.home.clock import sleep_ms

@@ -9,10 +9,10 @@ from __future__ import annotations
 import sys
 from contextlib import suppress
 
+from peer.agents.routines import checks
+from peer.agents.routines.conditions import poll_condition
+from peer.agents.routines.files import collect_files, record_copy_failure
 from peer.agents.runner.ticker import load_ticker
-from peer.agents.turns.routines import checks
-from peer.agents.turns.routines.conditions import poll_condition
-from peer.agents.turns.routines.files import collect_files, record_copy_failure
 from peer.home import lock
 from peer.home.clock import sleep_ms
 from peer.home.environment import use_user_environment

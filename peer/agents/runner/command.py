@@ -7,7 +7,7 @@ import sysconfig
 from collections import deque
 
 from peer.agents.runner.context import RunningTurn
-from peer.agents.turns.result import TurnResult
+from peer.agents.turns.store import TurnResult
 from peer.home.processes.child_process import TaskProcess
 from peer.home.version import PEER_COMMAND
 from peer.platform.shell import build_shell_command

@@ -9,9 +9,9 @@ from contextlib import suppress
 from peer.agents.runner.ticker import load_ticker
 from peer.agents.turns import launcher
 from peer.agents.turns.limits import PAUSED_BY_USER
-from peer.agents.turns.result import CANCELLED, TurnResult
+from peer.agents.turns.store import CANCELLED, TurnResult
 from peer.home import lock
-from peer.home.agent_config import is_agent_home, load_agent_config
+from peer.home.agent_facts import is_agent_home, load_agent_config
 from peer.home.caller import PROGRAM_VARIABLE, TURN_PROGRAM, TURN_VARIABLE
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.child_process import TaskProcess

@@ -17,6 +17,6 @@ model takes part in these decisions, which the modules make in this order:
 Extensions take part through `hooks`.
 
 A cause is handled only in the transaction that records its turn's success, so a kill at any point
-repeats the turn, whose actions are then replayed from the journal (`peer.home.journal`). An
+repeats the turn, whose actions are then replayed from the journal (`peer.agents.journal.replay`). An
 agent has at most one running turn.
 """

@@ -13,13 +13,13 @@ from peer.agents.turns import outcomes
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.limits import find_obstacle
 from peer.agents.turns.states import activate_cause, apply_event
+from peer.agents.turns.store import Cause
 from peer.bus.mail.message import FYI_PRIORITY
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys, statistics
 from peer.home.storage.mail.messages import StoredMessage
-from peer.home.storage.turns import Cause
 from peer.home.text import Row, one_line
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import OWNERS, Action, classify, find_allowed_ids

@@ -11,15 +11,15 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
+from peer.agents.journal.mail import ITEM
+from peer.agents.journal.replay import hash_arguments, record_action
 from peer.agents.turns import causes
+from peer.agents.turns.store import Cause, TurnRecord
 from peer.bus.mail.message import FYI_PRIORITY
 from peer.bus.mail.send import send_items
 from peer.bus.mail.sender import find_message, load_readable_head
-from peer.bus.mail.turn_mail import ITEM
-from peer.home.journal import hash_arguments, record_action
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
-from peer.home.storage.turns import Cause, TurnRecord
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical
 from soma_protocol.errors import HomeError, SomaError

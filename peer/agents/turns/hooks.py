@@ -9,10 +9,10 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from peer.agents.turns.store import Cause
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
-from peer.home.storage.turns import Cause
 from peer.home.text import Row
 
 if TYPE_CHECKING:

@@ -15,15 +15,15 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 
+from peer.agents.routines.checks import list_due_checks, start_checks
+from peer.agents.routines.slots import collect_runs
+from peer.agents.routines.status import summarize_problems
 from peer.agents.turns.causes import collect_causes, list_happened_causes
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.limits import build_agent_status, find_obstacle, list_due_causes
-from peer.agents.turns.result import TurnResult
-from peer.agents.turns.routines.checks import list_due_checks, start_checks
-from peer.agents.turns.routines.slots import collect_runs
-from peer.agents.turns.routines.status import summarize_problems
+from peer.agents.turns.store import TurnRecord, TurnResult
 from peer.home import lock
-from peer.home.agent_config import find_host_folder, list_agent_folders, load_agent_config
+from peer.home.agent_facts import find_host_folder, list_agent_folders, load_agent_config
 from peer.home.caller import TOOL_PROCESS_SUFFIX, TURN_VARIABLE
 from peer.home.clock import sleep_ms
 from peer.home.environment import start_user_process
@@ -32,7 +32,6 @@ from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely
 from peer.home.storage import state_keys
 from peer.home.storage.paths import get_home_root, make_private_folder, write_private
-from peer.home.storage.turns import TurnRecord
 from peer.home.version import python_command
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import open_hosted_agent
@@ -80,7 +79,7 @@ def update_agent(peer: LocalPeer) -> None:
 
         report_stopped_requests(peer)
     if get_authorization(peer).may_act and peer.home.routines.has_notice():
-        from peer.agents.turns.routines.approvals import send_notices
+        from peer.agents.routines.approvals import send_notices
 
         send_notices(peer)
 
@@ -261,8 +260,8 @@ def _launch(peer: LocalPeer, turn: TurnRecord, ticker_module: str) -> None:
 
 
 def _write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:
-    from peer.agents.turns.briefing import build_briefing
-    from peer.agents.turns.prompt import fit_briefing, format_briefing
+    from peer.agents.briefing.builder import build_briefing
+    from peer.agents.briefing.prompt import fit_briefing, format_briefing
 
     parent = os.path.dirname(folder)
     make_private_folder(parent)

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.agents.routines.reminders import set_follow_up
 from peer.agents.turns import causes, outcomes
 from peer.agents.turns.final_text import (
     CANCELLATION,
@@ -20,13 +21,11 @@ from peer.agents.turns.final_text import (
     send_notice,
 )
 from peer.agents.turns.limits import find_obstacle, list_due_causes
-from peer.agents.turns.result import CANCELLED, TurnResult
-from peer.agents.turns.routines.reminders import set_follow_up
 from peer.agents.turns.states import UNFINISHED_REQUEST_STATES, apply_event
+from peer.agents.turns.store import CANCELLED, Cause, TurnRecord, TurnResult
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import mask_secrets
 from peer.home.storage import state_keys, statistics
-from peer.home.storage.turns import Cause, TurnRecord
 from peer.home.text import one_line, truncate
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical

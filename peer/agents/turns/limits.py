@@ -8,11 +8,11 @@ from contextlib import suppress
 
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.states import UNFINISHED_REQUEST_STATES, apply_event
-from peer.home.agent_config import load_agent_config
+from peer.agents.turns.store import Cause
+from peer.home.agent_facts import load_agent_config
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
-from peer.home.storage.turns import Cause
 from peer.home.storage.usage import UsageStore
 from peer.home.text import format_usd, one_line
 from peer.trust.governance.authorization import get_authorization

@@ -10,10 +10,10 @@ All functions require a transaction.
 from __future__ import annotations
 
 from peer.agents.turns.states import MAX_CHAIN_TURNS, TRANSITIONS, apply_event
+from peer.agents.turns.store import Cause
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
-from peer.home.storage.turns import Cause
 from peer.trust.policy import Action, allows
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Answer, Completion, ItemHead, Note

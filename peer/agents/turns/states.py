@@ -1,7 +1,7 @@
 """The states of a cause, and the events that change them.
 
 A cause is a *request*, which a turn serves, or an *outcome* that a turn waits for, such as the
-answer to its question. Both name the journal of that turn. `peer.home.storage.turns` describes
+answer to its question. Both name the journal of that turn. `peer.agents.turns.store` describes
 each state.
 """
 
@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Literal
 
+from peer.agents.turns.store import Cause, CauseState
 from peer.home.local_peer import LocalPeer
-from peer.home.storage.turns import Cause, CauseState
 
 MAX_CHAIN_TURNS = 10
 

@@ -11,7 +11,7 @@ Checks run outside any transaction, and at most once a minute in a long-running 
 from __future__ import annotations
 
 from peer.bus.health.self_checks import CheckResult, run_check
-from peer.home.agent_config import is_agent_home
+from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import mask_secrets
 from peer.home.storage.problems import Problem

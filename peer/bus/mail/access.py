@@ -13,7 +13,7 @@ from contextlib import suppress
 
 from peer.bus.mail.hooks import MailHooks
 from peer.bus.mail.sender import load_readable_head
-from peer.home.agent_config import is_agent_home
+from peer.home.agent_facts import is_agent_home
 from peer.home.agent_programs import PROGRAM_NAMES
 from peer.home.caller import TASK_VARIABLE, TURN_PROGRAM, get_agent_name
 from peer.home.extension_points import list_hooks

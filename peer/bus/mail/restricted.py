@@ -19,7 +19,7 @@ from peer.bus.delivery import pushes
 from peer.bus.delivery.pending import send_messages
 from peer.bus.delivery.remote_epochs import get_ended_epochs
 from peer.home import ingest
-from peer.home.agent_config import is_agent_home
+from peer.home.agent_facts import is_agent_home
 from peer.home.caller import get_agent_name
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer

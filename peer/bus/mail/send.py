@@ -20,6 +20,7 @@ from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, Literal
 
+from peer.agents.journal.mail import begin_action, find_open_alert, get_delivery_state
 from peer.bus.delivery import key_state
 from peer.bus.delivery.pending import send_messages
 from peer.bus.delivery.send import (
@@ -41,8 +42,7 @@ from peer.bus.mail.recipients import (
     resolve_recipients,
 )
 from peer.bus.mail.sender import describe_sender
-from peer.bus.mail.turn_mail import begin_action, find_open_alert, get_delivery_state
-from peer.home.agent_config import exports_insights
+from peer.home.agent_facts import exports_insights
 from peer.home.extension_points import list_hooks
 from peer.home.item_kinds import find_refusal
 from peer.home.local_peer import LocalPeer
@@ -355,7 +355,7 @@ def send_items(
         encrypt: Whether to insist on encryption for single recipients, which permits credentials.
         depth: The number of automatic replies since a user wrote; 0 if a user is writing.
         is_interim: Given only for the item that ends a turn: whether a continuation follows. Any
-            other item of a turn is subject to `peer.bus.mail.turn_mail`.
+            other item of a turn is subject to `peer.agents.journal.mail`.
         in_transaction: A callback to run in the transaction that stores the items.
         record_ids: Another such callback, which gets the ids of the items once they are stored.
 

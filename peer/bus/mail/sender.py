@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from peer.bus.mail.hooks import MailHooks, SenderFields
-from peer.home.agent_config import is_agent_home
+from peer.home.agent_facts import is_agent_home
 from peer.home.caller import TURN_PROGRAM, get_agent_name
 from peer.home.extension_points import list_hooks
 from peer.home.item_kinds import load_stored_item

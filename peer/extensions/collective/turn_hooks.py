@@ -6,10 +6,10 @@ from collections.abc import Iterator, Sequence
 from types import MappingProxyType
 
 from peer.agents.turns.hooks import BriefingSection, TurnHooks, are_insights_shown
+from peer.agents.turns.store import Cause
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
-from peer.home.storage.turns import Cause
 from peer.home.text import Row, one_line
 from peer.home.untrusted import quote_untrusted
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator
 
-from peer.home.agent_config import find_host_folder
+from peer.home.agent_facts import find_host_folder
 from peer.home.findings import Findings
 from peer.home.local_peer import LocalPeer
 from peer.service.hooks import Identities, ServiceHooks, UninstallStep

@@ -8,7 +8,7 @@ from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.state_keys import CAPACITY, LATE_REPORT, UNREPORTED_WORK
 from peer.extensions.tasks.storage.statistics import has_any_task, has_task_work, list_task_roles
 from peer.extensions.tasks.storage.worker_files import list_open_workspaces
-from peer.home.agent_config import is_agent_home
+from peer.home.agent_facts import is_agent_home
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.service.tick.jobs import Job, Tick

@@ -10,7 +10,7 @@ from peer.extensions.tasks.heartbeat.cadence import BUSY_TICK_INTERVAL_MS, is_ti
 from peer.extensions.tasks.storage.statistics import has_any_task, list_task_roles
 from peer.extensions.tasks.storage.worker_files import OPEN_ATTEMPTS, slot_lock_name
 from peer.home import lock
-from peer.home.agent_config import find_host_folder
+from peer.home.agent_facts import find_host_folder
 from peer.home.findings import Findings
 from peer.home.local_peer import LocalPeer
 from peer.service.hooks import Identities, Pace, ServiceHooks

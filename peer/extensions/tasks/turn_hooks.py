@@ -7,11 +7,11 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING
 
 from peer.agents.turns.hooks import BriefingSection, TurnHooks
+from peer.agents.turns.store import Cause
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.turns.task_records import compute_task_cost, list_ended_tasks
-from peer.home.agent_config import load_agent_config
+from peer.home.agent_facts import load_agent_config
 from peer.home.local_peer import LocalPeer
-from peer.home.storage.turns import Cause
 from peer.home.text import Row
 from peer.home.untrusted import quote_untrusted
 

@@ -21,11 +21,13 @@ from peer.home.storage.database import Database, Store
 from peer.home.storage.paths import DATABASE_FILE
 
 if TYPE_CHECKING:
+    from peer.agents.journal.store import JournalStore
+    from peer.agents.routines.store import RoutineStore
+    from peer.agents.turns.store import TurnStore
     from peer.home.storage.governance.documents import DocumentStore
     from peer.home.storage.governance.escalations import EscalationStore
     from peer.home.storage.governance.misbehaviour import MisbehaviourStore
     from peer.home.storage.governance.outgoing import OutgoingStore
-    from peer.home.storage.journal import JournalStore
     from peer.home.storage.key_value import KeyValueStore
     from peer.home.storage.mail.attachments import AttachmentStore
     from peer.home.storage.mail.erasures import ErasureStore
@@ -43,8 +45,6 @@ if TYPE_CHECKING:
     from peer.home.storage.neighbours import NeighbourStore
     from peer.home.storage.nodes import NodeStore
     from peer.home.storage.problems import ProblemStore
-    from peer.home.storage.routines import RoutineStore
-    from peer.home.storage.turns import TurnStore
 
 
 StoreT = TypeVar("StoreT", bound=Store)

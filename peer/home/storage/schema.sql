@@ -514,7 +514,7 @@ CREATE INDEX forward_queue_due ON forward_queue (source, due_ms);
 
 -- === Agents ======================================================================================
 
--- An agent's turns and their causes. `peer.home.storage.turns` describes the columns.
+-- An agent's turns and their causes. `peer.agents.turns.store` describes the columns.
 CREATE TABLE turn (
     id              INTEGER PRIMARY KEY,
     started_at      INTEGER NOT NULL,
@@ -557,7 +557,7 @@ CREATE TABLE turn_cause (
 CREATE INDEX turn_cause_unhandled ON turn_cause (row_id) WHERE state NOT IN ('handled', 'dropped');
 CREATE INDEX turn_cause_journal ON turn_cause (journal_id);
 
--- The actions of turns. `peer.home.storage.journal` describes the columns.
+-- The actions of turns. `peer.agents.journal.store` describes the columns.
 CREATE TABLE journal_entry (
     id           INTEGER PRIMARY KEY,
     journal_id   INTEGER NOT NULL,
@@ -570,7 +570,7 @@ CREATE TABLE journal_entry (
 );
 CREATE INDEX journal_entry_journal ON journal_entry (journal_id);
 
--- An agent's routines and reminders. `peer.home.storage.routines` describes the columns.
+-- An agent's routines and reminders. `peer.agents.routines.store` describes the columns.
 CREATE TABLE routine (
     name                TEXT PRIMARY KEY,
     text                TEXT NOT NULL,

@@ -9,8 +9,8 @@ from __future__ import annotations
 import os
 import sys
 
+from peer.agents.briefing.builder import decode_briefing
 from peer.agents.turn import Turn, load_function
-from peer.agents.turns.briefing import decode_briefing
 from peer.home.caller import TURN_VARIABLE
 from peer.interfaces.api.peer import Peer
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from contextlib import closing
 
-from peer.home.agent_config import find_host_folder
+from peer.agents.status import list_agents
+from peer.home.agent_facts import find_host_folder
 from peer.home.local_peer import open_peer
 from peer.home.storage.paths import list_identities
 from peer.home.text import Row
-from peer.interfaces.views.agents import list_agents
 from peer.knowledge.gossip.status import LinkStatus, list_link_statuses
 from peer.service.tick.receiving import fetch_presence
 from soma_protocol.records import replace

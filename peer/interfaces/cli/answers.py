@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from peer.agents.status import list_agents
 from peer.bus.mail.access import may_read
 from peer.bus.mail.message import Message
 from peer.bus.mail.replies import Stage
@@ -18,7 +19,6 @@ from peer.interfaces.formatting.messages import format_message
 from peer.interfaces.operation import Result
 from peer.interfaces.operations.send import send
 from peer.interfaces.reading import open_mailbox
-from peer.interfaces.views.agents import list_agents
 from peer.trust.governance.home_peers import has_agents
 from soma_protocol.errors import SomaError, UsageError
 

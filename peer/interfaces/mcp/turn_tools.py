@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from datetime import timedelta
 from typing import Literal
 
+from peer.agents.briefing.builder import decode_briefing
 from peer.agents.turn import Turn
-from peer.agents.turns.briefing import decode_briefing
 from peer.bus.mail.send import Sent
 from peer.home.caller import TURN_VARIABLE
 from peer.home.text import one_line

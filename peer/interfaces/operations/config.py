@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from typing import Annotated, Any, Literal
 
 from peer.home import marks
-from peer.home.agent_config import find_host_folder
+from peer.home.agent_facts import find_host_folder
 from peer.home.config import settings, settings_editor
 from peer.home.config.settings import ResolvedSetting
 from peer.home.environment import record_user_environment

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Annotated
 
-from peer.agents.turns.routines import reminders
-from peer.agents.turns.routines.status import (
+from peer.agents.routines import reminders
+from peer.agents.routines.status import (
     RoutineStatus,
     format_local_time,
     format_routine,
     list_routines,
 )
-from peer.home.agent_config import is_agent_home
+from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row
 from peer.home.untrusted import quote_untrusted

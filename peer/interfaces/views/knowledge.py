@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from contextlib import closing, suppress
 from functools import partial
 
-from peer.home.agent_config import list_agent_folders
+from peer.home.agent_facts import list_agent_folders
 from peer.home.caller import get_agent_name
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer

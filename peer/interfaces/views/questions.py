@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from peer.bus.mail.hooks import get_routing
 from peer.bus.mail.sender import load_readable_head
-from peer.home.agent_config import is_agent_home
+from peer.home.agent_facts import is_agent_home
 from peer.home.caller import TURN_PROGRAM, format_author
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer

@@ -110,7 +110,7 @@ def _get_next_tick_ms(peer: LocalPeer) -> int | None:
 def _list_agents(peer: LocalPeer) -> list[AgentSummary]:
     if not has_agents(peer):
         return []
-    from peer.interfaces.views.agents import list_agents
+    from peer.agents.status import list_agents
 
     return list_agents(peer)
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from peer.agents.status import list_agents
 from peer.bus.mail.message import Message
 from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.reading import open_mailbox
-from peer.interfaces.views.agents import list_agents
 from peer.interfaces.views.status import list_neighbours
 from peer.interfaces.web import filters
 from peer.interfaces.web.models import Page, PageRequest

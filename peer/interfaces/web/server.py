@@ -37,7 +37,7 @@ from starlette.responses import (
 from starlette.routing import Route
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
-from peer.home.agent_config import list_agent_folders
+from peer.home.agent_facts import list_agent_folders
 from peer.home.clock import SystemClock, SystemEntropy
 from peer.home.storage import open_home_in
 from peer.home.storage.paths import DATABASE_FILE, Identity

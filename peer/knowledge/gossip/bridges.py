@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager, closing, suppress
 from itertools import count
 
-from peer.home.agent_config import find_host_folder
+from peer.home.agent_facts import find_host_folder
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.shared_folder import fetch_marker
 from peer.home.storage.paths import Identity, get_home_root, get_identity_dir

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 
-from peer.home.agent_config import find_host_folder
+from peer.home.agent_facts import find_host_folder
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage import state_keys
 from peer.home.storage.paths import list_identities

@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, Protocol, TypeVar
 
+from peer.agents.turns.store import TurnRecord
 from peer.home.extension_points import list_hooks
-from peer.home.storage.turns import TurnRecord
 from peer.home.text import Row, format_timestamp
 from peer.knowledge.hooks import KnowledgeHooks, PrivateRecord
 from soma_protocol.names import to_short_name

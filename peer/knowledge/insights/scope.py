@@ -7,7 +7,7 @@ import re
 from collections.abc import Collection
 
 from peer.bus.mail.reachability import refresh_if_reachable
-from peer.home.agent_config import is_agent_home
+from peer.home.agent_facts import is_agent_home
 from peer.home.caller import Caller
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer

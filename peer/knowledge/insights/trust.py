@@ -30,7 +30,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import cached_property
 
-from peer.home.agent_config import is_agent_home, load_agent_config
+from peer.home.agent_facts import is_agent_home, load_agent_config
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.nodes import KnowledgeNode

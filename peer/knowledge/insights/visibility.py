@@ -30,7 +30,7 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Iterable, Sequence
 
-from peer.home.agent_config import exports_insights, is_agent_home
+from peer.home.agent_facts import exports_insights, is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home
 from peer.home.storage.nodes import KnowledgeNode

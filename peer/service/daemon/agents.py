@@ -9,11 +9,11 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import NamedTuple
 
+from peer.agents.routines.checks import list_due_checks
+from peer.agents.routines.watches import FolderWatches
 from peer.agents.turns.launcher import is_tick_needed
-from peer.agents.turns.routines.checks import list_due_checks
-from peer.home.agent_config import list_agent_folders
+from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
-from peer.service.daemon.folder_watches import FolderWatches
 from peer.service.daemon.watcher import FolderScanner
 from peer.service.tick.agents import is_active_agent
 from peer.service.tick.runner import run_monitored_tick

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 from peer.home import lock
-from peer.home.agent_config import find_host_folder
+from peer.home.agent_facts import find_host_folder
 from peer.home.clock import SystemClock
 from peer.home.storage.paths import Identity, list_identities, write_private
 from peer.service.daemon.supervisor import (

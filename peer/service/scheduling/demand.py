@@ -5,7 +5,7 @@ from __future__ import annotations
 from contextlib import suppress
 
 from peer.home import marks
-from peer.home.agent_config import list_agent_folders
+from peer.home.agent_facts import list_agent_folders
 from peer.home.caller import is_called_by_agent
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer

@@ -13,7 +13,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from peer.home import marks
-from peer.home.agent_config import find_host_folder
+from peer.home.agent_facts import find_host_folder
 from peer.home.config import settings, settings_editor
 from peer.home.lock import wait_for_lock
 from peer.home.storage.paths import (

@@ -12,7 +12,7 @@ from contextlib import ExitStack, closing, contextmanager
 
 from peer.agents.turns.launcher import is_idle
 from peer.home import lock
-from peer.home.agent_config import (
+from peer.home.agent_facts import (
     IDLE_AGENTS_PER_TICK,
     is_agent_home,
     list_agent_folders,

@@ -16,7 +16,7 @@ from __future__ import annotations
 import hashlib
 
 from peer.home import ingest
-from peer.home.agent_config import is_agent_home
+from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.trust.approvals import signed
 from peer.trust.approvals.store import ApprovalStore

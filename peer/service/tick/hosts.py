@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from peer.bus.health.self_checks import enable_builtin_checks
-from peer.home.agent_config import list_agent_folders
+from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
 from peer.home.tick_report import TickReport
 from peer.service.tick.runner import announce_next_tick, run_monitored_tick

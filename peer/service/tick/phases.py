@@ -25,7 +25,7 @@ from peer.bus.delivery.write_receipts import audit_own_receipt, write_due_receip
 from peer.bus.health.alerts import run_self_checks
 from peer.bus.health.liveness import update_liveness
 from peer.home import lock
-from peer.home.agent_config import is_agent_home
+from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.join_files import is_joining

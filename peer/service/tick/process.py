@@ -11,7 +11,7 @@ from collections.abc import Callable
 from itertools import islice
 
 from peer.bus.delivery.hooks import ITEM_RECEIVERS
-from peer.home.agent_config import is_agent_home
+from peer.home.agent_facts import is_agent_home
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely

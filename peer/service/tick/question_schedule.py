@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from hashlib import sha256
 
-from peer.home.agent_config import is_agent_home
+from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys, statistics
 from soma_protocol import limits

@@ -16,7 +16,7 @@ from collections.abc import Collection
 from peer.agents.turns.causes import accept_question, give_up_question
 from peer.bus.mail.send import ItemOptions, compose_item
 from peer.home import ingest
-from peer.home.agent_config import is_agent_home
+from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely
 from peer.home.storage import state_keys

@@ -19,7 +19,7 @@ from typing import Any, Self
 from peer.bus.health.log import PeerLog
 from peer.bus.health.self_checks import enable_builtin_checks
 from peer.home import lock
-from peer.home.agent_config import (
+from peer.home.agent_facts import (
     find_host_folder,
     is_agent_home,
     list_agent_folders,

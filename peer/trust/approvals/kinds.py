@@ -70,7 +70,7 @@ class ApprovalKind:
 
 
 APPROVAL_KINDS = ExtensionPoint[type[ApprovalKind]]("approval_kinds")
-_CORE_KINDS = {"routine": "peer.agents.turns.routines.approvals:RoutineApprovals"}
+_CORE_KINDS = {"routine": "peer.agents.routines.approvals:RoutineApprovals"}
 
 
 def list_kind_names() -> list[str]:

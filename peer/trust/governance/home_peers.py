@@ -10,7 +10,7 @@ import os
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 
-from peer.home.agent_config import find_host_folder, list_agent_folders
+from peer.home.agent_facts import find_host_folder, list_agent_folders
 from peer.home.effective_documents import load_effective_documents, load_effective_roster
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage import Home, open_home_in

@@ -12,7 +12,7 @@ from collections.abc import Collection, Sequence
 from contextlib import closing
 from typing import TYPE_CHECKING
 
-from peer.home.agent_config import list_agent_folders
+from peer.home.agent_facts import list_agent_folders
 from peer.home.storage import Home, open_home_in, state_keys
 
 if TYPE_CHECKING:

@@ -7,8 +7,8 @@ from collections.abc import Callable
 import pytest
 
 from peer import Turn
+from peer.agents.briefing.prompt import MAX_BRIEFING_BYTES
 from peer.agents.turns.limits import pause_agent
-from peer.agents.turns.prompt import MAX_BRIEFING_BYTES
 from peer.extensions.collective.operations import charter as votes
 from peer.extensions.collective.voting.proposals import list_agreed_values
 from peer.membership.stewards.charters import add_goal

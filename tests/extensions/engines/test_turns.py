@@ -14,6 +14,7 @@ import pytest
 
 from peer.agents.runner.context import RunningTurn
 from peer.agents.turns import launcher, lifecycle
+from peer.agents.turns.store import TurnRecord
 from peer.extensions.engines.interface.driver import encode_event
 from peer.extensions.engines.interface.engine import STUCK_NOTE, EngineEvent
 from peer.extensions.engines.interface.transcript import TranscriptEntry
@@ -25,7 +26,6 @@ from peer.extensions.engines.turns.engine_options import approve_mcp_servers, ch
 from peer.extensions.engines.turns.instructions import Instructions
 from peer.extensions.engines.turns.protection import protect_directory
 from peer.home.config.settings import build_settings
-from peer.home.storage.turns import TurnRecord
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import UsageError
 from tests.agents.conftest import make_team

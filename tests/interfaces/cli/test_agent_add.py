@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from peer.agents import hosting as hosted_agents
 from peer.agents.turns.launcher import TURN_LOCK
 from peer.home import lock, marks
 from peer.home.storage import state_keys
-from peer.interfaces.installation import hosted_agents
 from peer.platform.processes import is_process_running
 from peer.service.scheduling import service
 from soma_protocol.errors import SomaError

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
+from peer.agents.routines.store import RoutineRun
+from peer.agents.turns.store import TurnRecord
 from peer.home.storage import state_keys
 from peer.home.storage.mail.retention import AgeCutoff
 from peer.home.storage.problems import Problem
-from peer.home.storage.routines import RoutineRun
-from peer.home.storage.turns import TurnRecord
 from soma_protocol.errors import RuleError
 from soma_protocol.messages import Severity
 from soma_protocol.remote_text import RemoteText

@@ -17,10 +17,10 @@ import shutil
 from collections.abc import Sequence
 from contextlib import suppress
 
+from peer.agents.turns.store import TurnRecord
 from peer.extensions.engines.file_names import CONVERSATIONS
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import make_private_folder, write_private
-from peer.home.storage.turns import TurnRecord
 from peer.platform.deletion import delete_tree
 
 STATE_FOLDER = "state"  # The only part of a conversation's directory that a sandbox may write.

@@ -19,7 +19,7 @@ from peer.extensions.engines.turns.engine_options import (
     read_mcp_servers,
 )
 from peer.extensions.engines.turns.instructions import Instructions
-from peer.home.agent_config import AgentConfig
+from peer.home.agent_facts import AgentConfig
 from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 

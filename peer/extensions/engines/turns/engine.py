@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack
 
 from peer.agents.runner.context import RunningTurn
-from peer.agents.turns.result import TurnResult
+from peer.agents.turns.store import TurnResult
 from peer.extensions.engines.interface.engine import Engine, EngineEvent
 from peer.extensions.engines.interface.error_kinds import classify_message
 from peer.extensions.engines.sandbox.paths import has_prefix

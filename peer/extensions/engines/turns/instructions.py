@@ -11,7 +11,7 @@ import glob
 import os
 from collections.abc import Iterator
 
-from peer.agents.turns.directory import NOTES_FILE, read_beginning, read_own_file
+from peer.agents.definition.directory import NOTES_FILE, read_beginning, read_own_file
 from peer.extensions.engines.catalog import list_equipment_paths
 from peer.extensions.engines.references import (
     MAX_REFERENCE_DEPTH,

@@ -20,7 +20,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path, PurePath
 from typing import NamedTuple
 
-from peer.agents.turns.directory import CHECKLIST_FILE, DEFINITION_FILE
+from peer.agents.definition.directory import CHECKLIST_FILE, DEFINITION_FILE
 from peer.extensions.engines.catalog import list_programs
 from peer.extensions.engines.sandbox.paths import has_prefix
 from peer.extensions.engines.turns.instructions import list_skill_directories

@@ -7,10 +7,10 @@ import os
 from collections.abc import Callable
 from contextlib import ExitStack
 
+from peer.agents.briefing.prompt import format_journal
 from peer.agents.runner.context import RunningTurn
 from peer.agents.turns.limits import compute_remaining_budget
-from peer.agents.turns.prompt import format_journal
-from peer.agents.turns.result import TurnResult
+from peer.agents.turns.store import TurnResult
 from peer.extensions.engines.file_names import AGENT_LOGIN
 from peer.extensions.engines.interface.engine import EngineEvent, EngineRequest
 from peer.extensions.engines.json_fields import clean_text

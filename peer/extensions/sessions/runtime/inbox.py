@@ -21,7 +21,7 @@ from peer.extensions.sessions.storage.agent_sessions import (
     AgentSessionStore,
     RoutedMessage,
 )
-from peer.home.agent_config import is_agent_home
+from peer.home.agent_facts import is_agent_home
 from peer.home.agent_programs import PROGRAM_NAMES
 from peer.home.caller import UNREGISTERED, get_agent_name
 from peer.home.local_peer import LocalPeer

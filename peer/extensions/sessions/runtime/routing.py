@@ -34,7 +34,7 @@ from peer.extensions.sessions.storage.agent_sessions import (
     RoutedMessage,
     SessionEventStore,
 )
-from peer.home.agent_config import is_agent_home
+from peer.home.agent_facts import is_agent_home
 from peer.home.agent_programs import PROGRAM_NAMES
 from peer.home.caller import TURN_PROGRAM
 from peer.home.extension_points import list_hooks

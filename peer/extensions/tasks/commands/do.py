@@ -39,7 +39,7 @@ from peer.extensions.tasks.turns.tasks import add_task
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.extensions.tasks.views.questions import describe_early_acceptance
 from peer.extensions.tasks.wire.tasks import FINISHED_STATES, PLAN, TEXTLESS_METHODS, TaskKind
-from peer.home.agent_config import is_agent_home
+from peer.home.agent_facts import is_agent_home
 from peer.home.caller import TURN_PROGRAM, Caller, get_agent_name
 from peer.home.local_peer import LocalPeer
 from peer.home.validation import validate_timeout

@@ -10,7 +10,7 @@ from __future__ import annotations
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.lifecycle.leases import get_advertised_capacity
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.home.agent_config import is_agent_home
+from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import is_in_this_home

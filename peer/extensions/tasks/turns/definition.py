@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 
 from peer.agents.definition.hooks import AgentKey, AgentRequest, DefinitionHooks, parse_grants
 from peer.agents.definition.paths import resolve_path, shorten_path
-from peer.home.agent_config import AgentConfig
+from peer.home.agent_facts import AgentConfig
 from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 

@@ -10,11 +10,11 @@ from __future__ import annotations
 import os
 from contextlib import closing, suppress
 
+from peer.agents.turns.store import Cause
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.home.agent_config import find_host_folder, list_agent_folders
+from peer.home.agent_facts import find_host_folder, list_agent_folders
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, open_home_in
-from peer.home.storage.turns import Cause
 from soma_protocol.errors import NotFoundError
 
 

@@ -15,11 +15,13 @@ import os
 import re
 from collections.abc import Sequence
 
+from peer.agents.definition.directory import read_checklist
+from peer.agents.journal.replay import find_calling_turn, record_action, replay_action
+from peer.agents.routines.runs import HEARTBEAT
 from peer.agents.turns.causes import is_item_cause
-from peer.agents.turns.directory import read_checklist
 from peer.agents.turns.limits import compute_remaining_budget
 from peer.agents.turns.outcomes import await_outcome, list_outcomes
-from peer.agents.turns.routines.runs import HEARTBEAT
+from peer.agents.turns.store import Cause, TurnRecord
 from peer.bus.mail.sender import find_message
 from peer.extensions.tasks.budgets import limits as budgets
 from peer.extensions.tasks.dispatch.team_work import find_overlapping_work
@@ -35,12 +37,10 @@ from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import submit_tasks
 from peer.extensions.tasks.wire.tasks import AGENT, PLAN, TaskKind, infer_method
 from peer.home import lock
-from peer.home.agent_config import load_agent_config
-from peer.home.journal import find_calling_turn, record_action, replay_action
+from peer.home.agent_facts import load_agent_config
 from peer.home.local_peer import LocalPeer
 from peer.home.repository import identify_repository
 from peer.home.secrets import mask_secrets
-from peer.home.storage.turns import Cause, TurnRecord
 from peer.home.text import Row, one_line, truncate
 from peer.home.validation import validate_text
 from peer.knowledge.insights.team_work import measure_overlap

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from peer.agents.status import summarize_turns
 from peer.extensions.tasks.git.path_text import format_paths
 from peer.extensions.tasks.lifecycle.evidence import (
     derive_evidence,
@@ -54,7 +55,6 @@ from peer.home.text import (
 )
 from peer.interfaces.views.action_items import list_action_items, summarize_action_items
 from peer.interfaces.views.activity import summarize_activity
-from peer.interfaces.views.agents import summarize_turns
 from peer.interfaces.views.models import ActionItem, ActivityEntry
 from peer.trust.governance.home_peers import has_agents
 from soma_protocol import HOUR_MS

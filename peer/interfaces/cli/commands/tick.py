@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from peer.home.agent_config import find_host_folder
+from peer.home.agent_facts import find_host_folder
 from peer.home.caller import Caller, require_user
 from peer.home.clock import SystemClock, sleep_ms
 from peer.home.environment import apply_user_environment

@@ -9,8 +9,9 @@ from datetime import datetime
 from peer.agents.definition.description import describe_grants, describe_trigger, list_risks
 from peer.agents.definition.hooks import DefinitionHooks
 from peer.agents.definition.paths import shorten_path
-from peer.agents.turns.routines.status import RoutineStatus, list_routines
-from peer.home.agent_config import (
+from peer.agents.routines.status import RoutineStatus, list_routines
+from peer.agents.status import list_agents, list_waiting_work
+from peer.home.agent_facts import (
     Routine,
     dump_agent_config,
     find_host_folder,
@@ -23,7 +24,6 @@ from peer.home.schedule import load_zone
 from peer.home.text import Row, format_minute, format_usd, truncate
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Result, operation
-from peer.interfaces.views.agents import list_agents, list_waiting_work
 from peer.interfaces.views.models import AgentSummary
 from peer.service.tick.receiving import fetch_presence
 from peer.trust.governance.home_peers import open_hosted_agent

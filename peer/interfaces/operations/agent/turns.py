@@ -8,15 +8,16 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Annotated
 
+from peer.agents.journal.actions import format_action
+from peer.agents.routines.reminders import remove_routine
+from peer.agents.routines.runs import MAX_EVENT_BYTES, list_open_runs, run_by_hand
+from peer.agents.routines.status import find_agent_problem
+from peer.agents.status import TurnSummary, list_agent_turns, list_agents, read_turn_files
 from peer.agents.turns import launcher
-from peer.agents.turns.actions import format_action
 from peer.agents.turns.causes import describe_cause
 from peer.agents.turns.lifecycle import Cancellation, cancel_turn
 from peer.agents.turns.limits import pause_agent, resume_agent
-from peer.agents.turns.routines.reminders import remove_routine
-from peer.agents.turns.routines.runs import MAX_EVENT_BYTES, list_open_runs, run_by_hand
-from peer.agents.turns.routines.status import find_agent_problem
-from peer.home.agent_config import list_agent_folders
+from peer.home.agent_facts import list_agent_folders
 from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row, format_count, format_minute, format_usd, one_line
@@ -24,7 +25,6 @@ from peer.interfaces.formatting import output
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param, parse_path
-from peer.interfaces.views.agents import TurnSummary, list_agent_turns, list_agents, read_turn_files
 from peer.service.tick.agents import tick_agent
 from peer.trust.governance.home_peers import open_hosted_agent
 from soma_protocol.errors import NotFoundError, SomaError, UsageError

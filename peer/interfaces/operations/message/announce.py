@@ -15,7 +15,7 @@ from peer.interfaces.sending import VerbatimNote, report_sent
 from soma_protocol.page import ALL
 
 if TYPE_CHECKING:
-    from peer.agents.turns.team import Announced
+    from peer.agents.briefing.team import Announced
 
 _GOAL_WARNINGS = {
     "no-goal": "the work serves none of the goals; `peer charter show` lists them",
@@ -50,7 +50,7 @@ def announce(
         topics: A topic of the work.
         goals: A goal that the work serves.
     """
-    from peer.agents.turns.team import Announced, list_team_work
+    from peer.agents.briefing.team import Announced, list_team_work
     from peer.knowledge.insights.team_work import select_overlapping_work
     from peer.trust.governance.authorization import get_authorization
 

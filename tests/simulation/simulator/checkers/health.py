@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import dataclass
 
-from peer.home.agent_config import is_agent_home
+from peer.home.agent_facts import is_agent_home
 from peer.home.storage import Home
 from soma_protocol import canonical
 from soma_protocol.health_issues import MAX_ALERTS

@@ -8,9 +8,17 @@ from typing import Any
 import click
 
 from peer.agents.definition.description import describe_grants, describe_routines, list_risks
+from peer.agents.definition.directory import DEFINITION_FILE
 from peer.agents.definition.hooks import DefinitionHooks
-from peer.agents.turns.directory import DEFINITION_FILE
-from peer.home.agent_config import dump_agent_config
+from peer.agents.hosting import (
+    AddedAgent,
+    AgentPlan,
+    add_agent,
+    plan_agent,
+    plan_removal,
+    remove_agent,
+)
+from peer.home.agent_facts import dump_agent_config
 from peer.home.caller import require_user
 from peer.home.environment import record_user_environment
 from peer.home.extension_points import list_hooks
@@ -25,14 +33,6 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.scheduling import select_identity
 from peer.interfaces.cli.signing import open_signing, passphrase_option
 from peer.interfaces.formatting import output
-from peer.interfaces.installation.hosted_agents import (
-    AddedAgent,
-    AgentPlan,
-    add_agent,
-    plan_agent,
-    plan_removal,
-    remove_agent,
-)
 from peer.interfaces.parameters import parse_name
 from peer.membership.stewards.signing import SigningSession
 from soma_protocol.errors import NotFoundError

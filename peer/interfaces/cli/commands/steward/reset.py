@@ -7,7 +7,7 @@ import sys
 
 import click
 
-from peer.home.agent_config import find_host_folder
+from peer.home.agent_facts import find_host_folder
 from peer.home.storage.paths import list_identities
 from peer.home.validation import parse_scope
 from peer.interfaces.cli.arguments import parse_directory

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import os
+import shutil
 from itertools import count
 from typing import NamedTuple
 
-from peer.agents.turns.directory import read_checklist
+from peer.agents.definition.directory import read_checklist
+from peer.agents.routines.store import RoutineRun, StoredRoutine, Trigger
 from peer.agents.turns.outcomes import list_outcomes
 from peer.agents.turns.states import activate_cause, apply_event
-from peer.home.agent_config import load_agent_config
+from peer.agents.turns.store import HISTORY_DAYS, Cause
+from peer.home.agent_facts import load_agent_config
 from peer.home.local_peer import LocalPeer
-from peer.home.storage.routines import RoutineRun, StoredRoutine, Trigger
-from peer.home.storage.turns import HISTORY_DAYS, Cause
+from peer.home.storage.paths import write_private
 from soma_protocol import DAY_MS
 from soma_protocol.errors import NotFoundError, UsageError
 
@@ -152,3 +155,40 @@ def _end_slot(peer: LocalPeer, cause: Cause, *, is_inherited: bool) -> None:
     if cause.journal_id and (cause.is_served or not is_inherited):
         for outcome in list_outcomes(peer, cause.journal_id):
             apply_event(peer, outcome, "drop")
+
+
+MAX_TEXT_BYTES = 32_000
+_DATA_FILE = "event"
+
+
+def unpack_event(peer: LocalPeer, run: RoutineRun, inputs: str | None) -> tuple[str, list[str]]:
+    """Return an event's text, and the paths of its files. Long or binary data is also a file.
+
+    Args:
+        peer: The agent.
+        run: The event.
+        inputs: The turn's directory for attachments, which a sandboxed engine can read. With None,
+            the text is complete, and the paths are those of the stored files.
+
+    Raises:
+        OSError: The files cannot be copied.
+    """
+    data = run.data or b""
+    text = data.decode(errors="replace")
+    folder = os.path.join(peer.folder or "", run.folder)
+    if run.folder and not os.path.isdir(folder):
+        return f"{text}\n[The copies of these files are lost.]", []
+    if run.folder:
+        if inputs:
+            folder = shutil.copytree(folder, os.path.join(inputs, run.routine))
+        walk = os.walk(folder)
+        return text, sorted(os.path.join(path, name) for path, _, names in walk for name in names)
+    is_text = "\0" not in text and text.encode() == data
+    if not inputs or (is_text and len(data) <= MAX_TEXT_BYTES):
+        return text, []
+    path = os.path.join(inputs, _DATA_FILE)
+    write_private(path, data)
+    if not is_text:
+        return "[The data is not UTF-8 text. It is in the attached file.]", [path]
+    start = data[:MAX_TEXT_BYTES].decode(errors="ignore")
+    return f"{start}\n[This is only the start. The attached file has all of it.]", [path]

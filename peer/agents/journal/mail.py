@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from peer.bus.mail.recipients import Recipient, format_recipient
 from peer.bus.mail.sender import find_message
-from peer.home.agent_config import is_agent_home
+from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from soma_protocol import wire
@@ -23,7 +23,7 @@ from soma_protocol.errors import NotFoundError
 from soma_protocol.messages import Alert, Answer, Attachment, Body, Note
 
 if TYPE_CHECKING:
-    from peer.home.storage.turns import TurnRecord
+    from peer.agents.turns.store import TurnRecord
 
 ITEM = "item"  # The kind of journal entry.
 # The routing of a question fills these in, and may decide differently in a repeated turn.
@@ -48,7 +48,7 @@ class SendAction(NamedTuple):
 
     def record(self, then: Callable[[Sequence[str]], None] | None, ids: Sequence[str]) -> None:
         """Add the items to the journal, and pass their ids on. Requires their transaction."""
-        from peer.home.journal import record_action
+        from peer.agents.journal.replay import record_action
 
         record_action(self.peer, self.turn, ITEM, self.arguments, result=" ".join(ids))
         if then is not None:
@@ -69,7 +69,7 @@ def begin_action(
     """
     if not is_agent_home(peer.home):
         return None
-    from peer.home.journal import find_calling_turn, replay_action
+    from peer.agents.journal.replay import find_calling_turn, replay_action
 
     if (turn := find_calling_turn(peer)) is None:
         return None
@@ -111,7 +111,7 @@ def was_sent_by_earlier_turn(peer: LocalPeer, item_id: str) -> bool:
 
     An operation that refuses to do the same thing twice must not fail such a turn.
     """
-    from peer.home.journal import find_calling_turn
+    from peer.agents.journal.replay import find_calling_turn
 
     turn = find_calling_turn(peer)
     return turn is not None and any(

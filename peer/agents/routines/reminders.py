@@ -9,18 +9,18 @@ import re
 from datetime import date, datetime, time, timedelta
 from itertools import chain, count
 
+from peer.agents.journal.replay import find_calling_turn, record_action, replay_action
+from peer.agents.routines import runs
+from peer.agents.routines.slots import schedule_after
+from peer.agents.routines.status import RoutineStatus, describe_routine, format_local_time
+from peer.agents.routines.store import StoredRoutine
 from peer.agents.turns import causes
-from peer.agents.turns.routines import runs
-from peer.agents.turns.routines.slots import schedule_after
-from peer.agents.turns.routines.status import RoutineStatus, describe_routine, format_local_time
+from peer.agents.turns.store import TurnRecord
 from peer.bus.mail.sender import load_readable_head
-from peer.home.journal import find_calling_turn, record_action, replay_action
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import describe_schedule, load_zone, parse_schedule
 from peer.home.secrets import mask_secrets
 from peer.home.storage.mail.messages import StoredMessage
-from peer.home.storage.routines import StoredRoutine
-from peer.home.storage.turns import TurnRecord
 from peer.home.text import one_line
 from peer.home.validation import parse_duration_ms, validate_text
 from soma_protocol import DAY_MS, HOUR_MS

@@ -9,14 +9,14 @@ from __future__ import annotations
 import os
 from subprocess import Popen
 
+from peer.agents.routines.folders import list_folder
+from peer.agents.routines.runs import list_open_runs
+from peer.agents.routines.store import StoredRoutine
 from peer.agents.turns.limits import find_obstacle
-from peer.agents.turns.routines.folders import list_folder
-from peer.agents.turns.routines.runs import list_open_runs
 from peer.home import lock
 from peer.home.environment import start_user_process
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import get_home_root
-from peer.home.storage.routines import StoredRoutine
 from peer.home.version import python_command
 from peer.trust.governance.authorization import get_authorization
 

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
+from peer.agents.journal.mail import ITEM
+from peer.agents.journal.store import JournalEntry
 from peer.agents.turns import causes
 from peer.agents.turns.final_text import CANCELLATION, NOTICE
 from peer.bus.mail.sender import find_message
-from peer.bus.mail.turn_mail import ITEM
 from peer.home.local_peer import LocalPeer
-from peer.home.storage.journal import JournalEntry
 from peer.home.text import Row
 from soma_protocol.messages import Completion
 from soma_protocol.page import ALL

@@ -1,4 +1,4 @@
-"""Store the actions of an agent's turns; `peer.home.journal` has the rules."""
+"""Store the actions of an agent's turns; `peer.agents.journal.replay` has the rules."""
 
 from __future__ import annotations
 

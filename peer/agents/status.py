@@ -10,17 +10,17 @@ import os
 from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 
-from peer.agents.definition.file import find_pending_edit
+from peer.agents.definition.directory import find_pending_edit
+from peer.agents.journal.actions import describe_actions
 from peer.agents.turns import launcher
-from peer.agents.turns.actions import describe_actions
 from peer.agents.turns.causes import describe_cause
 from peer.agents.turns.limits import PAUSED_BY_USER
 from peer.agents.turns.states import MAX_CHAIN_TURNS, UNFINISHED_REQUEST_STATES
+from peer.agents.turns.store import TurnRecord
 from peer.bus.delivery.spending import list_remote_usage
-from peer.home.agent_config import find_host_folder, is_agent_home, list_agent_folders
+from peer.home.agent_facts import find_host_folder, is_agent_home, list_agent_folders
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage.paths import read_identity
-from peer.home.storage.turns import TurnRecord
 from peer.home.storage.usage import UsageStore
 from peer.home.text import JsonModel, Row, format_count, format_timestamp
 from peer.interfaces.views.models import ActionItem, AgentSummary, make_action_item
@@ -235,7 +235,7 @@ def list_agent_turns(agent: LocalPeer, limit: int) -> list[TurnSummary]:
 def list_waiting_work(agent: LocalPeer) -> list[Row]:
     """Return a local agent's unfinished requests, with `kind`, `id`, `text`, `state` and `since`.
 
-    The state is `running`, or that of `peer.home.storage.turns.CauseState`.
+    The state is `running`, or that of `peer.agents.turns.store.CauseState`.
     """
     running = agent.home.turns.get_running_turn()
     return [

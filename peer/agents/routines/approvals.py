@@ -9,15 +9,15 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from functools import partial
 
+from peer.agents.routines.reminders import remove_routine
+from peer.agents.routines.slots import schedule_after
+from peer.agents.routines.store import StoredRoutine
 from peer.agents.turns.final_text import find_owner
-from peer.agents.turns.routines.reminders import remove_routine
-from peer.agents.turns.routines.slots import schedule_after
 from peer.bus.mail.send import send_items
-from peer.home.agent_config import find_host_folder, list_agent_folders
+from peer.home.agent_facts import find_host_folder, list_agent_folders
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.schedule import describe_schedule
 from peer.home.storage.paths import read_identity
-from peer.home.storage.routines import StoredRoutine
 from peer.trust.approvals.kinds import ApprovalKind, build_request, require_approval, store_decision
 from peer.trust.approvals.store import Approval
 from peer.trust.governance.home_peers import open_host

@@ -9,16 +9,16 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
-from peer.agents.turns.actions import format_action
-from peer.agents.turns.briefing import TurnBriefing, TurnMessage, list_journal
+from peer.agents.briefing.builder import TurnBriefing, TurnMessage, list_journal
+from peer.agents.journal.actions import format_action
+from peer.agents.routines.runs import HEARTBEAT
+from peer.agents.routines.status import format_local_time, format_routine
 from peer.agents.turns.final_text import NO_REPLY, UNKNOWN
 from peer.agents.turns.hooks import TurnHooks, list_sections
-from peer.agents.turns.routines.runs import HEARTBEAT
-from peer.agents.turns.routines.status import format_local_time, format_routine
-from peer.home.agent_config import load_agent_config
+from peer.agents.turns.store import TurnRecord
+from peer.home.agent_facts import load_agent_config
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
-from peer.home.storage.turns import TurnRecord
 from peer.home.text import Row, format_count, format_usd
 from peer.home.untrusted import quote_request, quote_untrusted
 from soma_protocol.page import ALL

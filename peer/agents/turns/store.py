@@ -7,6 +7,7 @@ from typing import Literal, NamedTuple
 
 from peer.home.storage.database import Store, make_placeholders
 from soma_protocol import DAY_MS
+from soma_protocol.records import record
 
 HISTORY_DAYS = 90
 TurnOutcome = Literal["running", "done", "failed"]
@@ -310,3 +311,29 @@ class TurnStore(Store):
             f" FROM turn_cause JOIN item ON item.id = subject WHERE {_UNFINISHED}"
         )
         return {address for row in rows for address in row if isinstance(address, str)}
+
+
+CANCELLED = "its owner has cancelled it"
+
+
+@record(kw_only=True)
+class TurnResult:
+    """The outcome of running a turn.
+
+    Attributes:
+        text: The runner's final text.
+        error: The reason for a failure, or "" after a success.
+        is_stopped: Whether a halt or a pause has caused the failure.
+        is_killed: Whether its process has died without a result.
+        is_unavailable: Whether the runner cannot work for now, for example at a usage limit.
+        retry_at_ms: The wall-clock time at which it is available again, or 0 if that is unknown.
+        remarks: Problems for the owner to fix. They follow the summary, but are in no answer.
+    """
+
+    text: str = ""
+    error: str = ""
+    is_stopped: bool = False
+    is_killed: bool = False
+    is_unavailable: bool = False
+    retry_at_ms: int = 0
+    remarks: tuple[str, ...] = ()

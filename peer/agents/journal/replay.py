@@ -14,11 +14,11 @@ from __future__ import annotations
 import os
 from hashlib import sha256
 
-from peer.home.agent_config import is_agent_home
+from peer.agents.journal.store import JournalEntry
+from peer.agents.turns.store import TurnRecord
+from peer.home.agent_facts import is_agent_home
 from peer.home.caller import TURN_VARIABLE, get_agent_name
 from peer.home.local_peer import LocalPeer
-from peer.home.storage.journal import JournalEntry
-from peer.home.storage.turns import TurnRecord
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
 

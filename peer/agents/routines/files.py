@@ -10,18 +10,18 @@ import os
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 
-from peer.agents.turns.routines.checks import get_event_folder, may_check
-from peer.agents.turns.routines.folders import (
+from peer.agents.routines.checks import get_event_folder, may_check
+from peer.agents.routines.folders import (
     MAX_ENTRIES,
     FolderListing,
     format_signature,
     list_folder,
 )
-from peer.agents.turns.routines.runs import add_event
-from peer.home.agent_config import load_agent_config
+from peer.agents.routines.runs import add_event
+from peer.agents.routines.store import StoredRoutine
+from peer.home.agent_facts import load_agent_config
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import make_private_folder, open_private
-from peer.home.storage.routines import StoredRoutine
 from peer.home.text import format_count, one_line
 from peer.platform.deletion import delete_tree
 from peer.platform.drives import is_inside

@@ -10,14 +10,14 @@ import os
 import subprocess
 from contextlib import suppress
 
-from peer.agents.turns.routines.checks import get_event_folder
-from peer.agents.turns.routines.runs import MAX_EVENT_BYTES, add_event
+from peer.agents.routines.checks import get_event_folder
+from peer.agents.routines.runs import MAX_EVENT_BYTES, add_event
+from peer.agents.routines.store import StoredRoutine
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.child_process import kill_leftover_processes, locate_group_records
 from peer.home.processes.subprocesses import kill_process_tree, wait_for_exit
 from peer.home.secrets import mask_secrets
 from peer.home.storage.paths import make_private_folder, open_private
-from peer.home.storage.routines import StoredRoutine
 from peer.home.text import one_line
 from peer.platform.process_trees import start_process_tree
 from peer.platform.shell import build_shell_command

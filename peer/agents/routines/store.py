@@ -1,4 +1,4 @@
-"""Store an agent's routines and their runs; `peer.agents.turns.routines` has the rules."""
+"""Store an agent's routines and their runs; `peer.agents.routines` has the rules."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Trigger = Literal["slot", "when", "watch", "manual"]
 class StoredRoutine(NamedTuple):
     """A routine or a reminder, with its state. Times are wall-clock milliseconds.
 
-    The first five attributes are those of `peer.home.agent_config.Routine`.
+    The first five attributes are those of `peer.home.agent_facts.Routine`.
 
     Attributes:
         set_by: `owner`, `agent`, or `default` for the heartbeat that nobody has set.

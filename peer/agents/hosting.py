@@ -15,18 +15,22 @@ from collections.abc import Mapping
 from contextlib import closing, suppress
 from typing import Any
 
+from peer.agents.definition.directory import (
+    DEFINITION_FILE,
+    NOTES_FILE,
+    read_definition,
+    write_definition,
+)
 from peer.agents.definition.document import Definition, build_definition
-from peer.agents.definition.file import read_definition, write_definition
 from peer.agents.definition.hooks import AgentRequest
 from peer.agents.definition.paths import check_directory, check_unconfined_paths
+from peer.agents.routines.slots import sync_routines
 from peer.agents.turns.causes import collect_causes
-from peer.agents.turns.directory import DEFINITION_FILE, NOTES_FILE
 from peer.agents.turns.launcher import TURN_LOCK, end_dead_turn
 from peer.agents.turns.limits import pause_agent
-from peer.agents.turns.routines.slots import sync_routines
 from peer.bus.delivery import key_state
 from peer.home import keys, lock, marks
-from peer.home.agent_config import (
+from peer.home.agent_facts import (
     HOST_FILE,
     AgentConfig,
     find_host_folder,

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
+from peer.agents.routines.runs import OpenRun, is_idle_heartbeat, list_open_runs
+from peer.agents.routines.slots import find_run_ms
+from peer.agents.routines.store import StoredRoutine
 from peer.agents.turns.limits import find_obstacle
-from peer.agents.turns.routines.runs import OpenRun, is_idle_heartbeat, list_open_runs
-from peer.agents.turns.routines.slots import find_run_ms
 from peer.home import marks
-from peer.home.agent_config import find_host_folder
+from peer.home.agent_facts import find_host_folder
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import describe_schedule, load_zone
-from peer.home.storage.routines import StoredRoutine
 from peer.home.text import JsonModel, Row, format_timestamp, one_line
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import limits

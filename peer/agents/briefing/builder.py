@@ -1,4 +1,4 @@
-"""Collect the data that a turn is given. `peer.agents.turns.prompt` writes it as text.
+"""Collect the data that a turn is given. `peer.agents.briefing.prompt` writes it as text.
 
 The request, its answers and the parent of a reply are complete. Any other message may be cut, but
 keeps its id, by which it can be read. `omitted` counts the entries that are left out.
@@ -12,21 +12,20 @@ import os
 from collections.abc import Sequence
 from typing import Any, TypeVar
 
+from peer.agents.definition.directory import read_checklist
+from peer.agents.journal.actions import describe_actions
+from peer.agents.journal.store import JournalEntry
+from peer.agents.routines.runs import HEARTBEAT, unpack_event
+from peer.agents.routines.status import list_routines
 from peer.agents.turns import causes
-from peer.agents.turns.actions import describe_actions
-from peer.agents.turns.directory import read_checklist
 from peer.agents.turns.final_text import CANCELLATION, find_reader
 from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.limits import compute_remaining_budget, count_remaining_turns
-from peer.agents.turns.routines.events import unpack_event
-from peer.agents.turns.routines.runs import HEARTBEAT
-from peer.agents.turns.routines.status import list_routines
+from peer.agents.turns.store import Cause, TurnRecord
 from peer.bus.mail.sender import find_message
-from peer.home.agent_config import load_agent_config
+from peer.home.agent_facts import load_agent_config
 from peer.home.local_peer import LocalPeer
-from peer.home.storage.journal import JournalEntry
 from peer.home.storage.mail.messages import StoredMessage
-from peer.home.storage.turns import Cause, TurnRecord
 from peer.home.text import JsonModel, Row, format_timestamp, one_line
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import Action, find_allowed_ids
@@ -100,7 +99,7 @@ class TurnBriefing(JsonModel):
         reader: The name of the peer that gets the final text, or "" if that is only logged.
         journal: The earlier turns that served the same causes, oldest first, each with `id`,
             `started_at`, `outcome`, `error`, `summary` and `actions`. An action has the fields of
-            `peer.agents.turns.actions.describe_actions`, and a question also its read `replies`.
+            `peer.agents.journal.actions.describe_actions`, and a question also its read `replies`.
         checklist: In a turn of the routine `heartbeat`, the content of `HEARTBEAT.md`.
         routines: The next routines and reminders, each with the fields of a `RoutineStatus`.
         goals: The signed goals, each with `id` and `text`.
@@ -170,8 +169,8 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
         inputs: The directory in which to save attachments, or None to leave them out.
     """
     # Every tick of an agent imports this module, and most start no turn.
-    from peer.agents.turns.insights import select_insights
-    from peer.agents.turns.team import list_team
+    from peer.agents.briefing.insights import select_insights
+    from peer.agents.briefing.team import list_team
 
     config = load_agent_config(peer.home)
     policy = get_authorization(peer).policy

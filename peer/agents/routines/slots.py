@@ -10,13 +10,13 @@ from __future__ import annotations
 import json
 import os
 
-from peer.agents.turns.routines import runs
-from peer.agents.turns.routines.folders import FolderListing, list_folder
-from peer.home.agent_config import load_agent_config
+from peer.agents.routines import runs
+from peer.agents.routines.folders import FolderListing, list_folder
+from peer.agents.routines.store import StoredRoutine
+from peer.home.agent_facts import load_agent_config
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import NEVER, Schedule
 from peer.home.storage import Home
-from peer.home.storage.routines import StoredRoutine
 from peer.platform.deletion import delete_tree
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import DAY_MS, HOUR_MS
