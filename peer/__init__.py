@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from peer.agents.briefing.builder import TurnBriefing as TurnBriefing
     from peer.agents.briefing.builder import TurnMessage as TurnMessage
     from peer.agents.routines.status import RoutineStatus as RoutineStatus
+    from peer.agents.status import AgentSummary as AgentSummary
     from peer.bus.mail.cancel import Cancelled as Cancelled
     from peer.bus.mail.erase import Erased as Erased
     from peer.bus.mail.message import Message as Message
@@ -28,7 +29,6 @@ if TYPE_CHECKING:
     from peer.interfaces.api.peer import Peer as Peer
     from peer.interfaces.api.simulate import simulate as simulate
     from peer.interfaces.views.models import ActionItem as ActionItem
-    from peer.interfaces.views.models import AgentSummary as AgentSummary
     from peer.interfaces.views.models import Goal as Goal
     from peer.interfaces.views.models import Neighbour as Neighbour
     from peer.interfaces.views.models import Status as Status
@@ -52,6 +52,7 @@ if TYPE_CHECKING:
 
 _MODULES = {
     "peer.interfaces.api.peer": ("Peer",),
+    "peer.agents.status": ("AgentSummary",),
     "peer.agents.turn": ("Turn",),
     "peer.agents.briefing.builder": ("TurnBriefing", "TurnMessage"),
     "peer.agents.routines.status": ("RoutineStatus",),
@@ -60,7 +61,6 @@ _MODULES = {
     "peer.bus.mail.message": ("Message",),
     "peer.interfaces.views.models": (
         "ActionItem",
-        "AgentSummary",
         "Goal",
         "Neighbour",
         "Status",

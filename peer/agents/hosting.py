@@ -1,20 +1,22 @@
 """Add an agent to this machine, change its options, and remove it.
 
-`plan_agent` checks everything and changes nothing. `add_agent` then writes `agent.toml` and the
-agent's identity directory, publishes a card that its host vouches for, admits it if a steward's key
-is at hand, and runs its first tick. It stores exactly the planned configuration, which is the one
-that the user was shown (HOSTED-6). Each step can be repeated after a kill. The file `identity.json`
-makes the directory a peer, so it is written after the file that names the host, and is deleted
-first.
+`plan_agent` checks everything and changes nothing. `store_agent` then writes `agent.toml` and the
+agent's identity directory, and publishes a card that its host vouches for. It stores exactly the
+planned configuration, which is the one that the user was shown (HOSTED-6). Each step can be
+repeated after a kill. The file `identity.json` makes the directory a peer, so it is written after
+the file that names the host, and is deleted first.
+
+`peer.interfaces.installation.agents` adds the steps that concern the machine's job and service.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import closing, suppress
 from typing import Any
 
+from peer.agents.definition.config import AgentConfig, load_agent_config, save_agent_config
 from peer.agents.definition.directory import (
     DEFINITION_FILE,
     NOTES_FILE,
@@ -28,21 +30,13 @@ from peer.agents.routines.slots import sync_routines
 from peer.agents.turns.causes import collect_causes
 from peer.agents.turns.launcher import TURN_LOCK, end_dead_turn
 from peer.agents.turns.limits import pause_agent
+from peer.agents.turns.store import TurnStore
 from peer.bus.delivery import key_state
-from peer.home import keys, lock, marks
-from peer.home.agent_facts import (
-    HOST_FILE,
-    AgentConfig,
-    find_host_folder,
-    is_agent_home,
-    list_agent_folders,
-    load_agent_config,
-    save_agent_config,
-)
+from peer.home import keys, lock
+from peer.home.agent_facts import HOST_FILE, find_host_folder, is_agent_home, list_agent_folders
 from peer.home.agent_programs import PROGRAM_NAMES
 from peer.home.caller import TURN_PROGRAM, UNNAMED_AGENT
 from peer.home.local_peer import LocalPeer, open_peer
-from peer.home.schedule import describe_schedule
 from peer.home.storage import Home, open_home_in, paths, state_keys
 from peer.membership.join import (
     create_database,
@@ -51,14 +45,9 @@ from peer.membership.join import (
     register_peer,
     verify_network,
 )
-from peer.membership.stewards.admission import admit_peer
 from peer.membership.stewards.delegation import revoke_keys
 from peer.membership.stewards.signing import SigningSession
 from peer.platform.deletion import delete_tree
-from peer.service.scheduling import install
-from peer.service.scheduling.demand import update_service_demand
-from peer.service.tick.agents import tick_agent
-from peer.service.tick.receiving import fetch_presence
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.muting import list_muted, set_muted_in_agents
 from peer.trust.governance.refresh import refresh_documents
@@ -118,23 +107,6 @@ class AgentPlan:
     def previous(self) -> AgentConfig | None:
         """The agent's configuration so far, or None if it is new."""
         return self.request.previous
-
-
-@record
-class AddedAgent:
-    """The outcome of adding an agent.
-
-    Attributes:
-        admit_command: The command that a steward must still run, if any.
-        created_files: The names of the files that were written in its directory.
-        schedule: The description of the job that was installed for the host, if it had none.
-        warnings: Problems that the user must solve before the agent works by itself.
-    """
-
-    admit_command: str | None
-    created_files: list[str]
-    schedule: str | None
-    warnings: list[str]
 
 
 @record
@@ -260,13 +232,15 @@ def _has_card(host: LocalPeer, name: str) -> bool:
     return False
 
 
-def add_agent(host: LocalPeer, plan: AgentPlan, signing: SigningSession | None) -> AddedAgent:
-    """Create or update an agent. Idempotent.
+def store_agent(host: LocalPeer, plan: AgentPlan) -> tuple[list[str], list[str]]:
+    """Write an agent's files and configuration, and let a new one ask to join. Idempotent.
 
     Args:
         host: The peer that hosts it.
         plan: The result of `plan_agent`.
-        signing: A steward's session, or None if the agent is admitted or the home has no such key.
+
+    Returns:
+        The names of the files that were created in its directory, and warnings for the user.
 
     Raises:
         UsageError: The directory has become unusable.
@@ -293,21 +267,7 @@ def add_agent(host: LocalPeer, plan: AgentPlan, signing: SigningSession | None) 
         else:
             _join(host, plan)
             set_muted_in_agents(host.folder, list_muted(host.home))
-    schedule, notes = _schedule_host(host)
-    warnings += notes
-    if signing is not None:
-        signing.retry_on_conflict(
-            lambda: admit_peer(signing, plan.name, None, reuse=False, confirm=lambda _: False)
-        )
-    admit_command = None
-    agent = _open_agent(host, plan.folder)
-    with closing(agent.home):
-        if signing is None and not plan.is_admitted:
-            admit_command = f"peer member admit {plan.name} --fingerprint {agent.fingerprint}"
-        elif action := tick_agent(agent).required_action:
-            warnings.append(action)
-    _update_host(host)
-    return AddedAgent(admit_command, created_files, schedule, warnings)
+    return created_files, warnings
 
 
 def _check_unchanged(host: LocalPeer, plan: AgentPlan) -> None:
@@ -328,15 +288,8 @@ def _check_unchanged(host: LocalPeer, plan: AgentPlan) -> None:
     check_unconfined_paths(plan.request, plan.config)
 
 
-def _update_host(host: LocalPeer) -> None:
-    """Let the host see the new roster and heartbeats, and start or stop its on-demand service."""
-    host.last_polled_ms.clear()  # It may have read the roster less than a second ago.
-    refresh_documents(host)
-    fetch_presence(host)
-    update_service_demand(host)
-
-
-def _open_agent(host: LocalPeer, folder: str) -> LocalPeer:
+def open_agent(host: LocalPeer, folder: str) -> LocalPeer:
+    """Open the agent in an identity directory, with its own connection to the shared folder."""
     return open_peer(folder, paths.read_identity(folder), clock=host.clock, entropy=host.entropy)
 
 
@@ -403,26 +356,13 @@ def _get_runner(config: AgentConfig) -> tuple[object, ...]:
     return (*runner, config.directory, config.is_unconfined, config.mcp_servers)
 
 
-def _schedule_host(host: LocalPeer) -> tuple[str | None, list[str]]:
-    """Give the host a scheduled job if it has none. Return its description and any warnings."""
-    assert host.folder is not None
-    try:
-        is_scheduled = marks.has_mark(host.folder, marks.SCHEDULED)
-        if is_scheduled and install.find_job(paths.get_home_root(host.folder)):
-            return None, []
-        cron, _, notes = install.install_schedule(host.folder)
-    except SomaError as error:
-        if lock.is_held(host.folder, lock.DAEMON_LOCK):
-            return None, []
-        return None, [
-            f"the agent will not wake by itself ({error}); run `peer config schedule 5m` once "
-            "that is solved, or keep `peer run` open"
-        ]
-    return describe_schedule(cron), notes
-
-
-def plan_removal(host: LocalPeer, name: str) -> AgentRemoval:
+def plan_removal(host: LocalPeer, name: str, receive: Callable[[LocalPeer], bool]) -> AgentRemoval:
     """Find an agent of `host` that is to be removed.
+
+    Args:
+        host: The peer that hosts it.
+        name: Its name.
+        receive: Receives the agent's waiting mail, and returns whether that has succeeded.
 
     Raises:
         NotFoundError: The host has no such agent.
@@ -440,20 +380,20 @@ def plan_removal(host: LocalPeer, name: str) -> AgentRemoval:
         if member is not None and member.active and member.host:
             remedy = f"run this on {member.host}, or `peer member revoke {name}` if that is lost"
         raise NotFoundError(f"this machine has no agent named {name}", remedy)
-    agent = _open_agent(host, folder)
+    agent = open_agent(host, folder)
     with closing(agent.home):
         if member is not None and member.get_key_state(agent.signer.key) == "active":
             member_keys = member_keys or [agent.signer.key]
         directory = load_agent_config(agent.home).directory if is_agent_home(agent.home) else None
-        if directory and fetch_presence(agent) and get_authorization(agent).member is not None:
+        if directory and receive(agent) and get_authorization(agent).member is not None:
             with agent.home.transaction():
                 collect_causes(agent)
-        causes = agent.home.turns.list_causes("pending", "waiting", "held", "failed")
+        causes = agent.home[TurnStore].list_causes("pending", "waiting", "held", "failed")
     unanswered = sum(cause.kind == "message" for cause in causes)
     return AgentRemoval(name, folder, directory, member_keys, unanswered)
 
 
-def remove_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession | None) -> None:
+def delete_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession | None) -> None:
     """Stop an agent, end its membership and delete its key. Its directory is kept.
 
     Args:
@@ -467,14 +407,13 @@ def remove_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession
     if signing is not None:
         revoke_keys(signing, removal.member_keys, host.identity.cluster, "the agent was removed")
     if removal.folder is not None:
-        agent = _open_agent(host, removal.folder)
+        agent = open_agent(host, removal.folder)
         with closing(agent.home):
             pause_agent(agent)
             with lock.wait_for_lock(removal.folder, lock.TICK_LOCK, lambda: None):
                 end_dead_turn(agent)  # This also cleans up its directory.
                 _withdraw(agent)
         _delete_identity(removal.folder)
-    _update_host(host)
 
 
 def _withdraw(agent: LocalPeer) -> None:

@@ -10,20 +10,25 @@ import os
 from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 
+from peer.agents.definition.config import dump_agent_config, load_agent_config
+from peer.agents.definition.description import describe_grants, list_risks
 from peer.agents.definition.directory import find_pending_edit
+from peer.agents.definition.hooks import DefinitionHooks
 from peer.agents.journal.actions import describe_actions
+from peer.agents.journal.store import JournalStore
+from peer.agents.peers import open_hosted_agent
+from peer.agents.routines.status import list_routines
 from peer.agents.turns import launcher
 from peer.agents.turns.causes import describe_cause
-from peer.agents.turns.limits import PAUSED_BY_USER
-from peer.agents.turns.states import MAX_CHAIN_TURNS, UNFINISHED_REQUEST_STATES
-from peer.agents.turns.store import TurnRecord
+from peer.agents.turns.states import UNFINISHED_REQUEST_STATES
+from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.bus.delivery.spending import list_remote_usage
 from peer.home.agent_facts import find_host_folder, is_agent_home, list_agent_folders
+from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage.paths import read_identity
 from peer.home.storage.usage import UsageStore
-from peer.home.text import JsonModel, Row, format_count, format_timestamp
-from peer.interfaces.views.models import ActionItem, AgentSummary, make_action_item
+from peer.home.text import JsonModel, Row, format_timestamp
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.home_peers import open_home_peer
 from peer.trust.policy import Action, find_allowed_ids, show
@@ -33,6 +38,50 @@ from soma_protocol.peer_documents import AgentStatus
 from soma_protocol.records import project, record, replace
 
 _MAX_SCANNED_MESSAGES = 100
+
+
+@record
+class AgentSummary(JsonModel):
+    """An agent as `peer agent list` shows it. Costs are in dollars.
+
+    Attributes:
+        machine: The name of the peer that hosts it.
+        is_local: Whether that is this machine.
+        state: `idle`, `busy`, `paused`, `halted`, `joining`, `offline` or `damaged`.
+        reason: Why it takes no turns, or "".
+        last_turn_at: The start of its latest turn, or None.
+        daily_cost: The cost of its last 24 hours.
+        failed_causes: The number of causes that it has set aside after repeated failures.
+        held_causes: The number of causes that would continue a chain of turns beyond the limit.
+        waiting_messages: The number of messages that wait for a turn.
+        open_questions: The number of questions to it that it has not settled.
+        stalled_routines: The routines that cannot run, each with the reason, or "".
+        exports_insights: Whether its insights may cross links to other clusters.
+        reads_linked_insights: Whether its turns get the insights of linked clusters.
+        guest_messages: The number of unread messages that only the user may see. It is 0 for an
+            agent of another machine.
+        pending_edit: The path of its `agent.toml` if that has an edit that is not in effect, or "".
+            It is "" for an agent of another machine.
+    """
+
+    name: str
+    role: str
+    machine: str
+    is_local: bool
+    state: str
+    reason: str
+    last_turn_at: str | None
+    last_turn_cost: float
+    daily_cost: float
+    failed_causes: int
+    held_causes: int
+    waiting_messages: int = 0
+    open_questions: int = 0
+    stalled_routines: str = ""
+    exports_insights: bool = True
+    reads_linked_insights: bool = False
+    guest_messages: int = 0
+    pending_edit: str = ""
 
 
 @record
@@ -79,6 +128,27 @@ def list_agents(peer: LocalPeer, *, of_all_users: bool = False) -> list[AgentSum
         else agent
         for name, agent in sorted(agents.items())
     ]
+
+
+def open_local_agents(
+    peer: LocalPeer, host_folder: str | None, name: str | None
+) -> list[LocalPeer]:
+    """Open the agent with a name among those of the host in a directory, or with None, all.
+
+    Raises:
+        NotFoundError: There is none, or it runs on another machine.
+    """
+    folders = [
+        folder
+        for folder in list_agent_folders(host_folder)
+        if name in (None, os.path.basename(folder).partition(".")[0])
+    ]
+    if folders:
+        return [open_hosted_agent(peer, folder) for folder in folders]
+    for agent in list_agents(peer):
+        if agent.name == name:
+            raise NotFoundError(f"{name} runs on {agent.machine}", "run this command there")
+    raise NotFoundError(f"this machine has no agent {name or ''}".rstrip(), "see `peer agent list`")
 
 
 def _list_remote_agents(peer: LocalPeer, host: str, of_all_users: bool) -> Iterator[AgentSummary]:
@@ -142,61 +212,25 @@ def _summarize(name: str, machine: str, status: AgentStatus, *, is_local: bool) 
     )
 
 
-def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterator[ActionItem]:
-    """Yield an action item for each thing that keeps one of the agents from its mail."""
-    yield from _list_pause_items(peer, agents)
-    for agent in agents:
-        name = agent.name
-        log = _suggest_command(agent, "log")
-        items = []
-        if agent.failed_causes:
-            count = format_count(agent.failed_causes, "message or event", "messages or events")
-            text = f"{name} has set aside {count} after repeated failures"
-            remedy = f"{log}, and try again with `peer agent resume {name}`"
-            items.append(make_action_item(peer, "failed_turns", name, text, remedy))
-        if agent.held_causes:
-            text = (
-                f"{name} has stopped a possible loop: {MAX_CHAIN_TURNS} turns that caused each "
-                "other, or repeated tasks"
-            )
-            remedy = f"{log}, and continue with `peer agent resume {name}`"
-            items.append(make_action_item(peer, "long_chain", name, text, remedy))
-        if agent.stalled_routines:
-            text = f"{name} cannot run its routine {agent.stalled_routines}"
-            remedy = _suggest_command(agent, "show")
-            item = make_action_item(peer, "stalled_routine", name, text, remedy, severity="warn")
-            items.append(item)
-        if agent.guest_messages:
-            count = format_count(agent.guest_messages, "message")
-            text = f"{name} is not shown {count} from untrusted peers"
-            remedy = f"read with `peer inbox --as {name} --mark-read`"
-            items.append(make_action_item(peer, "guest_mail", name, text, remedy, severity="warn"))
-        if agent.pending_edit:
-            text = f"{name}'s agent.toml has an edit that is not in effect"
-            remedy = f"review and apply it with `peer agent add {name}`"
-            items.append(make_action_item(peer, "agent_edit", name, text, remedy, severity="warn"))
-        yield from (replace(item, since=agent.last_turn_at or item.since) for item in items)
-
-
-def _list_pause_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterator[ActionItem]:
-    """Yield one item for all agents that are paused for the same reason, such as a lost login."""
-    groups: dict[str, list[AgentSummary]] = {}
-    for agent in agents:
-        if agent.state in ("paused", "damaged") and agent.reason != PAUSED_BY_USER:
-            groups.setdefault(agent.reason, []).append(agent)
-    for reason, members in groups.items():
-        first = members[0]
-        subject = f"{first.name} takes" if len(members) == 1 else f"{len(members)} agents take"
-        text = f"{subject} no turns: {reason}"
-        item = make_action_item(
-            peer, "paused_agent", first.name, text, _suggest_command(first, "log")
-        )
-        yield replace(item, since=first.last_turn_at or item.since)
-
-
-def _suggest_command(agent: AgentSummary, verb: str) -> str:
-    place = "" if agent.is_local else f"on {agent.machine}, "
-    return f"{place}see `peer agent {verb} {agent.name}`"
+def explain_agent(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) -> Row:
+    """Return a local agent's configuration, grants, routines, waiting work and omissions."""
+    config = load_agent_config(agent.home)
+    command = f"peer agent add {agent.name}"
+    omissions = []
+    if not os.path.isdir(config.directory):
+        omissions.append(f"its directory is missing; restore it, or run `{command} DIR`")
+    if summary.pending_edit:
+        omissions.append(f"agent.toml has an edit that is not in effect; apply it with `{command}`")
+    for hooks in list_hooks(DefinitionHooks):
+        omissions += hooks.list_omissions(agent.name, config)
+    return dump_agent_config(config) | {
+        "zone": agent.settings.schedule.zone,
+        "grants": list(describe_grants(host, config, config)),
+        "risks": list(list_risks(config)),
+        "routines": list_routines(agent),
+        "waiting": list_waiting_work(agent),
+        "omissions": omissions,
+    }
 
 
 def summarize_turns(peer: LocalPeer, since_ms: int) -> Iterator[Row]:
@@ -208,7 +242,7 @@ def summarize_turns(peer: LocalPeer, since_ms: int) -> Iterator[Row]:
         usage = list_remote_usage(peer, agent.name, since_ms)
         with open_home_peer(peer, peer.full_address(agent.name)) as local:
             if local is not None:
-                turns = local.home.turns.list_turns_since(since_ms)
+                turns = local.home[TurnStore].list_turns_since(since_ms)
                 usage = local.home[UsageStore].list_turn_usage(since_ms, peer.clock.wall_ms())
         yield {
             "name": agent.name,
@@ -228,7 +262,7 @@ def list_agent_turns(agent: LocalPeer, limit: int) -> list[TurnSummary]:
             agent,
             turn._replace(outcome="failed", error=launcher.KILLED) if turn == dead_turn else turn,
         )
-        for turn in reversed(agent.home.turns.list_turns(limit))
+        for turn in reversed(agent.home[TurnStore].list_turns(limit))
     ]
 
 
@@ -237,19 +271,19 @@ def list_waiting_work(agent: LocalPeer) -> list[Row]:
 
     The state is `running`, or that of `peer.agents.turns.store.CauseState`.
     """
-    running = agent.home.turns.get_running_turn()
+    running = agent.home[TurnStore].get_running_turn()
     return [
         describe_cause(agent, cause)
         | {
             "state": "running" if running and cause.turn_id == running.id else cause.state,
             "since": format_timestamp(cause.added_at),
         }
-        for cause in agent.home.turns.list_causes(*UNFINISHED_REQUEST_STATES)
+        for cause in agent.home[TurnStore].list_causes(*UNFINISHED_REQUEST_STATES)
     ]
 
 
 def _summarize_turn(agent: LocalPeer, turn: TurnRecord) -> TurnSummary:
-    entries = agent.home.journal.list_entries(turn.journal_id)
+    entries = agent.home[JournalStore].list_entries(turn.journal_id)
     own_entries = [entry for entry in entries if turn.id in (entry.turn_id, entry.last_turn_id)]
     return TurnSummary(
         id=turn.id,

@@ -25,7 +25,7 @@ from peer.agents.routines import reminders
 from peer.agents.routines.status import RoutineStatus, list_routines
 from peer.agents.turns import lifecycle
 from peer.agents.turns.launcher import TURN_LOCK
-from peer.agents.turns.store import TurnRecord, TurnResult
+from peer.agents.turns.store import TurnRecord, TurnResult, TurnStore
 from peer.home import lock
 from peer.home.caller import TURN_PROGRAM, UNREGISTERED, Caller
 from peer.home.local_peer import LocalPeer
@@ -257,7 +257,7 @@ def run_turn_in_process(
         if turn is None:
             return None
         _call_function(agent, turn, function, make_peer)
-    return agent.home.turns.get_last_turn()
+    return agent.home[TurnStore].get_last_turn()
 
 
 def _call_function(

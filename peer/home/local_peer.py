@@ -39,6 +39,7 @@ from soma_registry.interface import Share
 if TYPE_CHECKING:
     from peer.home.schedule import Schedule
     from peer.home.storage.mail.blobs import BlobStore
+    from peer.home.turn_journal import TurnJournal
     from soma_protocol.handler import Handler
     from soma_protocol.health_issues import HealthIssue
 
@@ -80,6 +81,7 @@ class LocalPeer:
         is_ticking: Whether a tick is running on this object, and will write all queued items.
         settings: The peer's settings.
         caller: The user or session on whose behalf messages are sent.
+        turn_journal: The journal of an agent that may send for its turns, or else None.
         cached_blobs: The attachment store, once `blobs` has opened it.
         handlers: The simulator's item handlers by kind. None selects the built-in ones, which are
             imported on first use.
@@ -110,6 +112,7 @@ class LocalPeer:
     is_ticking: bool = False
     settings: Settings = field(default_factory=Settings)
     caller: Caller = field(default_factory=Caller)
+    turn_journal: TurnJournal[LocalPeer] | None = None
     cached_blobs: BlobStore | None = None
     handlers: Mapping[str, Handler] | None = None
     linked: dict[str, LocalPeer] = field(default_factory=dict)

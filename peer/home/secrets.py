@@ -30,7 +30,7 @@ from typing import TYPE_CHECKING
 
 from peer.home import keys
 from peer.home.agent_access import list_identity_folders
-from peer.home.agent_facts import find_host_folder, load_agent_config
+from peer.home.agent_facts import find_host_folder, get_agent_directory
 from peer.home.extension_points import list_hooks
 from peer.home.repository import list_working_trees, query_git
 from peer.home.secret_files import list_stored_tokens
@@ -227,7 +227,7 @@ class SecretDetector:
         if peer is None or not self._home or peer.is_ticking or peer.is_resident:
             return []
         if find_host_folder(peer.folder):
-            return [load_agent_config(peer.home).directory]
+            return [get_agent_directory(peer.home)]
         if peer.caller.task is not None:
             return list(peer.caller.task.directories)
         directories = []

@@ -53,6 +53,8 @@ class PeerHandle:
         self._home: Home | None = None if local is None else local.home
         self._local = local
         self._caller = Caller()
+        if local is not None:
+            _attach_journal(local)
 
     @property
     def caller(self) -> Caller:
@@ -115,6 +117,7 @@ class PeerHandle:
                 defer_key=self._defers_key,
             )
             self._local.caller = self._caller
+            _attach_journal(self._local)
         return self._local
 
     @property
@@ -128,3 +131,13 @@ class PeerHandle:
         if self._home is None:
             self._home = open_home_in(self.folder)
         return self._home
+
+
+def _attach_journal(peer: LocalPeer) -> None:
+    """Let an agent's turns send through a peer. Other peers do not load the journal."""
+    from peer.home.agent_facts import is_agent_home
+
+    if is_agent_home(peer.home):
+        from peer.agents.journal.mail import attach_journal
+
+        attach_journal(peer)

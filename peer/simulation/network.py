@@ -6,8 +6,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from peer.agents.definition.config import AgentConfig, save_agent_config
 from peer.agents.turn import TurnFunction
-from peer.home.agent_facts import AgentConfig, save_agent_config
 from peer.home.config.settings import build_settings
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home, state_keys

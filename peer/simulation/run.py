@@ -23,11 +23,13 @@ from itertools import count
 from pathlib import Path
 from typing import Any
 
+from peer.agents.definition.config import AgentConfig
 from peer.agents.definition.directory import CHECKLIST_FILE
+from peer.agents.routines.store import RoutineStore
 from peer.agents.turn import PeerFactory, Turn, TurnFunction, run_turn_in_process
 from peer.agents.turns.lifecycle import may_begin_turn
+from peer.agents.turns.store import TurnStore
 from peer.bus.mail.send import build_message_body, send_items
-from peer.home.agent_facts import AgentConfig
 from peer.home.caller import AGENT_MARKERS
 from peer.home.clock import seed_random_module
 from peer.service.tick.phases import run_tick
@@ -312,8 +314,8 @@ class _Simulation:
         if node.function is not None:
             if may_begin_turn(peer) and not self._outages[peer.identity.cluster]:
                 return self._now_ms + DELIVERY_MS
-            wall_times_ms += [routine.next_at for routine in peer.home.routines.list_all()]
-            wall_times_ms += [cause.due_at for cause in peer.home.turns.list_causes("pending")]
+            wall_times_ms += [routine.next_at for routine in peer.home[RoutineStore].list_all()]
+            wall_times_ms += [cause.due_at for cause in peer.home[TurnStore].list_causes("pending")]
         times_ms = [wall_ms - START_MS for wall_ms in wall_times_ms]
         return min([self._now_ms + self._heartbeat_ms, *(t for t in times_ms if t > self._now_ms)])
 

@@ -12,9 +12,9 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Literal
 
+from peer.agents.definition.config import Routine
 from peer.agents.routines.runs import HEARTBEAT
 from peer.agents.turn import TurnFunction
-from peer.home.agent_facts import Routine
 from peer.home.schedule import parse_optional_schedule, parse_schedule
 from peer.home.validation import parse_duration_ms, validate_goal_ids, validate_text
 from soma_protocol import limits, names

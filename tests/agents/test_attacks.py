@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from peer import Turn
-from peer.agents.briefing import builder as briefing
+from peer.agents.briefing import builder
 from peer.agents.turns import launcher, lifecycle
 from peer.agents.turns.limits import build_agent_status
 from peer.agents.turns.store import TurnResult
@@ -107,7 +107,7 @@ def test_lost_attachment_does_not_keep_its_message_from_a_turn(
     monkeypatch.setattr("peer.bus.mail.save_attachments.save_attachments", lose)
     turn = lifecycle.begin_turn(team["reader"])
     assert turn is not None
-    [message] = briefing.build_briefing(team["reader"], turn, str(tmp_path)).messages
+    [message] = builder.build_briefing(team["reader"], turn, str(tmp_path)).messages
     assert (message.attachments, message.text != "Read it.") == ((), True)
 
 
@@ -115,7 +115,7 @@ def test_lost_attachment_does_not_keep_its_message_from_a_turn(
 def test_error_in_a_briefing_fails_the_turn_and_not_the_tick(make_team, monkeypatch) -> None:
     """CAUSE-3."""
     team = make_team(reader=lambda turn: None)
-    monkeypatch.setattr(briefing, "build_briefing", lambda *arguments: 1 / 0)
+    monkeypatch.setattr(builder, "build_briefing", lambda *arguments: 1 / 0)
     team.api().send("reader", "Read it.")
     for _ in range(lifecycle.MAX_FAILURES):
         team.clock.advance(HOUR_MS)

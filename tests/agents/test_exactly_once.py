@@ -15,6 +15,7 @@ from hypothesis import Phase, given, settings
 from hypothesis import strategies as st
 
 from peer import Peer, Turn
+from peer.agents.definition.config import Routine
 from peer.agents.routines.runs import run_by_hand
 from peer.agents.status import list_waiting_work
 from peer.agents.turn import run_turn_in_process
@@ -23,7 +24,6 @@ from peer.agents.turns.launcher import START_TIMEOUT_MS
 from peer.agents.turns.limits import resume_agent
 from peer.agents.turns.store import TurnResult
 from peer.bus.mail import send
-from peer.home.agent_facts import Routine
 from soma_protocol import HOUR_MS
 from tests.support.turns import OWNER, Team
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from peer.home.agent_facts import AgentConfig, save_agent_config
+from peer.agents.definition.config import AgentConfig, save_agent_config
 from tests.support import homes
 from tests.support.network import Network, make_network
 

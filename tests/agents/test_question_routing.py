@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from peer import Peer, Turn
+from peer.agents.definition.config import AgentConfig, save_agent_config
 from peer.agents.turn import run_turn_in_process
 from peer.agents.turns.limits import pause_agent
 from peer.bus.mail.replies import resolve_opinion_target
 from peer.bus.mail.send import send_items
-from peer.home.agent_facts import AgentConfig, save_agent_config
 from peer.home.local_peer import LocalPeer
 from peer.knowledge.questions.asking import ask_question
 from peer.knowledge.questions.history import list_recent_questions

@@ -8,10 +8,10 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from peer import HumanNeededError, Turn, UsageError
+from peer.agents.definition.config import Routine
 from peer.agents.routines import reminders
 from peer.agents.routines.status import list_routines
 from peer.agents.turns.states import MAX_CHAIN_TURNS
-from peer.home.agent_facts import Routine
 from peer.home.text import format_timestamp
 from peer.trust.approvals.decisions import decide, list_pending
 from soma_protocol import DAY_MS, HOUR_MS

@@ -10,6 +10,7 @@ import pytest
 
 from peer import Turn
 from peer.agents.briefing.builder import build_briefing
+from peer.agents.definition.config import Routine
 from peer.agents.routines import checks, conditions, files
 from peer.agents.routines.runs import MAX_TEXT_BYTES, run_by_hand
 from peer.agents.routines.status import list_routines, summarize_problems
@@ -17,7 +18,6 @@ from peer.agents.turns.launcher import is_idle
 from peer.agents.turns.lifecycle import begin_turn
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.home import marks
-from peer.home.agent_facts import Routine
 from tests.support.turns import OWNER, Team
 
 pytestmark = [pytest.mark.posix, pytest.mark.integration]

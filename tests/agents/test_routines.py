@@ -10,17 +10,18 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from peer import NotFoundError, Turn
+from peer.agents.definition.config import Routine
 from peer.agents.routines.runs import run_by_hand
 from peer.agents.routines.slots import collect_runs
 from peer.agents.routines.status import list_routines
-from peer.agents.status import list_agent_items, list_agents
+from peer.agents.status import list_agents
 from peer.agents.turns import lifecycle
 from peer.agents.turns.launcher import is_idle, update_agent
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.agents.turns.store import TurnResult
 from peer.home import marks
-from peer.home.agent_facts import Routine
 from peer.home.schedule import Schedule
+from peer.interfaces.views.agents import list_agent_items
 from soma_protocol import DAY_MS, HOUR_MS
 from tests.support import homes
 from tests.support.turns import OWNER, Team

@@ -6,11 +6,11 @@ from collections import Counter
 
 import pytest
 
-from peer.home.agent_facts import IDLE_AGENTS_PER_TICK
 from peer.home.storage import state_keys
 from peer.home.tick_report import TickReport
 from peer.service.tick import runner
 from peer.service.tick.agents import tick_agents
+from peer.service.tick.runner import IDLE_AGENTS_PER_TICK
 from tests.support import homes
 from tests.support.turns import Team
 

@@ -13,7 +13,7 @@ from tests.support.specification import format_policy_table
 POLICY = "trust/policy"
 ALLOWED_MODULES = {
     # These relate two members. The view only lists the user's agents.
-    r"\.find_machine\(|roster\.have_same_user\(": {"interfaces/views/agents"},
+    r"\.find_machine\(|roster\.have_same_user\(": {"agents/status"},
     r"\.squads\}?\.isdisjoint|isdisjoint\(\w+\.squads\)": {"bus/delivery/pool_heartbeats"},
     # A shared squad is a destination for work and knowledge, and otherwise an input of the policy.
     r"\blist_(common|shared)_squads\(": {

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
+from peer.agents.definition.config import AgentConfig, save_agent_config
 from peer.agents.turns.causes import accept_question
 from peer.bus.mail.erase import erase_item
 from peer.bus.mail.publication import flush_feed, queue_publication
 from peer.bus.mail.replies import retract_item
-from peer.home.agent_facts import AgentConfig, save_agent_config
 from peer.home.caller import Caller, CallingTask
 from peer.interfaces.views.knowledge import search_knowledge
 from peer.knowledge.insights.feedback import send_feedback

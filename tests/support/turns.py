@@ -7,10 +7,11 @@ from pathlib import Path
 from typing import Any
 
 from peer import Peer, Turn, TurnBriefing
+from peer.agents.definition.config import AgentConfig, save_agent_config
 from peer.agents.routines.slots import sync_routines
 from peer.agents.turn import TurnFunction, run_turn_in_process
 from peer.agents.turns.store import TurnRecord
-from peer.home.agent_facts import HOST_FILE, AgentConfig, save_agent_config
+from peer.home.agent_facts import HOST_FILE
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.membership.stewards.admission import sign_member_changes

@@ -12,18 +12,19 @@ import os
 from collections.abc import Sequence
 from typing import Any, TypeVar
 
+from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.directory import read_checklist
 from peer.agents.journal.actions import describe_actions
-from peer.agents.journal.store import JournalEntry
+from peer.agents.journal.store import JournalEntry, JournalStore
 from peer.agents.routines.runs import HEARTBEAT, unpack_event
 from peer.agents.routines.status import list_routines
+from peer.agents.routines.store import RoutineStore
 from peer.agents.turns import causes
 from peer.agents.turns.final_text import CANCELLATION, find_reader
 from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.limits import compute_remaining_budget, count_remaining_turns
-from peer.agents.turns.store import Cause, TurnRecord
+from peer.agents.turns.store import Cause, TurnRecord, TurnStore
 from peer.bus.mail.sender import find_message
-from peer.home.agent_facts import load_agent_config
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import JsonModel, Row, format_timestamp, one_line
@@ -174,7 +175,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
 
     config = load_agent_config(peer.home)
     policy = get_authorization(peer).policy
-    store = peer.home.turns
+    store = peer.home[TurnStore]
     given = [cause for cause in store.list_causes("pending", "arrived") if cause.turn_id == turn.id]
     omitted: dict[str, int] = {}
 
@@ -236,8 +237,8 @@ def _add_request(cause: Row, request: TurnMessage | None) -> Row:
 
 def _describe_run(peer: LocalPeer, row: Row) -> Row:
     """Return the further fields of a cause that is a routine's run, or else none."""
-    cause = peer.home.turns.find_cause("routine", row["id"])
-    run = peer.home.routines.find_run(row["id"])
+    cause = peer.home[TurnStore].find_cause("routine", row["id"])
+    run = peer.home[RoutineStore].find_run(row["id"])
     if cause is None or run is None:
         return {}
     return {
@@ -262,7 +263,7 @@ def _list_coming_routines(peer: LocalPeer) -> list[Row]:
 def _load_events(peer: LocalPeer, given: Sequence[Cause], inputs: str | None) -> list[TurnMessage]:
     events = []
     for cause in given:
-        if cause.routine and (run := peer.home.routines.find_run(cause.subject)) and run.data:
+        if cause.routine and (run := peer.home[RoutineStore].find_run(cause.subject)) and run.data:
             text, paths = unpack_event(peer, run, inputs)
             event = TurnMessage(
                 run.subject, run.routine, peer.name, "event", text, run.subject, "automatic"
@@ -279,7 +280,7 @@ def list_journal(peer: LocalPeer, turn: TurnRecord, *, before_id: int) -> tuple[
         turn: A turn of the journal.
         before_id: Only turns with a lower id are described.
     """
-    actions = list(describe_actions(peer, peer.home.journal.list_entries(turn.journal_id)))
+    actions = list(describe_actions(peer, peer.home[JournalStore].list_entries(turn.journal_id)))
     for action in actions:
         action["text"] = one_line(action["text"], _ACTION_CHARS)
         action["result"] = action["result"] and one_line(action["result"], _PARAGRAPH_CHARS)
@@ -288,7 +289,7 @@ def list_journal(peer: LocalPeer, turn: TurnRecord, *, before_id: int) -> tuple[
             action["replies"] = [_quote_message(peer, reply) for reply in replies if reply.read_at]
     kept = _fit_actions(actions)
     rows = []
-    for earlier in peer.home.turns.list_journal_turns(turn.journal_id):
+    for earlier in peer.home[TurnStore].list_journal_turns(turn.journal_id):
         own = [row for row in kept if row["turn"] == earlier.id]
         if earlier.id < before_id and (own or earlier.id >= before_id - MAX_RECENT_TURNS):
             rows.append(_describe_turn(earlier) | {"error": earlier.error, "actions": own})
@@ -397,7 +398,7 @@ def _list_recent_turns(peer: LocalPeer, current: TurnRecord) -> list[Row]:
     """Describe the last turns, and the earlier ones that the current one continues."""
     turns = [
         turn
-        for turn in peer.home.turns.list_turns(_SCANNED_ITEMS)
+        for turn in peer.home[TurnStore].list_turns(_SCANNED_ITEMS)
         if turn.outcome != "running"
         if not turn.is_postponed or _list_own_entries(peer, turn)
     ]
@@ -419,7 +420,7 @@ def _list_recent_turns(peer: LocalPeer, current: TurnRecord) -> list[Row]:
 
 
 def _list_own_entries(peer: LocalPeer, turn: TurnRecord) -> list[JournalEntry]:
-    entries = peer.home.journal.list_entries(turn.journal_id)
+    entries = peer.home[JournalStore].list_entries(turn.journal_id)
     return [entry for entry in entries if entry.turn_id == turn.id]
 
 
@@ -427,7 +428,7 @@ def _list_cancelled_actions(peer: LocalPeer, turn: TurnRecord) -> list[str] | No
     """Return the last actions of a cancelled turn, apart from items, or None for another turn."""
     if all(entry.kind != CANCELLATION for entry in _list_own_entries(peer, turn)):
         return None
-    entries = peer.home.journal.list_entries(turn.journal_id)
+    entries = peer.home[JournalStore].list_entries(turn.journal_id)
     texts = [entry.text for entry in entries if entry.text]
     return [one_line(text, _PARAGRAPH_CHARS) for text in texts[-MAX_ENTRIES:]]
 
@@ -447,7 +448,7 @@ def _list_received(peer: LocalPeer, turn: TurnRecord) -> list[Row]:
 
 def _list_sent(peer: LocalPeer, turn: TurnRecord, reply_chars: int) -> list[Row]:
     rows = []
-    row_ids = peer.home.turns.list_sent_row_ids(turn)[-MAX_ENTRIES:]
+    row_ids = peer.home[TurnStore].list_sent_row_ids(turn)[-MAX_ENTRIES:]
     for message in peer.home.messages.get_by_row_ids(row_ids):
         is_question = message.kind == "question"
         replies = _keep_trusted(peer, causes.list_replies(peer, message)) if is_question else []

@@ -1,1 +1,9 @@
-"""An agent's definition: its `agent.toml`, the checks of its values, and its description."""
+"""Define an agent: its `agent.toml`, and the configuration that this yields.
+
+config       The configuration that is in effect, as the agent's database stores it.
+directory    Read the files in the agent's directory, and write `agent.toml`.
+keys         The keys of that file. Extensions add theirs through `hooks`.
+paths        The checks of the directory, and of the other paths that the file names.
+document     Apply options to the file, and turn it into a configuration.
+description  Describe what a configuration grants.
+"""

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from peer.agents.definition.config import AgentConfig, Routine
 from peer.agents.definition.hooks import DefinitionHooks
-from peer.home.agent_facts import AgentConfig, Routine
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import NEVER

@@ -1,4 +1,9 @@
-"""Read the files in an agent's directory, which a confined engine may have written."""
+"""Read the files in an agent's directory, which a confined engine may have written.
+
+Turns use only the configuration in the home. `peer agent add` stores the text of `agent.toml`
+beside it, and `peer status` compares the two texts, so this module imports no validator and no
+editor. A blank `agent.toml` counts as missing, because the sandbox puts one in place of none.
+"""
 
 from __future__ import annotations
 
@@ -7,8 +12,7 @@ import re
 import stat
 from contextlib import suppress
 
-from peer.agents.definition.directory import DEFINITION_FILE
-from peer.home.agent_facts import load_agent_config
+from peer.agents.definition.config import load_agent_config
 from peer.home.storage import Home, state_keys
 from peer.platform.untrusted_files import open_untrusted_file, overwrite_untrusted_file
 from soma_protocol.errors import UsageError
@@ -17,6 +21,7 @@ CHECKLIST_FILE = "HEARTBEAT.md"
 DEFINITION_FILE = "agent.toml"
 NOTES_FILE = "NOTES.md"
 MAX_CHECKLIST_BYTES = 8_000
+MAX_DEFINITION_BYTES = 64 * 1024
 SCRIPT_SUFFIXES = (".py", ".js", ".mjs", ".cjs", ".ts", ".sh")  # Other arguments may be data.
 
 
@@ -48,9 +53,6 @@ def read_checklist(directory: str) -> str:
     text = read_own_file(directory, CHECKLIST_FILE, MAX_CHECKLIST_BYTES)
     text = re.sub(r"(?s)<!--.*?-->", "", text).strip()
     return text if re.search(r"(?m)^\s*[^#\s]", text) else ""
-
-
-MAX_DEFINITION_BYTES = 64 * 1024
 
 
 def read_definition(directory: str) -> bytes:

@@ -15,10 +15,10 @@ from difflib import get_close_matches
 from typing import Any
 
 from peer.agents.definition import paths
+from peer.agents.definition.config import AgentConfig, Routine
 from peer.agents.definition.directory import DEFINITION_FILE, check_size, read_definition
 from peer.agents.definition.hooks import AgentRequest, DefinitionHooks
 from peer.agents.definition.keys import list_keys
-from peer.home.agent_facts import AgentConfig, Routine
 from peer.home.config.toml_source import decode_source, find_line, parse_toml
 from peer.home.extension_points import list_hooks
 from peer.home.schedule import NEVER, parse_schedule

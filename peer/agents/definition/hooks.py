@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from peer.home.agent_facts import AgentConfig
+from peer.agents.definition.config import AgentConfig
 from peer.home.local_peer import LocalPeer
 
 NO_GRANTS = "none"  # As the only value of a repeatable option, it withdraws the earlier ones.

@@ -14,14 +14,10 @@ from fnmatch import fnmatch
 from itertools import pairwise
 from pathlib import PurePath
 
+from peer.agents.definition.config import AgentConfig, load_agent_config
 from peer.agents.definition.directory import SCRIPT_SUFFIXES
 from peer.agents.definition.hooks import AgentRequest, DefinitionHooks
-from peer.home.agent_facts import (
-    AgentConfig,
-    find_host_folder,
-    is_agent_home,
-    load_agent_config,
-)
+from peer.home.agent_facts import find_host_folder, is_agent_home
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import open_home_in

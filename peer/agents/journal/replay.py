@@ -14,8 +14,8 @@ from __future__ import annotations
 import os
 from hashlib import sha256
 
-from peer.agents.journal.store import JournalEntry
-from peer.agents.turns.store import TurnRecord
+from peer.agents.journal.store import JournalEntry, JournalStore
+from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.home.agent_facts import is_agent_home
 from peer.home.caller import TURN_VARIABLE, get_agent_name
 from peer.home.local_peer import LocalPeer
@@ -31,7 +31,7 @@ def find_calling_turn(peer: LocalPeer) -> TurnRecord | None:
     """
     if not (get_agent_name(peer.caller) and is_agent_home(peer.home)):
         return None
-    turn = peer.home.turns.get_running_turn()
+    turn = peer.home[TurnStore].get_running_turn()
     own_id = os.path.basename(os.path.dirname(os.environ.get(TURN_VARIABLE, "")))
     if own_id.isdecimal() and (turn is None or turn.id != int(own_id)):
         raise UsageError("the turn has ended, so nothing more can be done in it")
@@ -53,15 +53,15 @@ def replay_action(
         return None
     digest = hash_arguments(kind, arguments)
     with peer.home.db.atomic():
-        for entry in peer.home.journal.list_entries(turn.journal_id):
+        for entry in peer.home[JournalStore].list_entries(turn.journal_id):
             if entry.digest == digest and _may_replay(peer, turn, entry):
-                peer.home.journal.mark_replayed(entry.id, turn.id)
+                peer.home[JournalStore].mark_replayed(entry.id, turn.id)
                 return entry
     return None
 
 
 def _may_replay(peer: LocalPeer, turn: TurnRecord, entry: JournalEntry) -> bool:
-    store = peer.home.turns
+    store = peer.home[TurnStore]
     previous = store.find_turn(entry.last_turn_id)
     has_succeeded = previous is not None and previous.outcome == "done"
     if entry.last_turn_id == turn.id or (has_succeeded and not turn.is_continuation):
@@ -86,11 +86,11 @@ def record_action(
     Raises:
         UsageError: The turn has ended in the meantime, so the action must not take effect.
     """
-    running = peer.home.turns.get_running_turn()
+    running = peer.home[TurnStore].get_running_turn()
     if running is None or running.id != turn.id:
         raise UsageError("the turn has ended, so nothing more can be done in it")
     digest = hash_arguments(kind, arguments)
-    peer.home.journal.add_entry(turn.id, kind, digest=digest, text=text, result=result)
+    peer.home[JournalStore].add_entry(turn.id, kind, digest=digest, text=text, result=result)
 
 
 def hash_arguments(kind: str, arguments: object) -> str:

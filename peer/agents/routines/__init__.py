@@ -5,13 +5,14 @@ configuration, or the agent sets it in a turn. A *reminder* is one that the agen
 single time. Each *run* is a cause of the kind `routine`, and is either a *slot* of a schedule or an
 *event*: the output of a condition, new files in a folder, or the owner's `peer agent run`.
 
-    runs        Store runs as causes, and let a new slot replace an old one.
+    store       The records and the queries of routines and runs.
+    runs        Store runs as causes, replace old slots, and give an event to its turn.
     folders     List a watched folder.
+    watches     Let the service notice changes in such folders.
     slots       Follow the configuration, and compute the slots.
     checks      Start the processes that look for events, which are `peer.agents.runner.check`.
     conditions  Run a condition in such a process.
     files       Collect a folder's new files in such a process.
-    events      Give an event to its turn.
     reminders   The routines and reminders that an agent sets itself.
     approvals   The owner's decision about those, and the notices to the owner.
     status      The next time and the problem of each routine.

@@ -9,9 +9,10 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from functools import partial
 
+from peer.agents.peers import open_host
 from peer.agents.routines.reminders import remove_routine
 from peer.agents.routines.slots import schedule_after
-from peer.agents.routines.store import StoredRoutine
+from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.agents.turns.final_text import find_owner
 from peer.bus.mail.send import send_items
 from peer.home.agent_facts import find_host_folder, list_agent_folders
@@ -20,14 +21,13 @@ from peer.home.schedule import describe_schedule
 from peer.home.storage.paths import read_identity
 from peer.trust.approvals.kinds import ApprovalKind, build_request, require_approval, store_decision
 from peer.trust.approvals.store import Approval
-from peer.trust.governance.home_peers import open_host
 from soma_protocol.errors import HomeError, SomaError
 from soma_protocol.messages import Note
 
 
 def send_notices(peer: LocalPeer) -> None:
     """Send the stored notices of an agent's routines to its owner, each once."""
-    store = peer.home.routines
+    store = peer.home[RoutineStore]
     for routine in store.list_all():
         if not routine.notice:
             continue
@@ -41,10 +41,10 @@ def send_notices(peer: LocalPeer) -> None:
 
 
 def _clear_notice(peer: LocalPeer, routine: StoredRoutine) -> None:
-    current = peer.home.routines.find(routine.name)
+    current = peer.home[RoutineStore].find(routine.name)
     if current is None or current.notice != routine.notice:
         raise SomaError("another process has sent this notice")  # This takes the message back.
-    peer.home.routines.update(routine.name, notice="")
+    peer.home[RoutineStore].update(routine.name, notice="")
 
 
 def _build_request(host: LocalPeer, agent: LocalPeer, routine: StoredRoutine) -> Approval:
@@ -76,11 +76,11 @@ class RoutineApprovals(ApprovalKind):
                 remove_routine(agent, routine.name)
                 continue
             with agent.home.transaction():
-                current = agent.home.routines.find(routine.name)
+                current = agent.home[RoutineStore].find(routine.name)
                 if current is not None and not current.is_approved:
                     approved = current._replace(is_approved=True)
                     now_ms = agent.clock.wall_ms()
-                    agent.home.routines.save(schedule_after(agent.home, approved, now_ms))
+                    agent.home[RoutineStore].save(schedule_after(agent.home, approved, now_ms))
         store_decision(self.peer, approval)
 
     def _list_subjects(self) -> Iterator[tuple[LocalPeer, StoredRoutine, Approval]]:
@@ -91,6 +91,6 @@ class RoutineApprovals(ApprovalKind):
             except HomeError:
                 continue  # `peer status` reports a damaged agent.
             with closing(agent.home):
-                for routine in agent.home.routines.list_all():
+                for routine in agent.home[RoutineStore].list_all():
                     if routine.set_by == "agent" and routine.every:
                         yield agent, routine, _build_request(self.peer, agent, routine)

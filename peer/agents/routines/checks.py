@@ -11,7 +11,7 @@ from subprocess import Popen
 
 from peer.agents.routines.folders import list_folder
 from peer.agents.routines.runs import list_open_runs
-from peer.agents.routines.store import StoredRoutine
+from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.agents.turns.limits import find_obstacle
 from peer.home import lock
 from peer.home.environment import start_user_process
@@ -62,7 +62,7 @@ def list_due_checks(peer: LocalPeer, *, lists_folders: bool = True) -> list[Stor
     now_ms = peer.clock.wall_ms()
     due = [
         routine
-        for routine in peer.home.routines.list_checked()
+        for routine in peer.home[RoutineStore].list_checked()
         if not 0 <= now_ms - routine.check_started_at < RESTART_DELAY_MS
         if not lock.is_held(peer.folder, get_lock_name(routine.name))
         if is_poll_due(peer, routine)
@@ -77,7 +77,7 @@ def start_checks(peer: LocalPeer, ticker_module: str) -> None:
     _started[:] = [process for process in _started if process.poll() is None]
     if peer.folder is None:
         return
-    store = peer.home.routines
+    store = peer.home[RoutineStore]
     for routine in list_due_checks(peer):
         with peer.home.transaction(durable=False):
             store.update(routine.name, check_started_at=peer.clock.wall_ms())

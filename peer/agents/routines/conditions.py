@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from peer.agents.routines.checks import get_event_folder
 from peer.agents.routines.runs import MAX_EVENT_BYTES, add_event
-from peer.agents.routines.store import StoredRoutine
+from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.child_process import kill_leftover_processes, locate_group_records
 from peer.home.processes.subprocesses import kill_process_tree, wait_for_exit
@@ -44,11 +44,11 @@ def poll_condition(peer: LocalPeer, routine: StoredRoutine) -> None:
     output = _read_output(path)
     with peer.home.transaction():
         # The definition may have changed in the meantime, but the output must not be lost.
-        current = peer.home.routines.find(routine.name) or routine
+        current = peer.home[RoutineStore].find(routine.name) or routine
         if error:
             _record_failure(peer, current, error, output)
         else:
-            peer.home.routines.update(
+            peer.home[RoutineStore].update(
                 routine.name, poll_at=0, failures=0, condition_error="", is_failure_reported=False
             )
             if output.strip():
@@ -109,7 +109,9 @@ def _record_failure(peer: LocalPeer, routine: StoredRoutine, error: str, output:
     """Store a failure. The owner is told once: at once if it costs much, or else if it persists."""
     error = one_line(mask_secrets(error, peer), _MAX_QUOTE_CHARS)
     failures = routine.failures + 1
-    peer.home.routines.update(routine.name, poll_at=0, failures=failures, condition_error=error)
+    peer.home[RoutineStore].update(
+        routine.name, poll_at=0, failures=failures, condition_error=error
+    )
     is_rare = routine.next_at - peer.clock.wall_ms() > HOUR_MS
     is_urgent = is_rare or output.strip() or failures > MAX_SILENT_FAILURES
     if routine.is_failure_reported or not is_urgent:
@@ -119,4 +121,4 @@ def _record_failure(peer: LocalPeer, routine: StoredRoutine, error: str, output:
         start = mask_secrets(output[:_MAX_ERROR_BYTES].decode(errors="replace"), peer)
         notice += f"\nNo turn gets its output, which begins: {one_line(start, _MAX_QUOTE_CHARS)}"
     notice += "\nIt is tried again on its schedule. `peer status` shows whether it still fails."
-    peer.home.routines.update(routine.name, notice=notice, is_failure_reported=True)
+    peer.home[RoutineStore].update(routine.name, notice=notice, is_failure_reported=True)

@@ -10,6 +10,7 @@ import os
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 
+from peer.agents.definition.config import load_agent_config
 from peer.agents.routines.checks import get_event_folder, may_check
 from peer.agents.routines.folders import (
     MAX_ENTRIES,
@@ -18,8 +19,7 @@ from peer.agents.routines.folders import (
     list_folder,
 )
 from peer.agents.routines.runs import add_event
-from peer.agents.routines.store import StoredRoutine
-from peer.home.agent_facts import load_agent_config
+from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import make_private_folder, open_private
 from peer.home.text import format_count, one_line
@@ -47,7 +47,7 @@ def collect_files(peer: LocalPeer, name: str, sleep: Callable[[int], object]) ->
         name: The routine.
         sleep: Waits for a number of milliseconds.
     """
-    store = peer.home.routines
+    store = peer.home[RoutineStore]
     if (routine := store.find(name)) is None or not routine.watch:
         return
     first = listing = list_folder(routine.watch)
@@ -97,9 +97,11 @@ def _find_new_files(known: Mapping[str, str], listing: FolderListing) -> dict[st
 
 def _remember_files(peer: LocalPeer, name: str, signatures: Mapping[str, str]) -> None:
     """Record files as seen. Missing ones stay, because their drive may only be unmounted."""
-    known = peer.home.routines.load_files(name)
+    known = peer.home[RoutineStore].load_files(name)
     others = [(path, signature) for path, signature in known.items() if path not in signatures]
-    peer.home.routines.save_files(name, dict([*others, *signatures.items()][-2 * MAX_ENTRIES :]))
+    peer.home[RoutineStore].save_files(
+        name, dict([*others, *signatures.items()][-2 * MAX_ENTRIES :])
+    )
 
 
 def _split_files(signatures: Mapping[str, str]) -> list[dict[str, str]]:
@@ -137,7 +139,7 @@ def _store_event(
         except UsageError:
             skipped[path] = "cannot be read, or is a link"
     with peer.home.transaction():
-        current = peer.home.routines.find(routine.name)
+        current = peer.home[RoutineStore].find(routine.name)
         if not copied or current is None or current.watch != routine.watch:
             return set()
         text = "\n".join([f"New or changed files in {routine.watch}:", *copied])
@@ -173,7 +175,7 @@ def _copy_file(root: str, path: str, signature: str, target: str) -> bool:
 def _delete_unused_copies(peer: LocalPeer, name: str) -> None:
     """Delete the files that a killed check has copied."""
     assert peer.folder is not None
-    used = peer.home.routines.list_event_folders()
+    used = peer.home[RoutineStore].list_event_folders()
     with suppress(FileNotFoundError):
         for entry in os.listdir(os.path.join(peer.folder, get_event_folder(name))):
             folder = os.path.join(get_event_folder(name), entry)
@@ -192,13 +194,13 @@ def _record_problem(
         names = [f"{one_line(path, _MAX_NAME_CHARS)} {skipped[path]}" for path in sorted(skipped)]
         count = format_count(len(names), "file")
         problem = f"it leaves out {count} of its folder: {'; '.join(names[:_MAX_NAMED_FILES])}"
-    peer.home.routines.update(routine.name, folder_error=problem)
+    peer.home[RoutineStore].update(routine.name, folder_error=problem)
     if problem and problem != routine.folder_error:
         notice = f"{peer.name}'s routine {routine.name} has a problem: {problem}"
-        peer.home.routines.update(routine.name, notice=notice)
+        peer.home[RoutineStore].update(routine.name, notice=notice)
 
 
 def record_copy_failure(peer: LocalPeer, name: str, error: HomeError | OSError) -> None:
     """Store that a check has failed on the home's side, for example because the disk is full."""
     with peer.home.transaction():
-        peer.home.routines.update(name, folder_error=f"its files cannot be copied: {error}")
+        peer.home[RoutineStore].update(name, folder_error=f"its files cannot be copied: {error}")

@@ -13,9 +13,9 @@ from peer.agents.journal.replay import find_calling_turn, record_action, replay_
 from peer.agents.routines import runs
 from peer.agents.routines.slots import schedule_after
 from peer.agents.routines.status import RoutineStatus, describe_routine, format_local_time
-from peer.agents.routines.store import StoredRoutine
+from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.agents.turns import causes
-from peer.agents.turns.store import TurnRecord
+from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.bus.mail.sender import load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import describe_schedule, load_zone, parse_schedule
@@ -64,7 +64,7 @@ def add_own_routine(peer: LocalPeer, text: str, *, at: str = "", every: str = ""
         turn = _get_calling_turn(peer)
         if entry := replay_action(peer, turn, _KIND, arguments):
             ended = routine._replace(name=entry.result or "", set_by="agent")
-            return describe_routine(peer, peer.home.routines.find(ended.name) or ended)
+            return describe_routine(peer, peer.home[RoutineStore].find(ended.name) or ended)
         if every:
             routine = _add_recurring(peer, turn, routine)
         else:
@@ -90,7 +90,7 @@ def set_follow_up(peer: LocalPeer, turn: TurnRecord, summary: str, delay_ms: int
         UsageError: The agent has too many reminders.
     """
     first_id = turn.id
-    for earlier in reversed(peer.home.turns.list_journal_turns(turn.journal_id)):
+    for earlier in reversed(peer.home[TurnStore].list_journal_turns(turn.journal_id)):
         if earlier.outcome == "done":
             break
         first_id = earlier.id
@@ -117,7 +117,7 @@ def _get_calling_turn(peer: LocalPeer) -> TurnRecord:
 
 def _choose_name(peer: LocalPeer, stem: str) -> str:
     names = chain([stem], (f"{stem}-{number}" for number in count(2)))
-    return next(name for name in names if peer.home.routines.find(name) is None)
+    return next(name for name in names if peer.home[RoutineStore].find(name) is None)
 
 
 def _make_own_routine(peer: LocalPeer, routine: StoredRoutine) -> StoredRoutine:
@@ -125,7 +125,7 @@ def _make_own_routine(peer: LocalPeer, routine: StoredRoutine) -> StoredRoutine:
     limit, noun = (MAX_ROUTINES, "routines") if routine.every else (MAX_REMINDERS, "reminders")
     others = [
         other
-        for other in peer.home.routines.list_all()
+        for other in peer.home[RoutineStore].list_all()
         if other.set_by == "agent" and bool(other.every) == bool(routine.every)
         if other.name != routine.name
     ]
@@ -140,12 +140,12 @@ def _add_reminder(peer: LocalPeer, turn: TurnRecord, routine: StoredRoutine) -> 
     delay_ms = routine.delay_ms or routine.next_at - peer.clock.wall_ms()
     depth = 0 if delay_ms >= NEW_CHAIN_DELAY_MS else turn.depth
     routine = _make_own_routine(peer, routine)._replace(depth=depth)
-    peer.home.routines.save(routine)
+    peer.home[RoutineStore].save(routine)
     return routine
 
 
 def _add_recurring(peer: LocalPeer, turn: TurnRecord, routine: StoredRoutine) -> StoredRoutine:
-    for other in peer.home.routines.list_all():
+    for other in peer.home[RoutineStore].list_all():
         if (other.set_by, other.text, other.every) == ("agent", routine.text, routine.every):
             return other  # A model may take a routine's own text for a request to add it.
     routine = _make_own_routine(
@@ -159,14 +159,14 @@ def _add_recurring(peer: LocalPeer, turn: TurnRecord, routine: StoredRoutine) ->
         step = "It runs only after you approve it; see `peer approve` on the agent's machine."
     schedule = describe_schedule(routine.every)
     notice = f"{peer.name} has set itself a routine, {schedule}:\n{routine.text}\n{step}"
-    peer.home.routines.save(routine._replace(notice=notice))
+    peer.home[RoutineStore].save(routine._replace(notice=notice))
     return routine
 
 
 def _is_caused_by_owner(peer: LocalPeer, turn: TurnRecord) -> bool:
     """Return whether the owner in person wrote each request or answer that has woken a turn."""
     authorities = set()
-    for cause in peer.home.turns.list_causes("pending", "arrived"):
+    for cause in peer.home[TurnStore].list_causes("pending", "arrived"):
         message = causes.find_cause_message(peer, cause)
         is_context = cause.state == "pending" and message and _is_context(message)
         if cause.turn_id == turn.id and not is_context:
@@ -206,7 +206,7 @@ def remove_routine(peer: LocalPeer, name: str) -> None:
         NotFoundError: There is none with that name.
         HumanNeededError: It is one of the owner's.
     """
-    store = peer.home.routines
+    store = peer.home[RoutineStore]
     with peer.home.db.atomic(durable=True):
         if runs.get_routine(peer, name).set_by != "agent":
             command = f"peer agent add {peer.name}"

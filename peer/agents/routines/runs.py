@@ -7,12 +7,12 @@ import shutil
 from itertools import count
 from typing import NamedTuple
 
+from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.directory import read_checklist
-from peer.agents.routines.store import RoutineRun, StoredRoutine, Trigger
+from peer.agents.routines.store import RoutineRun, RoutineStore, StoredRoutine, Trigger
 from peer.agents.turns.outcomes import list_outcomes
 from peer.agents.turns.states import activate_cause, apply_event
-from peer.agents.turns.store import HISTORY_DAYS, Cause
-from peer.home.agent_facts import load_agent_config
+from peer.agents.turns.store import HISTORY_DAYS, Cause, TurnStore
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import write_private
 from soma_protocol import DAY_MS
@@ -20,6 +20,8 @@ from soma_protocol.errors import NotFoundError, UsageError
 
 HEARTBEAT = "heartbeat"
 MAX_EVENT_BYTES = 1_000_000
+MAX_TEXT_BYTES = 32_000
+_DATA_FILE = "event"
 
 
 class OpenRun(NamedTuple):
@@ -36,11 +38,11 @@ class OpenRun(NamedTuple):
 
 def list_open_runs(peer: LocalPeer, name: str | None = None) -> list[OpenRun]:
     """Return the unfinished runs of a routine, or of all, oldest first."""
-    unfinished = [cause for cause in peer.home.turns.list_causes() if cause.kind == "routine"]
+    unfinished = [cause for cause in peer.home[TurnStore].list_causes() if cause.kind == "routine"]
     if not unfinished:
         return []
-    runs = {run.subject: run for run in peer.home.routines.list_open_runs()}
-    turn = peer.home.turns.get_running_turn()
+    runs = {run.subject: run for run in peer.home[RoutineStore].list_open_runs()}
+    turn = peer.home[TurnStore].get_running_turn()
     return [
         OpenRun(run, cause, cause.is_in_progress or bool(turn and cause.turn_id == turn.id))
         for cause in unfinished
@@ -53,7 +55,7 @@ def add_slot(peer: LocalPeer, routine: StoredRoutine, slot_ms: int) -> None:
     for run, cause, _ in list_open_runs(peer, routine.name):
         if run.trigger == "slot" and cause.state == "pending" and cause.journal_id is None:
             # The new slot takes the missed one's place in the queue.
-            peer.home.routines.save_run(run._replace(due_at=slot_ms))
+            peer.home[RoutineStore].save_run(run._replace(due_at=slot_ms))
             return
     _add_run(peer, routine, RoutineRun("", routine.name, routine.set_by, "slot", slot_ms))
 
@@ -72,10 +74,12 @@ def _add_run(peer: LocalPeer, routine: StoredRoutine, run: RoutineRun) -> str:
     now_ms = peer.clock.wall_ms()
     subjects = (f"{routine.name}/{number}" for number in count(now_ms))
     subject = next(
-        candidate for candidate in subjects if home.turns.find_cause("routine", candidate) is None
+        candidate
+        for candidate in subjects
+        if home[TurnStore].find_cause("routine", candidate) is None
     )
-    home.routines.prune_runs(now_ms - HISTORY_DAYS * DAY_MS)
-    home.routines.save_run(run._replace(subject=subject))
+    home[RoutineStore].prune_runs(now_ms - HISTORY_DAYS * DAY_MS)
+    home[RoutineStore].save_run(run._replace(subject=subject))
     reports_to_owner = run.trigger != "slot" or not is_idle_heartbeat(peer, routine)
     cause = Cause("routine", subject, "pending", now_ms, routine.text, routine.depth)
     activate_cause(peer, cause._replace(reports_to_owner=reports_to_owner))
@@ -111,7 +115,7 @@ def run_by_hand(peer: LocalPeer, name: str, data: bytes = b"") -> str:
 
 def get_routine(peer: LocalPeer, name: str) -> StoredRoutine:
     """Return an agent's routine or reminder, or raise `NotFoundError` with the names of all."""
-    routines = {routine.name: routine for routine in peer.home.routines.list_all()}
+    routines = {routine.name: routine for routine in peer.home[RoutineStore].list_all()}
     if name not in routines:
         raise NotFoundError(
             f"{peer.name} has no routine {name[:60]!r}",
@@ -145,7 +149,7 @@ def replace_old_slots(peer: LocalPeer, routines: dict[str, StoredRoutine]) -> No
                 failures=max(cause.failures, failures),
             )
         if cause != stored:
-            peer.home.turns.save_cause(cause)
+            peer.home[TurnStore].save_cause(cause)
         previous[run.routine] = cause
 
 
@@ -155,10 +159,6 @@ def _end_slot(peer: LocalPeer, cause: Cause, *, is_inherited: bool) -> None:
     if cause.journal_id and (cause.is_served or not is_inherited):
         for outcome in list_outcomes(peer, cause.journal_id):
             apply_event(peer, outcome, "drop")
-
-
-MAX_TEXT_BYTES = 32_000
-_DATA_FILE = "event"
 
 
 def unpack_event(peer: LocalPeer, run: RoutineRun, inputs: str | None) -> tuple[str, list[str]]:

@@ -10,10 +10,12 @@ from __future__ import annotations
 import json
 import os
 
+from peer.agents.definition.config import load_agent_config
+from peer.agents.journal.store import JournalStore
 from peer.agents.routines import runs
 from peer.agents.routines.folders import FolderListing, list_folder
-from peer.agents.routines.store import StoredRoutine
-from peer.home.agent_facts import load_agent_config
+from peer.agents.routines.store import RoutineStore, StoredRoutine
+from peer.agents.turns.store import TurnStore
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import NEVER, Schedule
 from peer.home.storage import Home
@@ -40,7 +42,7 @@ def sync_routines(home: Home, zone: str, now_ms: int) -> None:
         zone: The setting `schedule.zone`.
         now_ms: The wall-clock time.
     """
-    store = home.routines
+    store = home[RoutineStore]
     stored = {routine.name: routine for routine in store.list_all()}
     defined = _list_defined_routines(home)
     for name, routine in stored.items():
@@ -85,7 +87,7 @@ def schedule_after(home: Home, routine: StoredRoutine, after_ms: int) -> StoredR
     if routine.every not in ("", NEVER) and routine.is_approved:
         schedule = _get_schedule(routine)
         next_ms = schedule.next_ms(after_ms)
-        while home.routines.has_slot(routine.name, next_ms):
+        while home[RoutineStore].has_slot(routine.name, next_ms):
             next_ms = schedule.next_ms(next_ms)
     return routine._replace(next_at=next_ms, computed_at=after_ms)
 
@@ -97,7 +99,7 @@ def _get_schedule(routine: StoredRoutine) -> Schedule:
 
 def collect_runs(peer: LocalPeer) -> None:
     """Store the slots that have come, and drop what has been replaced. Requires a transaction."""
-    store = peer.home.routines
+    store = peer.home[RoutineStore]
     now_ms = peer.clock.wall_ms()
     sync_routines(peer.home, peer.settings.schedule.zone, now_ms)
     for stored in store.list_all():
@@ -134,7 +136,7 @@ def _take_slot(peer: LocalPeer, routine: StoredRoutine) -> StoredRoutine:
         runs.add_slot(peer, routine, routine.next_at)
         return routine._replace(next_at=0)
     slot_ms = _find_last_slot_ms(_get_schedule(routine), routine.next_at, now_ms)
-    if peer.home.routines.has_slot(routine.name, slot_ms):
+    if peer.home[RoutineStore].has_slot(routine.name, slot_ms):
         slot_ms = routine.next_at  # The later one has run while the clock was ahead.
     if routine.when:
         routine = routine._replace(poll_at=routine.poll_at or slot_ms)
@@ -175,10 +177,10 @@ def find_run_ms(peer: LocalPeer, routine: StoredRoutine, slot_ms: int) -> int:
 def _list_idle_heartbeats(peer: LocalPeer) -> list[int]:
     """Return the starts of the heartbeats since the last action or new goal, newest first."""
     times_ms = []
-    for turn in peer.home.turns.list_turns(_SCANNED_TURNS):
+    for turn in peer.home[TurnStore].list_turns(_SCANNED_TURNS):
         causes = json.loads(turn.causes)
         is_goal_new = any(cause["kind"] == "charter" for cause in causes)
-        entries = peer.home.journal.list_entries(turn.journal_id)
+        entries = peer.home[JournalStore].list_entries(turn.journal_id)
         if is_goal_new or any(entry.kind != "tool_call" for entry in entries):
             break
         if turn.outcome == "done" and any(

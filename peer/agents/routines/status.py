@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 
 from peer.agents.routines.runs import OpenRun, is_idle_heartbeat, list_open_runs
 from peer.agents.routines.slots import find_run_ms
-from peer.agents.routines.store import StoredRoutine
+from peer.agents.routines.store import RoutineStore, StoredRoutine
 from peer.agents.turns.limits import find_obstacle
 from peer.home import marks
 from peer.home.agent_facts import find_host_folder
@@ -34,8 +34,8 @@ class RoutineStatus(JsonModel):
         every: Its interval or cron expression, or "".
         when: Its condition, or "".
         watch: The folder that it watches, or "".
-        set_by: `owner`, `agent`, or `default` for the heartbeat that nobody has set. A reminder is
-            set by the agent and has no `every`.
+        set_by: `owner`, `agent`, or `default` for the heartbeat that the owner has not set. A
+            reminder is set by the agent and has no `every`.
         next_at: The time of its next run or poll, or None. The default heartbeat has none without a
             goal or a checklist.
         last_run_at: The start of its latest turn, or None.
@@ -55,13 +55,13 @@ class RoutineStatus(JsonModel):
 
 def list_routines(agent: LocalPeer) -> list[RoutineStatus]:
     """Return the routines and reminders of an agent of this machine, sorted by name."""
-    return [describe_routine(agent, routine) for routine in agent.home.routines.list_all()]
+    return [describe_routine(agent, routine) for routine in agent.home[RoutineStore].list_all()]
 
 
 def describe_routine(agent: LocalPeer, routine: StoredRoutine) -> RoutineStatus:
     """Return the status of one routine or reminder."""
     next_ms = routine.next_at and find_run_ms(agent, routine, routine.next_at)
-    last_ms = agent.home.routines.get_last_run_ms(routine.name)
+    last_ms = agent.home[RoutineStore].get_last_run_ms(routine.name)
     open_runs = list_open_runs(agent, routine.name)
     problem = ""
     if not routine.is_approved:
@@ -124,7 +124,7 @@ def summarize_problems(agent: LocalPeer) -> str:
     """
     open_runs = list_open_runs(agent)
     names: dict[str, list[str]] = {}
-    for routine in agent.home.routines.list_all():
+    for routine in agent.home[RoutineStore].list_all():
         own_runs = [open_run for open_run in open_runs if open_run.run.routine == routine.name]
         problem = _find_own_problem(routine, own_runs).partition(": ")[0]
         is_due = routine.poll_at or any(open_run.cause.state == "pending" for open_run in own_runs)

@@ -14,10 +14,10 @@ Trigger = Literal["slot", "when", "watch", "manual"]
 class StoredRoutine(NamedTuple):
     """A routine or a reminder, with its state. Times are wall-clock milliseconds.
 
-    The first five attributes are those of `peer.home.agent_facts.Routine`.
+    The first five attributes are those of `peer.agents.definition.config.Routine`.
 
     Attributes:
-        set_by: `owner`, `agent`, or `default` for the heartbeat that nobody has set.
+        set_by: `owner`, `agent`, or `default` for the heartbeat that the owner has not set.
         added_at: The time from which its intervals count.
         next_at: Its next slot, or 0 if it has none.
         computed_at: The time after which `next_at` is the first slot.

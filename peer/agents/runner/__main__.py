@@ -11,12 +11,13 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 
+from peer.agents.peers import open_host
 from peer.agents.runner.command import run_command
 from peer.agents.runner.context import RunningTurn
 from peer.agents.runner.ticker import Ticker, load_ticker
 from peer.agents.turns import launcher
 from peer.agents.turns.hooks import TurnHooks
-from peer.agents.turns.store import TurnResult
+from peer.agents.turns.store import TurnResult, TurnStore
 from peer.home import lock
 from peer.home.caller import TURN_PROGRAM, Caller
 from peer.home.clock import sleep_ms
@@ -25,7 +26,6 @@ from peer.home.extension_points import ExtensionPoint, list_hooks
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.shared_folder import start_watchdog
 from peer.home.storage.paths import read_identity
-from peer.trust.governance.home_peers import open_host
 from soma_protocol.errors import SomaError, UsageError
 from soma_protocol.records import replace
 
@@ -65,7 +65,7 @@ def _tick_after_turn(peer: LocalPeer, host: LocalPeer, ticker: Ticker) -> None:
 def _wait_for_retry(peer: LocalPeer) -> bool:
     """Sleep until a failed cause is due, and return whether there is one."""
     now_ms = peer.clock.wall_ms()
-    pending = peer.home.turns.list_causes("pending")
+    pending = peer.home[TurnStore].list_causes("pending")
     delays_ms = [cause.due_at - now_ms for cause in pending if cause.failures]
     delays_ms = [delay_ms for delay_ms in delays_ms if 0 < delay_ms <= _MAX_RETRY_WAIT_MS]
     sleep_ms(min(delays_ms, default=0))

@@ -9,17 +9,19 @@ from __future__ import annotations
 import sys
 from contextlib import suppress
 
+from peer.agents.peers import open_host
 from peer.agents.routines import checks
 from peer.agents.routines.conditions import poll_condition
 from peer.agents.routines.files import collect_files, record_copy_failure
+from peer.agents.routines.store import RoutineStore
 from peer.agents.runner.ticker import load_ticker
+from peer.agents.turns.store import TurnStore
 from peer.home import lock
 from peer.home.clock import sleep_ms
 from peer.home.environment import use_user_environment
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.shared_folder import start_watchdog
 from peer.home.storage.paths import read_identity
-from peer.trust.governance.home_peers import open_host
 from soma_protocol.errors import HomeError, SomaError
 
 _LOCK_ATTEMPTS = 10  # Ticks hold the lock briefly to test it.
@@ -35,15 +37,15 @@ def main(folder: str, name: str, ticker_module: str = "") -> None:
                 _check_routine(peer, name)
                 break
         sleep_ms(_LOCK_RETRY_MS)
-    routine = peer.home.routines.find(name) if ticker_module else None
-    if routine and (routine.watch or routine.notice or peer.home.turns.list_causes("pending")):
+    routine = peer.home[RoutineStore].find(name) if ticker_module else None
+    if routine and (routine.watch or routine.notice or peer.home[TurnStore].list_causes("pending")):
         peer.raw_share = start_watchdog(peer.raw_share, peer.clock)
         with suppress(SomaError):  # The next scheduled tick reports it.
             load_ticker(ticker_module).tick_agent(peer)
 
 
 def _check_routine(peer: LocalPeer, name: str) -> None:
-    routine = peer.home.routines.find(name)
+    routine = peer.home[RoutineStore].find(name)
     if routine is None or not checks.may_check(peer):
         return
     if checks.is_poll_due(peer, routine):
@@ -55,7 +57,7 @@ def _check_routine(peer: LocalPeer, name: str) -> None:
         record_copy_failure(peer, name, error)  # The check is repeated after a delay.
         return
     with peer.home.transaction(durable=False):
-        peer.home.routines.update(name, check_started_at=0)
+        peer.home[RoutineStore].update(name, check_started_at=0)
 
 
 if __name__ == "__main__":

@@ -6,12 +6,13 @@ import os
 from collections.abc import Callable
 from contextlib import suppress
 
+from peer.agents.definition.config import load_agent_config
 from peer.agents.runner.ticker import load_ticker
 from peer.agents.turns import launcher
 from peer.agents.turns.limits import PAUSED_BY_USER
-from peer.agents.turns.store import CANCELLED, TurnResult
+from peer.agents.turns.store import CANCELLED, TurnResult, TurnStore
 from peer.home import lock
-from peer.home.agent_facts import is_agent_home, load_agent_config
+from peer.home.agent_facts import is_agent_home
 from peer.home.caller import PROGRAM_VARIABLE, TURN_PROGRAM, TURN_VARIABLE
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.child_process import TaskProcess
@@ -95,7 +96,7 @@ class RunningTurn:
             is_durable: Whether the record must also survive a power failure.
         """
         with self.peer.home.transaction(durable=is_durable):
-            self.peer.home.turns.update_turn(
+            self.peer.home[TurnStore].update_turn(
                 self.id, engine=engine, tokens=tokens, micro_usd=micro_usd, sessions=sessions
             )
 
@@ -111,7 +112,7 @@ class RunningTurn:
         self._checked_ms = now_ms
         if not is_agent_home(peer.home) or peer.home.state.get(state_keys.AGENT_PAUSED_AT):
             return TurnResult(error=PAUSED_BY_USER, is_stopped=True)
-        if peer.home.turns.is_cancelled(self.id):
+        if peer.home[TurnStore].is_cancelled(self.id):
             return TurnResult(error=CANCELLED, is_stopped=True)
         with suppress(SomaError):  # The turn continues during an outage of the shared folder.
             read_local_documents(peer)

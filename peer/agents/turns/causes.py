@@ -13,7 +13,7 @@ from peer.agents.turns import outcomes
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.limits import find_obstacle
 from peer.agents.turns.states import activate_cause, apply_event
-from peer.agents.turns.store import Cause
+from peer.agents.turns.store import Cause, TurnStore
 from peer.bus.mail.message import FYI_PRIORITY
 from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.extension_points import list_hooks
@@ -59,10 +59,10 @@ def is_item_cause(kind: str) -> bool:
 
 def _follow_clock(peer: LocalPeer) -> None:
     """Move the turns and delays back if the clock was set back, or the agent would wait for it."""
-    turn = peer.home.turns.get_last_turn()
+    turn = peer.home[TurnStore].get_last_turn()
     shift_ms = (turn.ended_at or turn.started_at) - peer.clock.wall_ms() if turn else 0
     if shift_ms > 0:
-        peer.home.turns.rewind(peer.clock.wall_ms(), shift_ms)
+        peer.home[TurnStore].rewind(peer.clock.wall_ms(), shift_ms)
         peer.home.state.delete(state_keys.AGENT_RETRY_AT)
 
 
@@ -76,7 +76,7 @@ def accept_question(peer: LocalPeer, question_id: str) -> bool:
     if find_obstacle(peer):
         return False
     with peer.home.db.atomic():
-        cause = peer.home.turns.find_cause("message", question_id)
+        cause = peer.home[TurnStore].find_cause("message", question_id)
         question = find_message(peer, question_id)
         if cause is None and question is not None:
             head = load_readable_head(question)
@@ -84,7 +84,7 @@ def accept_question(peer: LocalPeer, question_id: str) -> bool:
                 depth = head.wake_depth or 0
                 cause = Cause("message", question_id, "pending", peer.clock.wall_ms(), depth=depth)
                 activate_cause(peer, cause)
-                cause = peer.home.turns.find_cause("message", question_id)
+                cause = peer.home[TurnStore].find_cause("message", question_id)
     return cause is not None and cause.state in ("pending", "waiting")
 
 
@@ -92,7 +92,7 @@ def give_up_question(peer: LocalPeer, question_id: str) -> None:
     """Wake the agent once if no teammate is left to whom its published question can be routed."""
     with peer.home.db.atomic():
         _collect_items(peer)
-        awaited = peer.home.turns.find_cause(outcomes.SILENCE, question_id)
+        awaited = peer.home[TurnStore].find_cause(outcomes.SILENCE, question_id)
         if awaited is not None and awaited.state == "awaited":
             text = f"No agent can answer your question {question_id[:8]} for now."
             apply_event(peer, awaited._replace(text=text), "arrive")
@@ -195,7 +195,9 @@ def _collect_items(peer: LocalPeer) -> None:
         return
     extra_kinds = _collect_extra_kinds()
     awaited_kinds = extra_kinds | {"question": outcomes.SILENCE}
-    row_ids = home.turns.list_item_row_ids(cursor, [*MESSAGE_KINDS, Completion.kind, *extra_kinds])
+    row_ids = home[TurnStore].list_item_row_ids(
+        cursor, [*MESSAGE_KINDS, Completion.kind, *extra_kinds]
+    )
     for start in range(0, len(row_ids), _SCAN_BATCH):
         messages = home.messages.get_by_row_ids(row_ids[start : start + _SCAN_BATCH])
         trusted_ids = find_allowed_ids(
@@ -211,7 +213,7 @@ def _collect_items(peer: LocalPeer) -> None:
 
 def _collect_item(peer: LocalPeer, message: StoredMessage) -> None:
     """Store the cause, if any, that a trusted peer's item is."""
-    store = peer.home.turns
+    store = peer.home[TurnStore]
     head = load_readable_head(message)
     if head is None or _is_for_predecessor(peer, head.at):
         return
@@ -251,7 +253,7 @@ def _collect_alert(
     if _is_critical(alert) and not is_repeated:
         activate_cause(peer, cause)
     elif not alert.auto:
-        peer.home.turns.add_cause(cause)
+        peer.home[TurnStore].add_cause(cause)
 
 
 def _is_critical(alert: StoredMessage) -> bool:
@@ -268,7 +270,7 @@ def _collect_charter_change(peer: LocalPeer) -> None:
     peer.home.state.put(state_keys.TURN_CHARTER_DIGEST, digest)
     if previous is None:
         return
-    store = peer.home.turns
+    store = peer.home[TurnStore]
     if not any(cause.kind == "charter" and not cause.turn_id for cause in store.list_causes()):
         text = "The goals or values have changed."
         store.save_cause(Cause("charter", digest, "pending", peer.clock.wall_ms(), text))

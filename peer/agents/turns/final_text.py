@@ -11,8 +11,9 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from peer.agents.journal.mail import ITEM
+from peer.agents.journal.mail import ITEM, attach_journal
 from peer.agents.journal.replay import hash_arguments, record_action
+from peer.agents.journal.store import JournalStore
 from peer.agents.turns import causes
 from peer.agents.turns.store import Cause, TurnRecord
 from peer.bus.mail.message import FYI_PRIORITY
@@ -56,7 +57,7 @@ class Reader(NamedTuple):
 
 
 def find_reader(peer: LocalPeer, requests: Sequence[Cause]) -> Reader | None:
-    """Return the reader of the turn that serves some requests, or None if nobody waits."""
+    """Return the reader of the turn that serves some requests, or None if no peer waits."""
     messages = list(filter(None, (causes.find_cause_message(peer, cause) for cause in requests)))
     for message in messages:
         if message.kind == "question" and (head := load_readable_head(message)):
@@ -145,7 +146,7 @@ def _choose_body(
 
 def remove_own_ids(peer: LocalPeer, turn: TurnRecord, text: str) -> str:
     """Remove the lines in which commands such as `peer send` have printed an action's id."""
-    entries = peer.home.journal.list_entries(turn.journal_id)
+    entries = peer.home[JournalStore].list_entries(turn.journal_id)
     ids = [word for entry in entries if entry.digest for word in (entry.result or "").split()]
 
     def is_own_id(word: str) -> bool:
@@ -165,7 +166,7 @@ def _was_sent(
 ) -> bool:
     """Return whether the reader has this text already, from a turn that served its request."""
     request_id = reader.request.id if reader.request else None
-    entries = peer.home.journal.list_entries(turn.journal_id)
+    entries = peer.home[JournalStore].list_entries(turn.journal_id)
     for entry in (entry for entry in entries if entry.kind == ITEM):
         for item_id in (entry.result or "").split():
             message = find_message(peer, item_id)
@@ -216,7 +217,7 @@ def send_notice(peer: LocalPeer, turn: TurnRecord, request: Cause, text: str) ->
     else:
         return True
     digest = hash_arguments(NOTICE, [message.id if message else "", text])
-    journal = peer.home.journal
+    journal = peer.home[JournalStore]
     if any(entry.digest == digest for entry in journal.list_entries(turn.journal_id)):
         return True
 
@@ -242,6 +243,7 @@ def _send(
     is_progress: bool = False,
 ) -> None:
     request = reader.request
+    attach_journal(peer)
     send_items(
         peer,
         [reader.address],

@@ -15,15 +15,18 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 
+from peer.agents.definition.config import load_agent_config
+from peer.agents.peers import open_hosted_agent
 from peer.agents.routines.checks import list_due_checks, start_checks
 from peer.agents.routines.slots import collect_runs
 from peer.agents.routines.status import summarize_problems
+from peer.agents.routines.store import RoutineStore
 from peer.agents.turns.causes import collect_causes, list_happened_causes
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.limits import build_agent_status, find_obstacle, list_due_causes
-from peer.agents.turns.store import TurnRecord, TurnResult
+from peer.agents.turns.store import TurnRecord, TurnResult, TurnStore
 from peer.home import lock
-from peer.home.agent_facts import find_host_folder, list_agent_folders, load_agent_config
+from peer.home.agent_facts import find_host_folder, list_agent_folders
 from peer.home.caller import TOOL_PROCESS_SUFFIX, TURN_VARIABLE
 from peer.home.clock import sleep_ms
 from peer.home.environment import start_user_process
@@ -34,7 +37,6 @@ from peer.home.storage import state_keys
 from peer.home.storage.paths import get_home_root, make_private_folder, write_private
 from peer.home.version import python_command
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.home_peers import open_hosted_agent
 from soma_protocol import canonical, wire
 from soma_protocol.errors import HomeError, SomaError
 from soma_protocol.peer_documents import AgentStatus
@@ -74,11 +76,11 @@ def update_agent(peer: LocalPeer) -> None:
             collect_runs(peer)
         status = canonical.encode(wire.dump(describe_agent(peer)))
         peer.home.state.put(state_keys.AGENT_STATUS, status)
-    if get_authorization(peer).may_act and peer.home.turns.list_causes("failed", "held"):
+    if get_authorization(peer).may_act and peer.home[TurnStore].list_causes("failed", "held"):
         from peer.agents.turns.lifecycle import report_stopped_requests
 
         report_stopped_requests(peer)
-    if get_authorization(peer).may_act and peer.home.routines.has_notice():
+    if get_authorization(peer).may_act and peer.home[RoutineStore].has_notice():
         from peer.agents.routines.approvals import send_notices
 
         send_notices(peer)
@@ -102,13 +104,13 @@ def is_idle(peer: LocalPeer) -> bool:
     return (
         get_announced_state(peer) == "idle"
         and not state.get(state_keys.AGENT_PAUSED_AT)
-        and not peer.home.routines.has_due_slot(now_ms)
-        and not peer.home.routines.has_notice()
+        and not peer.home[RoutineStore].has_due_slot(now_ms)
+        and not peer.home[RoutineStore].has_notice()
         and not list_due_checks(peer)
         and os.path.isdir(load_agent_config(peer.home).directory)
         and all(
             cause.state == "pending" and cause.due_at > now_ms and not cause.failures
-            for cause in peer.home.turns.list_causes("awaited", "pending")
+            for cause in peer.home[TurnStore].list_causes("awaited", "pending")
         )
     )
 
@@ -117,7 +119,7 @@ def is_tick_needed(peer: LocalPeer) -> bool:
     """Return whether time or an awaited event has given an agent's tick something to do."""
     if not get_authorization(peer).may_act:
         return False
-    if peer.home.routines.has_due_slot(peer.clock.wall_ms()) or list_happened_causes(peer):
+    if peer.home[RoutineStore].has_due_slot(peer.clock.wall_ms()) or list_happened_causes(peer):
         return True
     if find_dead_turn(peer) is not None or list_due_checks(peer, lists_folders=False):
         return True
@@ -127,7 +129,7 @@ def is_tick_needed(peer: LocalPeer) -> bool:
 def _find_queue_time(peer: LocalPeer) -> int | None:
     """Return since when an agent's next turn has been due, or None if it cannot begin one."""
     due = list_due_causes(peer)
-    if not due or peer.home.turns.get_running_turn() or find_obstacle(peer):
+    if not due or peer.home[TurnStore].get_running_turn() or find_obstacle(peer):
         return None
     since_ms = min(max(cause.added_at, cause.due_at) for cause in due)
     return since_ms if get_authorization(peer).may_act else None
@@ -154,7 +156,7 @@ def _has_slot(peer: LocalPeer, since_ms: int) -> bool:
 
 def find_dead_turn(peer: LocalPeer) -> TurnRecord | None:
     """Return the running turn if its process has died or has never started, or else None."""
-    turn = peer.home.turns.get_running_turn()
+    turn = peer.home[TurnStore].get_running_turn()
     if turn is None or peer.folder is None or lock.is_held(peer.folder, TURN_LOCK):
         return None
     is_starting = 0 <= peer.clock.wall_ms() - turn.started_at < START_TIMEOUT_MS
@@ -210,10 +212,10 @@ def confirm_start(peer: LocalPeer, turn_id: int) -> bool:
     """Record that a turn's process holds the turn lock. Return False if the turn has ended."""
     assert peer.folder is not None
     with peer.home.transaction(durable=False):
-        turn = peer.home.turns.get_running_turn()
+        turn = peer.home[TurnStore].get_running_turn()
         if turn is None or turn.id != turn_id or turn.is_started:
             return False
-        peer.home.turns.update_turn(turn_id, is_started=True)
+        peer.home[TurnStore].update_turn(turn_id, is_started=True)
     os.utime(os.path.join(peer.folder, _STARTING_FILE), (0, 0))
     return True
 

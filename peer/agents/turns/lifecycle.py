@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.agents.journal.store import JournalStore
 from peer.agents.routines.reminders import set_follow_up
 from peer.agents.turns import causes, outcomes
 from peer.agents.turns.final_text import (
@@ -22,7 +23,7 @@ from peer.agents.turns.final_text import (
 )
 from peer.agents.turns.limits import find_obstacle, list_due_causes
 from peer.agents.turns.states import UNFINISHED_REQUEST_STATES, apply_event
-from peer.agents.turns.store import CANCELLED, Cause, TurnRecord, TurnResult
+from peer.agents.turns.store import CANCELLED, Cause, TurnRecord, TurnResult, TurnStore
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import mask_secrets
 from peer.home.storage import state_keys, statistics
@@ -54,7 +55,7 @@ def begin_turn(peer: LocalPeer) -> TurnRecord | None:
         # A person's message starts a new chain, even if it shares the turn with an older one.
         depths = [cause.depth for cause in requests if cause.state == "pending"]
         is_new_chain = any(map(_starts_chain, requests))
-        turn = peer.home.turns.add_turn(
+        turn = peer.home[TurnStore].add_turn(
             peer.clock.wall_ms(),
             1 if is_new_chain else max(depths) + 1,
             canonical.encode([causes.describe_cause(peer, cause) for cause in given]).decode(),
@@ -75,7 +76,7 @@ def may_begin_turn(peer: LocalPeer) -> bool:
     """Return whether a cause is due, and the agent is free to take a turn."""
     return (
         bool(list_due_causes(peer))
-        and peer.home.turns.get_running_turn() is None
+        and peer.home[TurnStore].get_running_turn() is None
         and get_authorization(peer).may_act
         and not peer.home.state.has(state_keys.HAS_LEFT)
         and not find_obstacle(peer)
@@ -98,7 +99,7 @@ def _select_requests(peer: LocalPeer) -> list[Cause]:
     batch = [first]
     if _is_batched(peer, first):
         batch = [cause for cause in due if cause.journal_id is None and _is_batched(peer, cause)]
-    passive = causes.drop_stale_causes(peer, peer.home.turns.list_causes("passive"))
+    passive = causes.drop_stale_causes(peer, peer.home[TurnStore].list_causes("passive"))
     selected: list[Cause] = []
     size = 0
     for cause in [*batch, *passive]:
@@ -127,7 +128,7 @@ def _select_outcomes(peer: LocalPeer, request: Cause) -> list[Cause]:
 
 def get_running_turn(peer: LocalPeer) -> TurnRecord:
     """Return the agent's running turn, or raise `UsageError` if it has ended."""
-    turn = peer.home.turns.get_running_turn()
+    turn = peer.home[TurnStore].get_running_turn()
     if turn is None:
         raise UsageError("the turn has ended, so nothing more can be done in it")
     return turn
@@ -147,7 +148,7 @@ def record_summary(peer: LocalPeer, summary: str, follow_up_ms: int | None = Non
     summary = _clean_summary(peer, summary)
     with peer.home.transaction():
         turn = get_running_turn(peer)
-        peer.home.turns.update_turn(turn.id, summary=summary)
+        peer.home[TurnStore].update_turn(turn.id, summary=summary)
         if follow_up_ms is not None:
             set_follow_up(peer, turn, summary, follow_up_ms)
 
@@ -163,7 +164,7 @@ def end_turn(peer: LocalPeer, turn_id: int, result: TurnResult) -> None:
     Raises:
         HomeError: The home cannot be written. The turn is then ended by a later tick.
     """
-    store = peer.home.turns
+    store = peer.home[TurnStore]
     with peer.home.transaction():
         turn = store.get_running_turn()
         if turn is None or turn.id != turn_id:
@@ -186,7 +187,9 @@ def end_turn(peer: LocalPeer, turn_id: int, result: TurnResult) -> None:
 
 
 def _list_requests(peer: LocalPeer, turn: TurnRecord) -> list[Cause]:
-    return [cause for cause in peer.home.turns.list_causes("pending") if cause.turn_id == turn.id]
+    return [
+        cause for cause in peer.home[TurnStore].list_causes("pending") if cause.turn_id == turn.id
+    ]
 
 
 def _end_successful_turn(peer: LocalPeer, turn: TurnRecord, result: TurnResult) -> None:
@@ -196,7 +199,7 @@ def _end_successful_turn(peer: LocalPeer, turn: TurnRecord, result: TurnResult) 
     is_waiting = len(seen) < len(remaining)
 
     def commit() -> None:
-        if home.turns.is_cancelled(turn.id):
+        if home[TurnStore].is_cancelled(turn.id):
             raise UsageError(CANCELLED)  # This takes the message back.
         requests = _list_requests(peer, turn)
         for cause in requests:
@@ -226,7 +229,7 @@ def _has_seen(peer: LocalPeer, turn: TurnRecord, outcome: Cause) -> bool:
 def _end_failed_turn(peer: LocalPeer, turn: TurnRecord, result: TurnResult) -> None:
     due_at = peer.clock.wall_ms() + (0 if result.is_killed else RETRY_DELAY_MS)
     with peer.home.transaction():
-        if peer.home.turns.is_cancelled(turn.id):
+        if peer.home[TurnStore].is_cancelled(turn.id):
             result = TurnResult(error=CANCELLED, is_stopped=True)
             _drop_outcomes(peer, turn.journal_id)
         if not (result.is_stopped or result.is_unavailable):
@@ -248,8 +251,8 @@ def report_stopped_requests(peer: LocalPeer) -> None:
     Raises:
         HomeError: The home cannot be written.
     """
-    for cause in peer.home.turns.list_causes("failed", "held"):
-        turns = peer.home.turns.list_journal_turns(cause.journal_id or 0)
+    for cause in peer.home[TurnStore].list_causes("failed", "held"):
+        turns = peer.home[TurnStore].list_journal_turns(cause.journal_id or 0)
         if turns and cause.state == "failed":
             notice = (
                 f"{peer.name} failed {MAX_FAILURES} times on {_name_request(cause)}, and has set "
@@ -276,7 +279,7 @@ def _record_end(peer: LocalPeer, turn: TurnRecord, result: TurnResult) -> None:
     # Guests read the heartbeat, which may repeat the error.
     error = one_line(mask_secrets(result.error, peer), MAX_ERROR_CHARS)
     remarks = [f"[{one_line(text, MAX_ERROR_CHARS)}]" for text in result.remarks[:MAX_REMARKS]]
-    home.turns.update_turn(
+    home[TurnStore].update_turn(
         turn.id,
         outcome="failed" if error else "done",
         is_postponed=result.is_stopped or result.is_unavailable,
@@ -293,8 +296,8 @@ def _record_end(peer: LocalPeer, turn: TurnRecord, result: TurnResult) -> None:
     elif not result.is_stopped:
         home.state.put_all({state_keys.AGENT_OUTAGE: None, state_keys.AGENT_RETRY_DELAY_MS: None})
     outcomes.continue_requests(peer)
-    home.turns.prune(now_ms)
-    home.journal.prune()
+    home[TurnStore].prune(now_ms)
+    home[JournalStore].prune()
 
 
 @record
@@ -320,7 +323,7 @@ def cancel_turn(peer: LocalPeer) -> Cancellation:
     Raises:
         NotFoundError: There is no such turn.
     """
-    store = peer.home.turns
+    store = peer.home[TurnStore]
     with peer.home.transaction():
         begun = [
             cause for cause in store.list_causes(*UNFINISHED_REQUEST_STATES) if cause.journal_id
@@ -338,7 +341,7 @@ def cancel_turn(peer: LocalPeer) -> Cancellation:
         for cause in requests:
             apply_event(peer, cause, "drop")
         _drop_outcomes(peer, turn.journal_id)
-        peer.home.journal.add_entry(turn.id, CANCELLATION, result="")
+        peer.home[JournalStore].add_entry(turn.id, CANCELLATION, result="")
     notices = [
         send_notice(peer, turn, cause, f"The owner of {peer.name} has cancelled this request.")
         for cause in requests
@@ -349,6 +352,6 @@ def cancel_turn(peer: LocalPeer) -> Cancellation:
 
 def _drop_outcomes(peer: LocalPeer, journal_id: int) -> None:
     """Stop waiting for a journal's outcomes, unless it has another request."""
-    if not peer.home.turns.list_requests(journal_id):
+    if not peer.home[TurnStore].list_requests(journal_id):
         for outcome in outcomes.list_outcomes(peer, journal_id):
             apply_event(peer, outcome, "drop")

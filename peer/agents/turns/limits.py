@@ -6,10 +6,10 @@ import os
 from collections.abc import Sequence
 from contextlib import suppress
 
+from peer.agents.definition.config import load_agent_config
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.states import UNFINISHED_REQUEST_STATES, apply_event
-from peer.agents.turns.store import Cause
-from peer.home.agent_facts import load_agent_config
+from peer.agents.turns.store import Cause, TurnStore
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
@@ -27,7 +27,7 @@ PAUSED_BY_USER = "its user has paused it"
 def compute_daily_cost(peer: LocalPeer) -> int:
     """Return the cost of the agent's turns and delegated work in 24 hours, in micro-USD."""
     since_ms = peer.clock.wall_ms() - DAY_MS
-    turns = peer.home.turns.list_turns_since(since_ms)
+    turns = peer.home[TurnStore].list_turns_since(since_ms)
     delegated = (hooks.compute_delegated_cost(peer, since_ms) for hooks in list_hooks(TurnHooks))
     return sum(turn.micro_usd for turn in turns) + sum(delegated)
 
@@ -65,7 +65,7 @@ def _find_exhausted_charter_budget(peer: LocalPeer) -> str:
 
 def count_remaining_turns(peer: LocalPeer) -> int:
     """Return how many more turns the agent may take today."""
-    turns = peer.home.turns.list_turns_since(peer.clock.wall_ms() - DAY_MS)
+    turns = peer.home[TurnStore].list_turns_since(peer.clock.wall_ms() - DAY_MS)
     counted = sum(not turn.is_postponed for turn in turns)
     return max(load_agent_config(peer.home).max_turns - counted, 0)
 
@@ -76,7 +76,7 @@ def list_due_causes(peer: LocalPeer) -> list[Cause]:
     A routine's run waits until its earlier one has ended (ROUTINE-3).
     """
     now_ms = peer.clock.wall_ms()
-    causes = peer.home.turns.list_causes("pending", "waiting")
+    causes = peer.home[TurnStore].list_causes("pending", "waiting")
     busy_routines = {cause.routine for cause in causes if cause.is_in_progress} - {""}
     return [
         cause
@@ -128,7 +128,7 @@ def _describe_awaited_work(cause: Cause) -> str:
 
 def _describe_work(peer: LocalPeer, causes: Sequence[Cause]) -> str:
     """Describe the agent's work without quoting any text, since all members read it (TEAM-1)."""
-    turn = peer.home.turns.get_running_turn()
+    turn = peer.home[TurnStore].get_running_turn()
     phrases = []
     for cause in causes:
         is_running = turn is not None and cause.turn_id == turn.id
@@ -151,7 +151,7 @@ def _describe_work(peer: LocalPeer, causes: Sequence[Cause]) -> str:
 
 def build_agent_status(peer: LocalPeer) -> AgentStatus:
     """Return the state of the local agent, as its heartbeat announces it."""
-    store = peer.home.turns
+    store = peer.home[TurnStore]
     turn = store.get_last_turn()
     is_running = turn is not None and turn.outcome == "running"
     # A retry does not end an outage, or the state would alternate for as long as that lasts.
@@ -191,7 +191,7 @@ def pause_agent(peer: LocalPeer) -> None:
 
 def resume_agent(peer: LocalPeer) -> int:
     """End a pause and a backoff, and retry the failed and held causes. Return their number."""
-    store = peer.home.turns
+    store = peer.home[TurnStore]
     with peer.home.transaction():
         peer.home.state.put_all({state_keys.AGENT_PAUSED_AT: None, state_keys.AGENT_RETRY_AT: None})
         causes = store.list_causes("failed", "held")

@@ -10,7 +10,7 @@ All functions require a transaction.
 from __future__ import annotations
 
 from peer.agents.turns.states import MAX_CHAIN_TURNS, TRANSITIONS, apply_event
-from peer.agents.turns.store import Cause
+from peer.agents.turns.store import Cause, TurnStore
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
@@ -25,14 +25,16 @@ SILENCE = "silence"  # The kind of a question's cause. A turn sees it only if no
 
 def await_outcome(peer: LocalPeer, kind: str, subject: str) -> None:
     """Let the running turn, if there is one, wait for an outcome."""
-    if turn := peer.home.turns.get_running_turn():
+    if turn := peer.home[TurnStore].get_running_turn():
         cause = Cause(kind, subject, "awaited", peer.clock.wall_ms(), depth=turn.depth)
-        peer.home.turns.add_cause(cause._replace(parent_turn=turn.id, journal_id=turn.journal_id))
+        peer.home[TurnStore].add_cause(
+            cause._replace(parent_turn=turn.id, journal_id=turn.journal_id)
+        )
 
 
 def collect_reply(peer: LocalPeer, reply: StoredMessage, head: ItemHead) -> bool:
     """Store a trusted peer's reply to a turn's question, and return False for any other item."""
-    store = peer.home.turns
+    store = peer.home[TurnStore]
     asked = store.find_cause(SILENCE, head.re or "")
     if asked is None or reply.kind not in (Note.kind, Answer.kind, Completion.kind):
         return False
@@ -60,7 +62,7 @@ def collect_reply(peer: LocalPeer, reply: StoredMessage, head: ItemHead) -> bool
 
 def expire_questions(peer: LocalPeer) -> None:
     """End the wait for each question that is overdue, or whose recipient can never answer."""
-    for cause in peer.home.turns.list_causes("awaited"):
+    for cause in peer.home[TurnStore].list_causes("awaited"):
         if cause.kind == SILENCE and (reason := _explain_silence(peer, cause)):
             apply_event(peer, cause._replace(text=reason), "arrive")
 
@@ -85,13 +87,13 @@ def _explain_silence(peer: LocalPeer, asked: Cause) -> str:
 
 def list_outcomes(peer: LocalPeer, journal_id: int | None) -> list[Cause]:
     """Return the outcomes of a journal that are awaited, or that no turn has handled yet."""
-    outcomes = peer.home.turns.list_causes("awaited", "arrived")
+    outcomes = peer.home[TurnStore].list_causes("awaited", "arrived")
     return [outcome for outcome in outcomes if outcome.journal_id == journal_id]
 
 
 def continue_requests(peer: LocalPeer) -> None:
     """Make the requests pending whose outcomes are complete, also if those have come late."""
-    store = peer.home.turns
+    store = peer.home[TurnStore]
     journal_ids = [cause.journal_id for cause in store.list_causes("waiting", "arrived")]
     for journal_id in filter(None, dict.fromkeys(journal_ids)):
         outcomes = list_outcomes(peer, journal_id)

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Literal
 
-from peer.agents.turns.store import Cause, CauseState
+from peer.agents.turns.store import Cause, CauseState, TurnStore
 from peer.home.local_peer import LocalPeer
 
 MAX_CHAIN_TURNS = 10
@@ -70,7 +70,7 @@ def apply_event(peer: LocalPeer, cause: Cause, event: CauseEvent) -> Cause:
     if state is None:
         raise ValueError(f"a cause that is {cause.state} has no event {event}")
     changed = cause._replace(state=state)
-    peer.home.turns.save_cause(changed)
+    peer.home[TurnStore].save_cause(changed)
     return changed
 
 
@@ -83,4 +83,4 @@ def activate_cause(peer: LocalPeer, cause: Cause) -> None:
     if cause.depth >= MAX_CHAIN_TURNS:
         apply_event(peer, pending, "hold")
     else:
-        peer.home.turns.save_cause(pending)
+        peer.home[TurnStore].save_cause(pending)

@@ -1,4 +1,4 @@
-"""Store an agent's turns and their causes; `peer.agents.turns` explains both."""
+"""The records and the queries of an agent's turns and their causes."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from soma_protocol import DAY_MS
 from soma_protocol.records import record
 
 HISTORY_DAYS = 90
+CANCELLED = "its owner has cancelled it"
 TurnOutcome = Literal["running", "done", "failed"]
 CauseState = Literal[
     "passive",  # It joins the next turn, but starts none.
@@ -302,18 +303,6 @@ class TurnStore(Store):
             f" AND journal_id NOT IN ({unfinished})",
             before_ms,
         )
-
-    def list_waiting_senders(self) -> set[str]:
-        """Return the full addresses of the authors and askers of the unhandled messages."""
-        rows = self._db.read(
-            "SELECT author, CASE item.kind WHEN 'question'"
-            " THEN json_extract(CAST(data AS TEXT), '$.body.asker') END"
-            f" FROM turn_cause JOIN item ON item.id = subject WHERE {_UNFINISHED}"
-        )
-        return {address for row in rows for address in row if isinstance(address, str)}
-
-
-CANCELLED = "its owner has cancelled it"
 
 
 @record(kw_only=True)

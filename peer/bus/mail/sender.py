@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from typing import TYPE_CHECKING
 
 from peer.bus.mail.hooks import MailHooks, SenderFields
 from peer.home.agent_facts import is_agent_home
@@ -14,13 +15,37 @@ from peer.home.storage.mail.messages import StoredMessage
 from soma_protocol.errors import NotFoundError
 from soma_protocol.messages import ItemHead
 
+if TYPE_CHECKING:
+    from peer.home.turn_journal import TurnJournal
+
+
+def get_turn_journal(peer: LocalPeer) -> TurnJournal[LocalPeer] | None:
+    """Return the journal that records the items of an agent's turns, or None for any other peer.
+
+    Raises:
+        ValueError: A turn is calling an agent that was opened without its journal. Its items could
+            otherwise be sent twice.
+    """
+    if peer.turn_journal is None and not peer.is_ticking:
+        is_turn = get_agent_name(peer.caller) == TURN_PROGRAM
+        if is_turn and is_agent_home(peer.home):
+            raise ValueError("a turn must send through an agent that has its journal attached")
+    return peer.turn_journal
+
+
+def was_sent_by_earlier_turn(peer: LocalPeer, item_id: str) -> bool:
+    """Return whether the caller is a turn that repeats or continues the one that sent an item."""
+    journal = get_turn_journal(peer)
+    return journal is not None and journal.was_sent_by_earlier_turn(peer, item_id)
+
 
 def describe_sender(peer: LocalPeer, *, is_message: bool) -> SenderFields:
     """Return the fields of the caller's items. A turn gives each one its depth in the chain."""
     agent = get_agent_name(peer.caller) or None
     if agent and is_agent_home(peer.home):
-        turn = peer.home.turns.get_last_turn()
-        return SenderFields(wake_depth=turn.depth if turn else None, agent=TURN_PROGRAM)
+        journal = get_turn_journal(peer)
+        depth = journal.get_depth(peer) if journal else None
+        return SenderFields(wake_depth=depth, agent=TURN_PROGRAM)
     if not is_message:
         return SenderFields(agent=agent)
     if peer.caller.task is not None:

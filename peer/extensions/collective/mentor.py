@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 
-from peer.home.agent_facts import load_agent_config
+from peer.agents.definition.config import load_agent_config
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row, one_line
 from peer.knowledge.insights.relevance import (

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from types import MappingProxyType
 
 from peer.agents.turns.hooks import BriefingSection, TurnHooks, are_insights_shown
-from peer.agents.turns.store import Cause
+from peer.agents.turns.store import Cause, TurnStore
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
@@ -32,7 +32,7 @@ class CollectiveTurnHooks(TurnHooks):
 
     def list_happened_causes(self, peer: LocalPeer) -> Iterator[Cause]:
         """Yield the results of the agent's own proposals."""
-        for cause in peer.home.turns.list_causes("awaited"):
+        for cause in peer.home[TurnStore].list_causes("awaited"):
             if cause.kind == "result" and (result := _describe_result(peer, cause.subject)):
                 yield cause._replace(text=result)
 
@@ -69,7 +69,7 @@ def _describe_result(peer: LocalPeer, proposal_id: str) -> str:
 
 def _build_digest(peer: LocalPeer, given: Sequence[Cause]) -> Row | None:
     """Return the digest until the agent's first successful turn."""
-    is_new = all(turn.outcome != "done" for turn in peer.home.turns.list_turns(_SCANNED_TURNS))
+    is_new = all(turn.outcome != "done" for turn in peer.home[TurnStore].list_turns(_SCANNED_TURNS))
     if not (is_new and are_insights_shown(peer)):
         return None
     from peer.extensions.collective.mentor import build_digest

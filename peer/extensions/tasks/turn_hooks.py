@@ -6,11 +6,11 @@ from collections.abc import Iterator, Sequence
 from types import MappingProxyType
 from typing import TYPE_CHECKING
 
+from peer.agents.definition.config import load_agent_config
 from peer.agents.turns.hooks import BriefingSection, TurnHooks
-from peer.agents.turns.store import Cause
+from peer.agents.turns.store import Cause, TurnStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.turns.task_records import compute_task_cost, list_ended_tasks
-from peer.home.agent_facts import load_agent_config
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row
 from peer.home.untrusted import quote_untrusted
@@ -54,14 +54,14 @@ class TaskTurnHooks(TurnHooks):
 
     def follow_turn(self, peer: LocalPeer, host: LocalPeer) -> None:
         """Start a worker, because one that the turn had started would have ended with it."""
-        if peer.home.turns.has_history("task"):
+        if peer.home[TurnStore].has_history("task"):
             from peer.extensions.tasks.dispatch.launcher import start_worker
 
             start_worker(host)
 
 
 def _list_tasks(peer: LocalPeer, given: Sequence[Cause]) -> list[Row]:
-    if not peer.home.turns.has_history("task"):
+    if not peer.home[TurnStore].has_history("task"):
         return []
     from peer.extensions.tasks.turns.tasks import list_task_rows
 

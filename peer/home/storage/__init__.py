@@ -21,9 +21,6 @@ from peer.home.storage.database import Database, Store
 from peer.home.storage.paths import DATABASE_FILE
 
 if TYPE_CHECKING:
-    from peer.agents.journal.store import JournalStore
-    from peer.agents.routines.store import RoutineStore
-    from peer.agents.turns.store import TurnStore
     from peer.home.storage.governance.documents import DocumentStore
     from peer.home.storage.governance.escalations import EscalationStore
     from peer.home.storage.governance.misbehaviour import MisbehaviourStore
@@ -92,7 +89,6 @@ class Home:
         ".governance.escalations", "EscalationStore"
     )
     expiry: _LazyStore[ExpiryStore] = _LazyStore(".mail.expiry", "ExpiryStore")
-    journal: _LazyStore[JournalStore] = _LazyStore(".journal", "JournalStore")
     message_events: _LazyStore[MessageEventStore] = _LazyStore(
         ".mail.message_events", "MessageEventStore"
     )
@@ -110,10 +106,8 @@ class Home:
     relays: _LazyStore[RelayStore] = _LazyStore(".mail.relays", "RelayStore")
     restricted: _LazyStore[RestrictedStore] = _LazyStore(".mail.restricted", "RestrictedStore")
     retention: _LazyStore[RetentionStore] = _LazyStore(".mail.retention", "RetentionStore")
-    routines: _LazyStore[RoutineStore] = _LazyStore(".routines", "RoutineStore")
     sent: _LazyStore[SentStore] = _LazyStore(".mail.sent", "SentStore")
     state: _LazyStore[KeyValueStore] = _LazyStore(".key_value", "KeyValueStore")
-    turns: _LazyStore[TurnStore] = _LazyStore(".turns", "TurnStore")
 
     def __init__(self, db: Database) -> None:
         self.db = db

@@ -23,7 +23,8 @@ from peer.interfaces.views.hooks import (
 from soma_protocol.governance.documents import describe_halt
 
 if TYPE_CHECKING:
-    from peer.interfaces.views.models import ActionItem, AgentSummary, Neighbour, Status
+    from peer.agents.status import AgentSummary
+    from peer.interfaces.views.models import ActionItem, Neighbour, Status
 
 
 MAX_LINES = 23  # A 24-line terminal, less one line for the prompt.

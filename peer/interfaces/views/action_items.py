@@ -163,7 +163,8 @@ def _list_stopped_sync(peer: LocalPeer) -> Iterator[ActionItem]:
 
 def _list_agent_items(peer: LocalPeer) -> Iterator[ActionItem]:
     if has_agents(peer):
-        from peer.agents.status import list_agent_items, list_agents
+        from peer.agents.status import list_agents
+        from peer.interfaces.views.agents import list_agent_items
 
         yield from list_agent_items(peer, list_agents(peer))
 

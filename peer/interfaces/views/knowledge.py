@@ -2,28 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from contextlib import closing, suppress
 from functools import partial
 
-from peer.home.agent_facts import list_agent_folders
-from peer.home.caller import get_agent_name
+from peer.agents.turns.summaries import search_summaries
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
-from peer.home.storage import open_home_in
-from peer.home.storage.paths import read_identity
-from peer.knowledge.hooks import KnowledgeHooks, PathHistory, PrivateRecord
+from peer.knowledge.hooks import KnowledgeHooks, PathHistory
 from peer.knowledge.insights.curation.caveats import list_caveats
-from peer.knowledge.insights.private_search import convert_turn
 from peer.knowledge.insights.provenance import InsightExplanation, Provenance
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, RecallResult
 from peer.knowledge.insights.scope import describe_caller
 from peer.knowledge.insights.visibility import build_owner_beliefs, filter_searchable
 from peer.trust.governance.squads import load_own_squads
-from soma_protocol.errors import HomeError
 from soma_protocol.records import replace
-
-_MAX_SUMMARIES = 10  # Of each agent, in one search.
 
 
 def search_knowledge(
@@ -60,22 +51,9 @@ def search_knowledge(
         squads=None if all_squads else squads,
         semantic=next(filter(None, searches), None),
         history=_open_history(peer),
-        summaries=partial(_search_summaries, peer),
+        summaries=partial(search_summaries, peer),
     )
     return search.run(query, peer.progress)
-
-
-def _search_summaries(peer: LocalPeer, words: Sequence[str]) -> list[PrivateRecord]:
-    """Return the caller's readable summaries of turns that have all words, newest first."""
-    turns = peer.home.turns.search_turns(words, _MAX_SUMMARIES)
-    records = [convert_turn(turn, peer.address, words) for turn in turns]
-    is_user = not (peer.caller.is_agent or get_agent_name(peer.caller))
-    for folder in list_agent_folders(peer.folder) if is_user else ():
-        with suppress(HomeError), closing(open_home_in(folder)) as home:
-            address = read_identity(folder).address
-            turns = home.turns.search_turns(words, _MAX_SUMMARIES)
-            records += [convert_turn(turn, address, words) for turn in turns]
-    return sorted((entry for entry in records if entry.text), key=lambda entry: -entry.at)
 
 
 def _open_history(peer: LocalPeer) -> PathHistory | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 from peer.home.extension_points import list_manifests
 from peer.home.local_peer import LocalPeer
@@ -10,6 +10,9 @@ from peer.home.sections import Entry
 from peer.home.text import JsonModel, Row, format_timestamp
 from soma_protocol.messages import Severity
 from soma_protocol.records import record
+
+if TYPE_CHECKING:
+    from peer.agents.status import AgentSummary
 
 
 @record
@@ -32,50 +35,6 @@ class Neighbour(JsonModel):
     lifecycle: str
     left: bool
     reputation: float | None
-
-
-@record
-class AgentSummary(JsonModel):
-    """An agent as `peer agent list` shows it. Costs are in dollars.
-
-    Attributes:
-        machine: The name of the peer that hosts it.
-        is_local: Whether that is this machine.
-        state: `idle`, `busy`, `paused`, `halted`, `joining`, `offline` or `damaged`.
-        reason: Why it takes no turns, or "".
-        last_turn_at: The start of its latest turn, or None.
-        daily_cost: The cost of its last 24 hours.
-        failed_causes: The number of causes that it has set aside after repeated failures.
-        held_causes: The number of causes that would continue a chain of turns beyond the limit.
-        waiting_messages: The number of messages that wait for a turn.
-        open_questions: The number of questions to it that it has not settled.
-        stalled_routines: The routines that cannot run, each with the reason, or "".
-        exports_insights: Whether its insights may cross links to other clusters.
-        reads_linked_insights: Whether its turns get the insights of linked clusters.
-        guest_messages: The number of unread messages that only the user may see. It is 0 for an
-            agent of another machine.
-        pending_edit: The path of its `agent.toml` if that has an edit that is not in effect, or "".
-            It is "" for an agent of another machine.
-    """
-
-    name: str
-    role: str
-    machine: str
-    is_local: bool
-    state: str
-    reason: str
-    last_turn_at: str | None
-    last_turn_cost: float
-    daily_cost: float
-    failed_causes: int
-    held_causes: int
-    waiting_messages: int = 0
-    open_questions: int = 0
-    stalled_routines: str = ""
-    exports_insights: bool = True
-    reads_linked_insights: bool = False
-    guest_messages: int = 0
-    pending_edit: str = ""
 
 
 @record

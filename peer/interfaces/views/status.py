@@ -6,6 +6,7 @@ They are built from the home, apart from brief checks of the shared folder.
 from __future__ import annotations
 
 from collections import Counter
+from typing import TYPE_CHECKING
 
 from peer.bus.health import liveness
 from peer.home import lock
@@ -19,7 +20,7 @@ from peer.interfaces.views.hooks import (
     ViewHooks,
     refresh_views,
 )
-from peer.interfaces.views.models import ActionItem, AgentSummary, Goal, Neighbour, Status
+from peer.interfaces.views.models import ActionItem, Goal, Neighbour, Status
 from peer.knowledge.reputation.scores import ReputationScorer
 from peer.membership.stewards.confirmations import collect_confirmations, describe_confirmations
 from peer.membership.stewards.verify import list_signed_goals, list_signed_halts
@@ -30,6 +31,9 @@ from soma_protocol import canonical
 from soma_protocol.errors import ShareError
 from soma_protocol.governance.documents import Ticket
 from soma_protocol.records import replace
+
+if TYPE_CHECKING:
+    from peer.agents.status import AgentSummary
 
 _STUCK_TICK_MS = 120_000
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from peer.agents.status import TurnSummary, list_agent_turns
+from peer.agents.status import AgentSummary, TurnSummary, list_agent_turns
 from peer.bus.mail.mailbox import Mailbox
 from peer.home.text import Row, format_count, format_timestamp
 from peer.interfaces.api.peer import Peer
@@ -18,7 +18,7 @@ from peer.interfaces.formatting.status import describe_obstacle
 from peer.interfaces.reading import open_mailbox
 from peer.interfaces.views.action_items import summarize_action_items
 from peer.interfaces.views.activity import summarize_activity
-from peer.interfaces.views.models import AgentSummary, Status
+from peer.interfaces.views.models import Status
 from peer.interfaces.views.status import build_status
 from peer.interfaces.web import filters, stewards
 from peer.interfaces.web.messages import describe_conversation

@@ -14,10 +14,10 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Literal
 
-from peer.agents.journal.mail import was_sent_by_earlier_turn
 from peer.bus.delivery import pushes
 from peer.bus.mail.publication import queue_publication
 from peer.bus.mail.send import Sent, report_duplicate, send_items
+from peer.bus.mail.sender import was_sent_by_earlier_turn
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import mask_secrets
 from peer.home.storage.nodes import KnowledgeNode

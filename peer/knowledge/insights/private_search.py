@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, Protocol, TypeVar
 
-from peer.agents.turns.store import TurnRecord
 from peer.home.extension_points import list_hooks
 from peer.home.text import Row, format_timestamp
 from peer.knowledge.hooks import KnowledgeHooks, PrivateRecord
@@ -52,11 +51,6 @@ class RecordFilter:
 def list_kinds() -> list[str]:
     """Return the kinds of private records."""
     return [*(kind for hooks in list_hooks(KnowledgeHooks) for kind in hooks.record_kinds), TURN]
-
-
-def convert_turn(turn: TurnRecord, address: str, words: Sequence[str]) -> PrivateRecord:
-    """Return the summary of a turn as a record, given the full address of its agent."""
-    return PrivateRecord(str(turn.id), TURN, "", turn.summary, address, (), turn.started_at, words)
 
 
 def build_record_fields(entry: PrivateRecord, address: str) -> Row:

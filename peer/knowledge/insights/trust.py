@@ -30,7 +30,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import cached_property
 
-from peer.home.agent_facts import is_agent_home, load_agent_config
+from peer.home.agent_facts import is_agent_home, reads_linked_insights
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.nodes import KnowledgeNode
@@ -76,7 +76,7 @@ class LinkedFilter:
         self._peer = peer
         self._scorer = ReputationScorer(peer.home, peer.address)
         self._is_agent = is_agent_home(peer.home)
-        self._may_read = not self._is_agent or load_agent_config(peer.home).reads_linked_insights
+        self._may_read = not self._is_agent or reads_linked_insights(peer.home)
 
     @cached_property
     def authors(self) -> LinkedAuthors:
@@ -144,7 +144,7 @@ def record_linked_input(peer: LocalPeer, briefed: Iterable[KnowledgeNode]) -> No
 
 def _has_reader_in_team(peer: LocalPeer) -> bool:
     """Return whether an agent, or one that it trusts, reads linked insights."""
-    return load_agent_config(peer.home).reads_linked_insights or any(
+    return reads_linked_insights(peer.home) or any(
         json.loads(neighbour.agent).get("reads_linked_insights")
         for name, neighbour in peer.home.neighbours.all().items()
         if neighbour.agent and allows(peer, Action.SHOW_TEXT, name)

@@ -30,7 +30,7 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Iterable, Sequence
 
-from peer.home.agent_facts import exports_insights, is_agent_home
+from peer.home.agent_facts import exports_insights, is_agent_home, list_waiting_senders
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home
 from peer.home.storage.nodes import KnowledgeNode
@@ -88,7 +88,7 @@ def _find_unreadable(
         node.id: find_restriction(peer, node.id) for node in nodes if node.audience == RESTRICTED
     }
     if restrictions and is_agent_home(peer.home):
-        readers = {*readers, *peer.home.turns.list_waiting_senders()}
+        readers = {*readers, *list_waiting_senders(peer.home)}
     readable = {
         restriction
         for restriction in set(restrictions.values())

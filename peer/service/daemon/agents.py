@@ -9,15 +9,15 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import NamedTuple
 
+from peer.agents.peers import is_active_agent, open_hosted_agent
 from peer.agents.routines.checks import list_due_checks
+from peer.agents.routines.store import RoutineStore
 from peer.agents.routines.watches import FolderWatches
 from peer.agents.turns.launcher import is_tick_needed
 from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
 from peer.service.daemon.watcher import FolderScanner
-from peer.service.tick.agents import is_active_agent
 from peer.service.tick.runner import run_monitored_tick
-from peer.trust.governance.home_peers import open_hosted_agent
 from soma_protocol.errors import ShareError, SomaError
 
 POLL_INTERVAL_MS = 1_000
@@ -102,7 +102,7 @@ class HostedAgents:
                     self._agents.pop(folder).peer.home.close()
                     continue
                 feed_heads.append(peer.home.sent.get_feed_head())
-                routines = peer.home.routines.list_checked()
+                routines = peer.home[RoutineStore].list_checked()
                 watchers += [(routine.watch, folder) for routine in routines if routine.watch]
                 if is_tick_needed(peer):
                     self._due.add(folder)

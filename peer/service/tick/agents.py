@@ -10,29 +10,23 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 
+from peer.agents.peers import is_active_agent, open_hosted_agent
 from peer.agents.turns.launcher import is_idle
 from peer.home import lock
-from peer.home.agent_facts import (
-    IDLE_AGENTS_PER_TICK,
-    is_agent_home,
-    list_agent_folders,
-    stretch_interval_ms,
-)
+from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys, statistics
 from peer.home.tick_report import TickReport
-from peer.service.tick.runner import announce_next_tick, run_monitored_tick
+from peer.service.tick.runner import (
+    IDLE_AGENTS_PER_TICK,
+    announce_next_tick,
+    run_monitored_tick,
+    stretch_interval_ms,
+)
 from peer.trust.governance.authorization import get_authorization
-from peer.trust.governance.home_peers import open_hosted_agent
 from soma_protocol.errors import ShareError, SomaError
 from soma_registry.batch import get_batching
 from soma_registry.changes import detect_changes
-
-
-def is_active_agent(peer: LocalPeer) -> bool:
-    """Return whether a peer is an agent that has not left."""
-    is_gone = peer.home.state.has(state_keys.HAS_LEFT)
-    return is_agent_home(peer.home) and not is_gone
 
 
 def tick_agent(peer: LocalPeer) -> TickReport:

@@ -48,11 +48,17 @@ def summarize_inputs(peer: LocalPeer) -> str:
             for name, neighbour in peer.home.neighbours.all().items()
         ),
         # A turn can end without an answer, and a paused agent passes its questions on.
-        is_agent_home(peer.home) and peer.home.turns.get_last_turn(),
+        is_agent_home(peer.home) and _get_last_turn(peer),
         peer.home.state.get(state_keys.AGENT_PAUSED_AT),
         peer.home.state.get(state_keys.AGENT_RETRY_AT),
     )
     return sha256(repr(inputs).encode()).hexdigest()[:32]
+
+
+def _get_last_turn(peer: LocalPeer) -> object:
+    from peer.agents.turns.store import TurnStore  # Only an agent's tick needs it.
+
+    return peer.home[TurnStore].get_last_turn()
 
 
 def record_follow_up(peer: LocalPeer, inputs: str, wait_ms: int) -> None:

@@ -19,12 +19,7 @@ from typing import Any, Self
 from peer.bus.health.log import PeerLog
 from peer.bus.health.self_checks import enable_builtin_checks
 from peer.home import lock
-from peer.home.agent_facts import (
-    find_host_folder,
-    is_agent_home,
-    list_agent_folders,
-    stretch_interval_ms,
-)
+from peer.home.agent_facts import find_host_folder, is_agent_home, list_agent_folders
 from peer.home.clock import Clock
 from peer.home.local_peer import LocalPeer
 from peer.home.marks import JOB_INTERVAL_MS, SCHEDULED, has_mark, is_served
@@ -40,6 +35,7 @@ from peer.trust.governance.admissions import expects_joiners
 from soma_protocol.errors import HomeError, ShareError, ShareUnavailableError, SomaError
 from soma_protocol.records import replace
 
+IDLE_AGENTS_PER_TICK = 3  # A tick of a host renews the heartbeats of this many agents.
 MAX_LOGGED_PROBLEMS = 100
 STALLED = "Stalled"
 AGENT_TICKER = "peer.service.tick.agents"  # The `Ticker` of the processes that a tick starts.
@@ -131,6 +127,11 @@ def announce_next_tick(peer: LocalPeer) -> None:
         interval_ms = peer.schedule.compute_max_wait_ms(peer.clock.wall_ms(), step_ms)
         agent_count = len(list_agent_folders(find_host_folder(peer.folder)))
         peer.next_tick_ms = stretch_interval_ms(interval_ms, agent_count)
+
+
+def stretch_interval_ms(host_interval_ms: int, agent_count: int) -> int:
+    """Return the interval between the heartbeats of an idle agent, given that of its host."""
+    return host_interval_ms * max(-(-agent_count // IDLE_AGENTS_PER_TICK), 1)
 
 
 @contextmanager

@@ -62,37 +62,6 @@ def has_agents(peer: LocalPeer) -> bool:
     )
 
 
-@contextmanager
-def open_host(agent: LocalPeer) -> Iterator[LocalPeer]:
-    """Yield the peer that hosts an agent.
-
-    Raises:
-        HomeError: The host's directory is missing or damaged.
-    """
-    folder = find_host_folder(agent.folder)
-    if folder is None:
-        raise HomeError(f"{agent.name} has no host", f"run `peer agent add {agent.name}` again")
-    host = open_peer(
-        folder, read_identity(folder), clock=agent.clock, entropy=agent.entropy, defer_key=True
-    )
-    with closing(host.home):
-        yield host
-
-
-def open_hosted_agent(host: LocalPeer, folder: str) -> LocalPeer:
-    """Open the agent in an identity directory. It shares its host's connection and watchdog."""
-    agent = open_peer(
-        folder,
-        read_identity(folder),
-        clock=host.clock,
-        entropy=host.entropy,
-        host_settings=host.settings,
-    )
-    agent.raw_share = host.raw_share
-    agent.should_continue = host.should_continue
-    return agent
-
-
 def list_bridge_folders(host: LocalPeer, *, include_remote: bool = False) -> list[str]:
     """Return the directories of the bridges that a peer's scheduled job and service tick.
 

@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 
 from peer import AgentGroup, OwnerMessage, Peer, Scenario, Turn, simulate
-from peer.agents.status import list_agent_items, list_agents
+from peer.agents.definition.config import Routine, load_agent_config
+from peer.agents.status import list_agents
 from peer.agents.turn import run_turn_in_process
 from peer.agents.turns.launcher import is_tick_needed
 from peer.agents.turns.limits import compute_daily_cost, find_obstacle, resume_agent
@@ -30,9 +31,9 @@ from peer.extensions.tasks.turns import tasks
 from peer.extensions.tasks.turns.task_records import list_ended_tasks
 from peer.extensions.tasks.wire.tasks import FINISHED_STATES
 from peer.extensions.tasks.worker.loop import run_slot
-from peer.home.agent_facts import Routine, load_agent_config
 from peer.home.caller import TURN_VARIABLE, UNREGISTERED, Caller
 from peer.home.local_peer import LocalPeer
+from peer.interfaces.views.agents import list_agent_items
 from peer.membership.stewards.charter_toml import CharterDraft
 from peer.membership.stewards.charters import add_goal, retire_goal, sign_draft
 from soma_protocol import DAY_MS, HOUR_MS

@@ -8,10 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from peer.agents import hosting as hosted_agents
+from peer.agents import hosting
 from peer.agents.turns.launcher import TURN_LOCK
 from peer.home import lock, marks
 from peer.home.storage import state_keys
+from peer.interfaces.installation import agents
 from peer.platform.processes import is_process_running
 from peer.service.scheduling import service
 from soma_protocol.errors import SomaError
@@ -132,7 +133,7 @@ def test_interrupted_addition_is_completed_by_repeating_it(laptop: Machine, step
         raise SomaError("killed")
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(hosted_agents, step, interrupt)
+        patch.setattr(hosting if hasattr(hosting, step) else agents, step, interrupt)
         laptop.add_agent("research", code=1)
     laptop("tick")
     laptop("agent", "list")

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from peer.home.agent_facts import AgentConfig, Routine, load_agent_config, save_agent_config
+from peer.agents.definition.config import AgentConfig, Routine, load_agent_config, save_agent_config
 from peer.interfaces.cli.commands.agent import add
 from soma_protocol.records import replace
 from tests.support.agent_machines import ADD, Machine, create_laptop

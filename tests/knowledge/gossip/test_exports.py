@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from peer.home.agent_facts import AgentConfig, save_agent_config
+from peer.agents.definition.config import AgentConfig, save_agent_config
 from peer.home.local_peer import LocalPeer
 from soma_protocol.messages import Insight, Question
 from soma_protocol.page import ALL

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from typing import Any
 
 from peer import Peer, Turn
+from peer.agents.definition.config import AgentConfig, save_agent_config
 from peer.agents.turn import TurnFunction, run_turn_in_process
 from peer.bus.mail.send import send_items
-from peer.home.agent_facts import AgentConfig, save_agent_config
 from peer.home.text import Row
 from soma_protocol.messages import Body, Endorsement, Insight
 from tests.support.links import add_bridge

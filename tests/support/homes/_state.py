@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import Any, NamedTuple
 
-from peer.agents.routines.store import RoutineRun
-from peer.agents.turns.store import TurnRecord
+from peer.agents.journal.store import JournalStore
+from peer.agents.routines.store import RoutineRun, RoutineStore
+from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.home.storage import state_keys
 from peer.home.storage.mail.retention import AgeCutoff
 from peer.home.storage.problems import Problem
@@ -183,14 +184,14 @@ def change_neighbour(owner: HomeOwner, name: str, **changes: Any) -> None:
 
 def list_turns(owner: HomeOwner) -> list[TurnRecord]:
     """Return an agent's turns, oldest first."""
-    return _get_home(owner).turns.list_turns()[::-1]
+    return _get_home(owner)[TurnStore].list_turns()[::-1]
 
 
 def add_tool_call(owner: HomeOwner, turn_id: int, text: str) -> None:
     """Record the start of a tool call in a turn's journal, as an engine would."""
     home = _get_home(owner)
     with home.db.atomic():
-        home.journal.add_entry(turn_id, "tool_call", text=text)
+        home[JournalStore].add_entry(turn_id, "tool_call", text=text)
 
 
 def count_own_items(owner: HomeOwner) -> int:
@@ -202,25 +203,25 @@ def count_own_items(owner: HomeOwner) -> int:
 def list_routine_runs(owner: HomeOwner, turn: TurnRecord) -> list[RoutineRun]:
     """Return the runs of routines that a turn serves."""
     home = _get_home(owner)
-    causes = home.turns.list_requests(turn.journal_id)
-    return [run for cause in causes if (run := home.routines.find_run(cause.subject))]
+    causes = home[TurnStore].list_requests(turn.journal_id)
+    return [run for cause in causes if (run := home[RoutineStore].find_run(cause.subject))]
 
 
 def make_routine_due(owner: HomeOwner, name: str) -> None:
     """Let a routine's next slot come now, because the shortest schedule takes a minute."""
     home = _get_home(owner)
     with home.db.atomic():
-        routine = home.routines.find(name)
+        routine = home[RoutineStore].find(name)
         assert routine is not None
-        home.routines.update(name, next_at=routine.computed_at)
+        home[RoutineStore].update(name, next_at=routine.computed_at)
 
 
 def charge_last_turn(owner: HomeOwner, engine: str, tokens: int, micro_usd: int) -> None:
     """Record the usage of an agent's latest turn, as an engine would."""
     home = _get_home(owner)
     with home.db.atomic():
-        [turn] = home.turns.list_turns(1)
-        home.turns.update_turn(turn.id, engine=engine, tokens=tokens, micro_usd=micro_usd)
+        [turn] = home[TurnStore].list_turns(1)
+        home[TurnStore].update_turn(turn.id, engine=engine, tokens=tokens, micro_usd=micro_usd)
 
 
 def prune_all_items(owner: HomeOwner) -> None:

@@ -11,8 +11,9 @@ from unittest.mock import Mock
 
 import pytest
 
+from peer.agents.definition.config import AgentConfig, save_agent_config
 from peer.agents.turns.launcher import start_turn
-from peer.home.agent_facts import HOST_FILE, AgentConfig, save_agent_config
+from peer.home.agent_facts import HOST_FILE
 from peer.home.clock import SystemClock
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.shared_folder import open_share

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import partial
 
-from peer.agents.journal.mail import was_sent_by_earlier_turn
 from peer.bus.mail.send import Sent, check_may_send, report_duplicate, send_items
+from peer.bus.mail.sender import was_sent_by_earlier_turn
 from peer.extensions.collective.voting.proposals import (
     MIN_VOTERS,
     ProposalStatus,

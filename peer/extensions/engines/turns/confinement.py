@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 
+from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.directory import SCRIPT_SUFFIXES
 from peer.agents.runner.context import RunningTurn
 from peer.extensions.engines.connect.server_definitions import REPOSITORY_FILE, parse_definition
@@ -28,7 +29,7 @@ from peer.extensions.engines.turns.engine_options import (
 )
 from peer.extensions.engines.turns.protection import Protection
 from peer.extensions.engines.wire import Refusal
-from peer.home.agent_facts import find_host_folder, is_agent_home, load_agent_config
+from peer.home.agent_facts import find_host_folder, is_agent_home
 from peer.home.storage import open_home_in
 from peer.home.storage.paths import get_home_root, list_identities
 from peer.home.text import one_line

@@ -17,7 +17,7 @@ import shutil
 from collections.abc import Sequence
 from contextlib import suppress
 
-from peer.agents.turns.store import TurnRecord
+from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.extensions.engines.file_names import CONVERSATIONS
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.paths import make_private_folder, write_private
@@ -30,7 +30,7 @@ _OUTSIDE_FILES = "outside.json"
 def list_earlier_attempts(peer: LocalPeer, turn: TurnRecord) -> list[TurnRecord]:
     """Return the failed turns that a turn repeats, oldest first."""
     attempts: list[TurnRecord] = []
-    for earlier in peer.home.turns.list_journal_turns(turn.journal_id):
+    for earlier in peer.home[TurnStore].list_journal_turns(turn.journal_id):
         if earlier.id < turn.id:
             is_repeated = earlier.outcome == "failed" and earlier.causes == turn.causes
             attempts = [*attempts, earlier] if is_repeated else []
@@ -87,7 +87,7 @@ def delete_finished_conversations(peer: LocalPeer) -> None:
     root = os.path.join(peer.folder, CONVERSATIONS)
     # The listing comes first, because another process may begin a turn at any time.
     names = glob.glob("[0-9]*", root_dir=root)
-    store = peer.home.turns
+    store = peer.home[TurnStore]
     waiting = {cause.journal_id for cause in store.list_causes("pending")}
     for name in filter(str.isdecimal, names):
         outcomes = [turn.outcome for turn in store.list_journal_turns(int(name))[-1:]]

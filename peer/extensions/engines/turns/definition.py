@@ -6,6 +6,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 
+from peer.agents.definition.config import AgentConfig
 from peer.agents.definition.hooks import AgentKey, AgentRequest, DefinitionHooks, parse_grants
 from peer.extensions.engines.sandbox.policy import list_private_paths
 from peer.extensions.engines.sandbox.probe import find_sandbox_problem
@@ -19,7 +20,6 @@ from peer.extensions.engines.turns.engine_options import (
     read_mcp_servers,
 )
 from peer.extensions.engines.turns.instructions import Instructions
-from peer.home.agent_facts import AgentConfig
 from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 

@@ -9,6 +9,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
+from peer.agents.definition.config import AgentConfig
 from peer.agents.definition.directory import read_beginning
 from peer.extensions.engines.catalog import list_programs
 from peer.extensions.engines.connect.server_definitions import (
@@ -31,7 +32,6 @@ from peer.extensions.engines.selection.ranking import (
 from peer.extensions.engines.selection.status import list_engine_programs, list_installed_engines
 from peer.extensions.engines.settings import CUSTOM_ENGINES, WORK
 from peer.extensions.engines.wire import MAX_TOOL_SERVERS, SERVER_NAME_PATTERN
-from peer.home.agent_facts import AgentConfig
 from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from peer.agents.journal.store import JournalStore
 from peer.agents.runner.context import RunningTurn
 from peer.extensions.engines.interface.engine import Engine
 from peer.extensions.engines.interface.transcript import (
@@ -32,14 +33,14 @@ class ToolJournal:
             if step.call_id not in self._open_entries and not self._is_journaled(step.tool):
                 text = self._clean_text(f"{step.tool} {step.text}")
                 with home.transaction():
-                    entry_id = home.journal.add_entry(self._turn.id, "tool_call", text=text)
+                    entry_id = home[JournalStore].add_entry(self._turn.id, "tool_call", text=text)
                 self._open_entries[step.call_id] = entry_id
         elif step.kind in ("result", "error") and step.call_id in self._open_entries:
             entry_id = self._open_entries.pop(step.call_id)
             if step.text != UNFINISHED_CALL:
                 text = self._clean_text(step.text)
                 with home.transaction():
-                    home.journal.set_result(
+                    home[JournalStore].set_result(
                         entry_id, f"failed: {text}" if step.kind == "error" else text
                     )
 

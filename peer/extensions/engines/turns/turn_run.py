@@ -8,9 +8,10 @@ from collections.abc import Callable
 from contextlib import ExitStack
 
 from peer.agents.briefing.prompt import format_journal
+from peer.agents.journal.store import JournalStore
 from peer.agents.runner.context import RunningTurn
 from peer.agents.turns.limits import compute_remaining_budget
-from peer.agents.turns.store import TurnResult
+from peer.agents.turns.store import TurnResult, TurnStore
 from peer.extensions.engines.file_names import AGENT_LOGIN
 from peer.extensions.engines.interface.engine import EngineEvent, EngineRequest
 from peer.extensions.engines.json_fields import clean_text
@@ -77,7 +78,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         gateway: str,
     ) -> None:
         """Prepare the run. `gateway` is the address of the directory's MCP servers, or ""."""
-        stored = turn.peer.home.turns.find_turn(turn.id)
+        stored = turn.peer.home[TurnStore].find_turn(turn.id)
         assert stored is not None
         self._stored = stored  # It has the usage of the engines that ran before this one.
         self._conversation = conversations.name_conversation(
@@ -135,7 +136,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         peer = self._turn.peer
         sections = [] if self.engine.has_system_prompt() else [self._prompt.instructions]
         sections.append(self._prompt.request)
-        entries = peer.home.journal.list_entries(self._stored.journal_id)
+        entries = peer.home[JournalStore].list_entries(self._stored.journal_id)
         if any(entry.turn_id == self._stored.id for entry in entries):
             sections.append(format_journal(peer, self._stored))
         return "\n\n".join(sections)

@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator, Sequence
 
+from peer.agents.definition.config import AgentConfig
 from peer.agents.definition.hooks import AgentKey, AgentRequest, DefinitionHooks, parse_grants
 from peer.agents.definition.paths import resolve_path, shorten_path
-from peer.home.agent_facts import AgentConfig
 from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 

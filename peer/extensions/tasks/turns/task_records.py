@@ -10,7 +10,7 @@ from __future__ import annotations
 import os
 from contextlib import closing, suppress
 
-from peer.agents.turns.store import Cause
+from peer.agents.turns.store import Cause, TurnStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.home.agent_facts import find_host_folder, list_agent_folders
 from peer.home.local_peer import LocalPeer
@@ -20,12 +20,14 @@ from soma_protocol.errors import NotFoundError
 
 def list_ended_tasks(agent: LocalPeer) -> list[Cause]:
     """Return the awaited causes whose tasks have ended or are missing, with their texts."""
-    awaited = [cause for cause in agent.home.turns.list_causes("awaited") if cause.kind == "task"]
+    awaited = [
+        cause for cause in agent.home[TurnStore].list_causes("awaited") if cause.kind == "task"
+    ]
     host_folder = find_host_folder(agent.folder) if awaited else None
     if host_folder is None:
         return []
     # This is read first, because a running turn may be about to commit a task.
-    running = agent.home.turns.get_running_turn()
+    running = agent.home[TurnStore].get_running_turn()
     ended = []
     with closing(open_home_in(host_folder)) as host_home:
         for cause in awaited:
@@ -50,14 +52,16 @@ def find_task_depth(host: LocalPeer, agent_name: str, task_id: str) -> int:
     for folder in list_agent_folders(host.folder) if agent_name else ():
         if os.path.basename(folder).partition(".")[0] == agent_name:
             with closing(open_home_in(folder)) as home:
-                cause = home.turns.find_cause("task", task_id)
+                cause = home[TurnStore].find_cause("task", task_id)
             return cause.depth if cause else 0
     return 0
 
 
 def compute_task_cost(agent: LocalPeer, since_ms: int) -> int:
     """Return what an agent's tasks and their subtasks have cost since a time, in micro-USD."""
-    host_folder = find_host_folder(agent.folder) if agent.home.turns.has_history("task") else None
+    host_folder = (
+        find_host_folder(agent.folder) if agent.home[TurnStore].has_history("task") else None
+    )
     if host_folder is None:
         return 0
     with closing(open_home_in(host_folder)) as host_home:

@@ -15,13 +15,15 @@ import os
 import re
 from collections.abc import Sequence
 
+from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.directory import read_checklist
 from peer.agents.journal.replay import find_calling_turn, record_action, replay_action
+from peer.agents.peers import open_host
 from peer.agents.routines.runs import HEARTBEAT
 from peer.agents.turns.causes import is_item_cause
 from peer.agents.turns.limits import compute_remaining_budget
 from peer.agents.turns.outcomes import await_outcome, list_outcomes
-from peer.agents.turns.store import Cause, TurnRecord
+from peer.agents.turns.store import Cause, TurnRecord, TurnStore
 from peer.bus.mail.sender import find_message
 from peer.extensions.tasks.budgets import limits as budgets
 from peer.extensions.tasks.dispatch.team_work import find_overlapping_work
@@ -37,7 +39,6 @@ from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import submit_tasks
 from peer.extensions.tasks.wire.tasks import AGENT, PLAN, TaskKind, infer_method
 from peer.home import lock
-from peer.home.agent_facts import load_agent_config
 from peer.home.local_peer import LocalPeer
 from peer.home.repository import identify_repository
 from peer.home.secrets import mask_secrets
@@ -47,7 +48,6 @@ from peer.knowledge.insights.team_work import measure_overlap
 from peer.platform.shell import quote_argument
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.charter_rules import evaluate_run_policy
-from peer.trust.governance.home_peers import open_host
 from peer.trust.governance.refresh import read_local_documents
 from peer.trust.governance.secret_screening import refuse_secrets
 from peer.trust.policy import Action, allows, find_allowed_ids
@@ -138,7 +138,7 @@ def add_task(
 
 
 def _require_not_held(agent: LocalPeer) -> None:
-    held = agent.home.turns.list_causes("held")
+    held = agent.home[TurnStore].list_causes("held")
     held += [outcome for cause in held for outcome in list_outcomes(agent, cause.journal_id)]
     if any(cause.kind == "task" for cause in held):
         raise HumanNeededError(
@@ -184,7 +184,7 @@ def _validate_method(host: LocalPeer, method: str) -> str:
 
 def _list_turn_causes(agent: LocalPeer, turn: TurnRecord) -> list[Cause]:
     """Return the causes that have started a turn. Those of a continuation are its outcomes."""
-    causes = agent.home.turns.list_causes("pending", "arrived")
+    causes = agent.home[TurnStore].list_causes("pending", "arrived")
     return [cause for cause in causes if cause.turn_id == turn.id and not cause.is_served]
 
 
@@ -335,7 +335,7 @@ def _list_refusals(agent: LocalPeer) -> list[Cause]:
     since_ms = agent.clock.wall_ms() - RECENT_DAYS * DAY_MS
     return [
         cause
-        for cause in agent.home.turns.list_history("task")
+        for cause in agent.home[TurnStore].list_history("task")
         if cause.subject.startswith((_REFUSED, _REPEATED)) and cause.added_at > since_ms
     ]
 
@@ -356,7 +356,7 @@ def _record_refusal(agent: LocalPeer, turn: TurnRecord, text: str, error: SomaEr
     if is_repetition and count >= MAX_REPETITIONS:
         cause = cause._replace(state="held")
     with agent.home.transaction():
-        agent.home.turns.save_cause(cause)
+        agent.home[TurnStore].save_cause(cause)
 
 
 def list_task_rows(agent: LocalPeer, given: Sequence[Cause]) -> list[Row]:

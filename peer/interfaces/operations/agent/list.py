@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from peer.agents.status import list_agents
+from peer.agents.status import AgentSummary, list_agents
 from peer.home.local_peer import LocalPeer
 from peer.home.text import format_minute, format_usd, truncate
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Result, operation
-from peer.interfaces.views.models import AgentSummary
 from peer.service.tick.receiving import fetch_presence
 
 _WIDTH = 80

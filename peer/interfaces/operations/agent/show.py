@@ -2,31 +2,26 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterable, Iterator, Sequence
 from datetime import datetime
 
-from peer.agents.definition.description import describe_grants, describe_trigger, list_risks
-from peer.agents.definition.hooks import DefinitionHooks
+from peer.agents.definition.config import Routine
+from peer.agents.definition.description import describe_trigger
 from peer.agents.definition.paths import shorten_path
-from peer.agents.routines.status import RoutineStatus, list_routines
-from peer.agents.status import list_agents, list_waiting_work
-from peer.home.agent_facts import (
-    Routine,
-    dump_agent_config,
-    find_host_folder,
-    list_agent_folders,
-    load_agent_config,
+from peer.agents.routines.status import RoutineStatus
+from peer.agents.status import (
+    AgentSummary,
+    explain_agent,
+    list_agents,
+    open_local_agents,
 )
-from peer.home.extension_points import list_hooks
+from peer.home.agent_facts import find_host_folder
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import load_zone
 from peer.home.text import Row, format_minute, format_usd, truncate
 from peer.interfaces.formatting import output
 from peer.interfaces.operation import Result, operation
-from peer.interfaces.views.models import AgentSummary
 from peer.service.tick.receiving import fetch_presence
-from peer.trust.governance.home_peers import open_hosted_agent
 from soma_protocol.errors import NotFoundError
 from soma_protocol.records import field_names
 
@@ -52,30 +47,9 @@ def show_agent(peer: LocalPeer, name: str) -> Result[Row]:
     value = {field: getattr(summary, field) for field in field_names(summary)}
     details: Row = {}
     if summary.is_local and summary.state != "damaged":
-        folders = list_agent_folders(find_host_folder(peer.folder) or peer.folder)
-        folder = next(path for path in folders if os.path.basename(path).startswith(f"{name}."))
-        details = _describe_local_agent(peer, open_hosted_agent(peer, folder), summary)
+        [agent] = open_local_agents(peer, find_host_folder(peer.folder) or peer.folder, name)
+        details = explain_agent(peer, agent, summary)
     return Result(details | value, _format_agent(summary, details))
-
-
-def _describe_local_agent(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) -> Row:
-    config = load_agent_config(agent.home)
-    command = f"peer agent add {agent.name}"
-    omissions = []
-    if not os.path.isdir(config.directory):
-        omissions.append(f"its directory is missing; restore it, or run `{command} DIR`")
-    if summary.pending_edit:
-        omissions.append(f"agent.toml has an edit that is not in effect; apply it with `{command}`")
-    for hooks in list_hooks(DefinitionHooks):
-        omissions += hooks.list_omissions(agent.name, config)
-    return dump_agent_config(config) | {
-        "zone": agent.settings.schedule.zone,
-        "grants": list(describe_grants(host, config, config)),
-        "risks": list(list_risks(config)),
-        "routines": list_routines(agent),
-        "waiting": list_waiting_work(agent),
-        "omissions": omissions,
-    }
 
 
 def _format_agent(agent: AgentSummary, details: Row) -> Iterator[str]:

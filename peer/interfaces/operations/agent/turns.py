@@ -2,22 +2,28 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Annotated
 
 from peer.agents.journal.actions import format_action
+from peer.agents.journal.store import JournalStore
 from peer.agents.routines.reminders import remove_routine
 from peer.agents.routines.runs import MAX_EVENT_BYTES, list_open_runs, run_by_hand
 from peer.agents.routines.status import find_agent_problem
-from peer.agents.status import TurnSummary, list_agent_turns, list_agents, read_turn_files
+from peer.agents.status import (
+    TurnSummary,
+    list_agent_turns,
+    list_agents,
+    open_local_agents,
+    read_turn_files,
+)
 from peer.agents.turns import launcher
 from peer.agents.turns.causes import describe_cause
 from peer.agents.turns.lifecycle import Cancellation, cancel_turn
 from peer.agents.turns.limits import pause_agent, resume_agent
-from peer.home.agent_facts import list_agent_folders
+from peer.agents.turns.store import TurnStore
 from peer.home.clock import sleep_ms
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row, format_count, format_minute, format_usd, one_line
@@ -26,8 +32,7 @@ from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.operation import Result, operation
 from peer.interfaces.parameters import Param, parse_path
 from peer.service.tick.agents import tick_agent
-from peer.trust.governance.home_peers import open_hosted_agent
-from soma_protocol.errors import NotFoundError, SomaError, UsageError
+from soma_protocol.errors import SomaError, UsageError
 
 _STOP_ATTEMPTS = 300
 _STOP_POLL_MS = 100
@@ -145,7 +150,8 @@ def _format_cancelled(agent: LocalPeer, cancellation: Cancellation) -> Iterator[
     for cause in cancellation.requests:
         yield f"  {one_line(output.sanitize_line(describe_cause(agent, cause)['text']), _WIDTH)}"
     if any(
-        entry.text or entry.digest for entry in agent.home.journal.list_entries(turn.journal_id)
+        entry.text or entry.digest
+        for entry in agent.home[JournalStore].list_entries(turn.journal_id)
     ):
         yield "its actions so far stand, and the work that it has asked of others goes on:"
         yield f"  peer agent log {agent.name}"
@@ -169,7 +175,7 @@ def pause(peer: LocalPeer, name: str | None = None, *, is_all: All = False) -> R
     for agent in agents:
         pause_agent(agent)
     for agent in agents:
-        if turn := agent.home.turns.get_running_turn():
+        if turn := agent.home[TurnStore].get_running_turn():
             _wait_for_stop(agent, turn.id)
     lines = [f"{output.bold(agent.name)} is paused" for agent in agents]
     lines.append(f"to continue: peer agent resume {name or '--all'}")
@@ -204,23 +210,13 @@ def _open_agents(host: LocalPeer, name: str | None, *, is_all: bool) -> list[Loc
     """Open the named agent of this machine, or all of them."""
     if (name is None) != is_all:
         raise UsageError("name one agent, or use --all")
-    folders = [
-        folder
-        for folder in list_agent_folders(host.folder)
-        if is_all or os.path.basename(folder).partition(".")[0] == name
-    ]
-    if folders:
-        return [open_hosted_agent(host, folder) for folder in folders]
-    for agent in list_agents(host):
-        if agent.name == name:
-            raise NotFoundError(f"{name} runs on {agent.machine}", "run this command there")
-    raise NotFoundError(f"this machine has no agent {name or ''}".rstrip(), "see `peer agent list`")
+    return open_local_agents(host, host.folder, name)
 
 
 def _wait_for_stop(agent: LocalPeer, turn_id: int) -> None:
     for _ in range(_STOP_ATTEMPTS):
         launcher.end_dead_turn(agent)
-        running = agent.home.turns.get_running_turn()
+        running = agent.home[TurnStore].get_running_turn()
         if running is None or running.id != turn_id:
             return
         sleep_ms(_STOP_POLL_MS)

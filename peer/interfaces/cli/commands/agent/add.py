@@ -7,18 +7,11 @@ from typing import Any
 
 import click
 
+from peer.agents.definition.config import dump_agent_config
 from peer.agents.definition.description import describe_grants, describe_routines, list_risks
 from peer.agents.definition.directory import DEFINITION_FILE
 from peer.agents.definition.hooks import DefinitionHooks
-from peer.agents.hosting import (
-    AddedAgent,
-    AgentPlan,
-    add_agent,
-    plan_agent,
-    plan_removal,
-    remove_agent,
-)
-from peer.home.agent_facts import dump_agent_config
+from peer.agents.hosting import AgentPlan, plan_agent, plan_removal
 from peer.home.caller import require_user
 from peer.home.environment import record_user_environment
 from peer.home.extension_points import list_hooks
@@ -33,8 +26,10 @@ from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.scheduling import select_identity
 from peer.interfaces.cli.signing import open_signing, passphrase_option
 from peer.interfaces.formatting import output
+from peer.interfaces.installation.agents import AddedAgent, add_agent, remove_agent
 from peer.interfaces.parameters import parse_name
 from peer.membership.stewards.signing import SigningSession
+from peer.service.tick.receiving import fetch_presence
 from soma_protocol.errors import NotFoundError
 
 
@@ -133,7 +128,7 @@ def remove_command(invocation: Invocation, name: str, passphrase_file: str | Non
     """
     name = parse_name(name)
     host = _open_host(invocation, "remove agents")
-    removal = plan_removal(host, name)
+    removal = plan_removal(host, name, fetch_presence)
     signing = _open_steward(invocation, host, passphrase_file) if removal.member_keys else None
     remove_agent(host, removal, signing)
     needs_steward = removal.member_keys and signing is None

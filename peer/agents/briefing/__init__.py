@@ -1,0 +1,6 @@
+"""Prepare what a turn is told.
+
+models    `TurnBriefing` and its typed rows, which are also the JSON in `$PEER_TURN`.
+builder   Collect that data, with the rows from `team` and `insights`.
+prompt    Fit it into its size, and write it as text.
+"""

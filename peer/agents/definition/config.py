@@ -1,0 +1,106 @@
+"""The configuration that is in effect for an agent.
+
+It is kept in the agent's database and not in the settings, so that no environment variable can
+change it. `peer.home.agent_facts` reads the few fields that lower layers need.
+"""
+
+from __future__ import annotations
+
+from peer.home.agent_facts import may_read_linked
+from peer.home.storage import Home, state_keys
+from soma_protocol import canonical
+from soma_protocol.records import field_names, record
+
+
+@record(kw_only=True)
+class Routine:
+    """Standing work of an agent. Without `every` and `watch`, it runs only by hand.
+
+    Attributes:
+        name: Its name, which is unique for the agent.
+        text: The request for each of its turns.
+        every: An interval such as `6h` or a cron expression, or "".
+        when: A shell command that runs at those times. A turn follows only if it prints something.
+        watch: The absolute path of a folder whose new and changed files start a turn, or "".
+    """
+
+    name: str
+    text: str = ""
+    every: str = ""
+    when: str = ""
+    watch: str = ""
+
+
+@record(kw_only=True)
+class AgentConfig:
+    """The options of `peer agent add`. Exactly one of `engines`, `command` and `function` is set.
+
+    Attributes:
+        directory: The absolute path, without links, in which turns run.
+        role: One line that tells the agent and its teammates what it is for.
+        engines: Each `ENGINE` or `ENGINE:MODEL`. The later ones are fallbacks.
+        command: A shell command.
+        function: A Python function as `FILE:NAME`. A relative path starts at `directory`.
+        every: The schedule of the routine `heartbeat`: an interval such as `6h`, a cron expression,
+            `never`, or None for the default.
+        routines: The routines that its owner has defined.
+        budget_micro_usd: The limit on the cost of any 24 hours, in millionths of a dollar.
+        max_turns: The limit on the turns of any 24 hours.
+        timeout_ms: The limit on the duration of one turn.
+        hosts: The hosts that an engine's commands may reach.
+        ports: The local ports that they may reach.
+        mcp_servers: The directory's MCP servers that an engine may use, each as `NAME:HASH`.
+        repositories: The absolute paths of the repositories in which it may add tasks.
+        is_unconfined: Whether the user has accepted that an engine runs without a sandbox.
+        exports_insights: Whether its insights may cross links to other clusters.
+        linked_insights: The user's choice of whether it reads the insights of linked clusters, or
+            None to leave that to `reads_linked_insights`.
+    """
+
+    directory: str
+    role: str = ""
+    engines: tuple[str, ...] = ()
+    command: str = ""
+    function: str = ""
+    every: str | None = None
+    routines: tuple[Routine, ...] = ()
+    budget_micro_usd: int = 5_000_000
+    max_turns: int = 100
+    timeout_ms: int = 30 * 60_000
+    hosts: tuple[str, ...] = ()
+    ports: tuple[int, ...] = ()
+    mcp_servers: tuple[str, ...] = ()
+    repositories: tuple[str, ...] = ()
+    is_unconfined: bool = False
+    exports_insights: bool = True
+    linked_insights: bool | None = None
+
+    @property
+    def reads_linked_insights(self) -> bool:
+        """Whether its turns get linked clusters' insights. By default only sandboxed ones do."""
+        return may_read_linked(self.linked_insights, self.engines, is_unconfined=self.is_unconfined)
+
+
+def load_agent_config(home: Home) -> AgentConfig:
+    """Return an agent's configuration. Raise `ValueError` if the peer is not an agent."""
+    data = home.state.get(state_keys.AGENT_CONFIG)
+    if data is None:
+        raise ValueError("the peer is not an agent")
+    fields = canonical.decode(data)
+    fields["routines"] = [Routine(**routine) for routine in fields["routines"]]
+    fields |= {name: tuple(value) for name, value in fields.items() if isinstance(value, list)}
+    return AgentConfig(**fields)
+
+
+def save_agent_config(home: Home, config: AgentConfig) -> None:
+    """Store an agent's configuration. Requires a transaction."""
+    home.state.put(state_keys.AGENT_CONFIG, canonical.encode(dump_agent_config(config)))
+
+
+def dump_agent_config(config: AgentConfig) -> dict[str, object]:
+    """Return the fields of a configuration as values that JSON can represent."""
+    routines = [
+        {name: getattr(routine, name) for name in field_names(routine)}
+        for routine in config.routines
+    ]
+    return {name: getattr(config, name) for name in field_names(config)} | {"routines": routines}

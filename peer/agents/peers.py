@@ -1,0 +1,49 @@
+"""Open the `LocalPeer` of an agent from that of its host, and the other way round."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+
+from peer.home.agent_facts import find_host_folder, is_agent_home
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage import state_keys
+from peer.home.storage.paths import read_identity
+from soma_protocol.errors import HomeError
+
+
+@contextmanager
+def open_host(agent: LocalPeer) -> Iterator[LocalPeer]:
+    """Yield the peer that hosts an agent.
+
+    Raises:
+        HomeError: The host's directory is missing or damaged.
+    """
+    folder = find_host_folder(agent.folder)
+    if folder is None:
+        raise HomeError(f"{agent.name} has no host", f"run `peer agent add {agent.name}` again")
+    host = open_peer(
+        folder, read_identity(folder), clock=agent.clock, entropy=agent.entropy, defer_key=True
+    )
+    with closing(host.home):
+        yield host
+
+
+def open_hosted_agent(host: LocalPeer, folder: str) -> LocalPeer:
+    """Open the agent in an identity directory. It shares its host's connection and watchdog."""
+    agent = open_peer(
+        folder,
+        read_identity(folder),
+        clock=host.clock,
+        entropy=host.entropy,
+        host_settings=host.settings,
+    )
+    agent.raw_share = host.raw_share
+    agent.should_continue = host.should_continue
+    return agent
+
+
+def is_active_agent(peer: LocalPeer) -> bool:
+    """Return whether a peer is an agent that has not left."""
+    is_gone = peer.home.state.has(state_keys.HAS_LEFT)
+    return is_agent_home(peer.home) and not is_gone

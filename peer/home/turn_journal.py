@@ -1,0 +1,62 @@
+"""The value through which the mail layer learns which turn of an agent sends an item.
+
+`peer.agents.journal.mail` implements it. `Peer` attaches it to every agent that it opens.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeVar
+
+if TYPE_CHECKING:
+    from peer.home.storage.mail.messages import StoredMessage
+    from soma_protocol.messages import Attachment, Body
+
+
+class SendAction(NamedTuple):
+    """The sending of some items by a turn.
+
+    Attributes:
+        question: The question to which they are interim replies, if any.
+        earlier_ids: The ids of the same items of an earlier turn, which are not to be sent again.
+        record: Adds the items with some ids to the journal, and passes the ids to the function in
+            its first argument. It requires their transaction.
+    """
+
+    question: StoredMessage | None
+    earlier_ids: list[str]
+    record: Callable[[Callable[[Sequence[str]], None] | None, Sequence[str]], None]
+
+
+PeerT_contra = TypeVar(
+    "PeerT_contra", contravariant=True
+)  # `LocalPeer`, which imports this module.
+
+
+class TurnJournal(Protocol[PeerT_contra]):
+    """The journal of an agent's turns. The argument `peer` is the agent, with its caller."""
+
+    def get_depth(self, peer: PeerT_contra) -> int | None:
+        """Return the latest turn's position in its chain, or None before the first turn."""
+
+    def begin_send(
+        self,
+        peer: PeerT_contra,
+        recipients: Sequence[tuple[str, str]],
+        bodies: Sequence[Body],
+        re: str | None,
+        files: Sequence[Attachment],
+    ) -> SendAction | None:
+        """Look up some items in the calling turn's journal. Return None if the caller is no turn.
+
+        Each recipient is given as its address, and as the text that also names its session.
+
+        Raises:
+            UsageError: The caller's turn has ended.
+        """
+
+    def was_sent_by_earlier_turn(self, peer: PeerT_contra, item_id: str) -> bool:
+        """Return whether the caller is a turn that repeats or continues the one that sent an item.
+
+        An operation that refuses to do the same thing twice must not fail such a turn.
+        """

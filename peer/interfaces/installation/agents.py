@@ -1,0 +1,101 @@
+"""Put an agent into service or take it out: its host's job, its admission and its first tick.
+
+`peer.agents.hosting` checks the request and writes the agent. Each step can be repeated.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing
+
+from peer.agents.hosting import AgentPlan, AgentRemoval, delete_agent, open_agent, store_agent
+from peer.home import lock, marks
+from peer.home.local_peer import LocalPeer
+from peer.home.schedule import describe_schedule
+from peer.home.storage import paths
+from peer.membership.stewards.admission import admit_peer
+from peer.membership.stewards.signing import SigningSession
+from peer.service.scheduling import install
+from peer.service.scheduling.demand import update_service_demand
+from peer.service.tick.agents import tick_agent
+from peer.service.tick.receiving import fetch_presence
+from peer.trust.governance.refresh import refresh_documents
+from soma_protocol.errors import SomaError
+from soma_protocol.records import record
+
+
+@record
+class AddedAgent:
+    """The outcome of adding an agent.
+
+    Attributes:
+        admit_command: The command that a steward must still run, if any.
+        created_files: The names of the files that were written in its directory.
+        schedule: The description of the job that was installed for the host, if it had none.
+        warnings: Problems that the user must solve before the agent works by itself.
+    """
+
+    admit_command: str | None
+    created_files: list[str]
+    schedule: str | None
+    warnings: list[str]
+
+
+def add_agent(host: LocalPeer, plan: AgentPlan, signing: SigningSession | None) -> AddedAgent:
+    """Create or update an agent, admit it if a steward's key is at hand, and tick it. Idempotent.
+
+    Args:
+        host: The peer that hosts it.
+        plan: The result of `plan_agent`.
+        signing: A steward's session, or None if the agent is admitted or the home has no such key.
+
+    Raises:
+        SomaError: See `store_agent`.
+    """
+    created_files, warnings = store_agent(host, plan)
+    schedule, notes = _schedule_host(host)
+    warnings += notes
+    if signing is not None:
+        signing.retry_on_conflict(
+            lambda: admit_peer(signing, plan.name, None, reuse=False, confirm=lambda _: False)
+        )
+    admit_command = None
+    agent = open_agent(host, plan.folder)
+    with closing(agent.home):
+        if signing is None and not plan.is_admitted:
+            admit_command = f"peer member admit {plan.name} --fingerprint {agent.fingerprint}"
+        elif action := tick_agent(agent).required_action:
+            warnings.append(action)
+    _update_host(host)
+    return AddedAgent(admit_command, created_files, schedule, warnings)
+
+
+def remove_agent(host: LocalPeer, removal: AgentRemoval, signing: SigningSession | None) -> None:
+    """Remove an agent as `delete_agent` describes, and update its host."""
+    delete_agent(host, removal, signing)
+    _update_host(host)
+
+
+def _update_host(host: LocalPeer) -> None:
+    """Let the host see the new roster and heartbeats, and start or stop its on-demand service."""
+    host.last_polled_ms.clear()  # It may have read the roster less than a second ago.
+    refresh_documents(host)
+    fetch_presence(host)
+    update_service_demand(host)
+
+
+def _schedule_host(host: LocalPeer) -> tuple[str | None, list[str]]:
+    """Give the host a scheduled job if it has none. Return its description and any warnings."""
+    assert host.folder is not None
+    try:
+        is_scheduled = marks.has_mark(host.folder, marks.SCHEDULED)
+        if is_scheduled and install.find_job(paths.get_home_root(host.folder)):
+            return None, []
+        cron, _, notes = install.install_schedule(host.folder)
+    except SomaError as error:
+        if lock.is_held(host.folder, lock.DAEMON_LOCK):
+            return None, []
+        return None, [
+            f"the agent will not wake by itself ({error}); run `peer config schedule 5m` once "
+            "that is solved, or keep `peer run` open"
+        ]
+    return describe_schedule(cron), notes

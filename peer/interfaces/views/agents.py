@@ -1,0 +1,70 @@
+"""The action items about the user's agents."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from peer.agents.status import AgentSummary
+from peer.agents.turns.limits import PAUSED_BY_USER
+from peer.agents.turns.states import MAX_CHAIN_TURNS
+from peer.home.local_peer import LocalPeer
+from peer.home.text import format_count
+from peer.interfaces.views.models import ActionItem, make_action_item
+from soma_protocol.records import replace
+
+
+def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterator[ActionItem]:
+    """Yield an action item for each thing that keeps one of the agents from its mail."""
+    yield from _list_pause_items(peer, agents)
+    for agent in agents:
+        name = agent.name
+        log = _suggest_command(agent, "log")
+        items = []
+        if agent.failed_causes:
+            count = format_count(agent.failed_causes, "message or event", "messages or events")
+            text = f"{name} has set aside {count} after repeated failures"
+            remedy = f"{log}, and try again with `peer agent resume {name}`"
+            items.append(make_action_item(peer, "failed_turns", name, text, remedy))
+        if agent.held_causes:
+            text = (
+                f"{name} has stopped a possible loop: {MAX_CHAIN_TURNS} turns that caused each "
+                "other, or repeated tasks"
+            )
+            remedy = f"{log}, and continue with `peer agent resume {name}`"
+            items.append(make_action_item(peer, "long_chain", name, text, remedy))
+        if agent.stalled_routines:
+            text = f"{name} cannot run its routine {agent.stalled_routines}"
+            remedy = _suggest_command(agent, "show")
+            item = make_action_item(peer, "stalled_routine", name, text, remedy, severity="warn")
+            items.append(item)
+        if agent.guest_messages:
+            count = format_count(agent.guest_messages, "message")
+            text = f"{name} is not shown {count} from untrusted peers"
+            remedy = f"read with `peer inbox --as {name} --mark-read`"
+            items.append(make_action_item(peer, "guest_mail", name, text, remedy, severity="warn"))
+        if agent.pending_edit:
+            text = f"{name}'s agent.toml has an edit that is not in effect"
+            remedy = f"review and apply it with `peer agent add {name}`"
+            items.append(make_action_item(peer, "agent_edit", name, text, remedy, severity="warn"))
+        yield from (replace(item, since=agent.last_turn_at or item.since) for item in items)
+
+
+def _list_pause_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterator[ActionItem]:
+    """Yield one item for all agents that are paused for the same reason, such as a lost login."""
+    groups: dict[str, list[AgentSummary]] = {}
+    for agent in agents:
+        if agent.state in ("paused", "damaged") and agent.reason != PAUSED_BY_USER:
+            groups.setdefault(agent.reason, []).append(agent)
+    for reason, members in groups.items():
+        first = members[0]
+        subject = f"{first.name} takes" if len(members) == 1 else f"{len(members)} agents take"
+        text = f"{subject} no turns: {reason}"
+        item = make_action_item(
+            peer, "paused_agent", first.name, text, _suggest_command(first, "log")
+        )
+        yield replace(item, since=first.last_turn_at or item.since)
+
+
+def _suggest_command(agent: AgentSummary, verb: str) -> str:
+    place = "" if agent.is_local else f"on {agent.machine}, "
+    return f"{place}see `peer agent {verb} {agent.name}`"
