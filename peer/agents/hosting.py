@@ -27,8 +27,8 @@ from peer.agents.definition.document import Definition, build_definition
 from peer.agents.definition.hooks import AgentRequest
 from peer.agents.definition.paths import check_directory, check_unconfined_paths
 from peer.agents.routines.slots import sync_routines
+from peer.agents.runner.launcher import TURN_LOCK, end_dead_turn
 from peer.agents.turns.causes import collect_causes
-from peer.agents.turns.launcher import TURN_LOCK, end_dead_turn
 from peer.agents.turns.limits import pause_agent
 from peer.agents.turns.store import TurnStore
 from peer.bus.delivery import key_state

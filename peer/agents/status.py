@@ -18,7 +18,7 @@ from peer.agents.journal.actions import describe_actions
 from peer.agents.journal.store import JournalStore
 from peer.agents.peers import open_hosted_agent
 from peer.agents.routines.status import list_routines
-from peer.agents.turns import launcher
+from peer.agents.runner import launcher
 from peer.agents.turns.causes import describe_cause
 from peer.agents.turns.states import UNFINISHED_REQUEST_STATES
 from peer.agents.turns.store import TurnRecord, TurnStore

@@ -23,8 +23,8 @@ from peer.agents.briefing.builder import TurnBriefing, TurnMessage, build_briefi
 from peer.agents.briefing.prompt import fit_briefing, format_briefing
 from peer.agents.routines import reminders
 from peer.agents.routines.status import RoutineStatus, list_routines
-from peer.agents.turns import lifecycle
-from peer.agents.turns.launcher import TURN_LOCK
+from peer.agents.runner import lifecycle
+from peer.agents.runner.launcher import TURN_LOCK
 from peer.agents.turns.store import TurnRecord, TurnResult, TurnStore
 from peer.home import lock
 from peer.home.caller import TURN_PROGRAM, UNREGISTERED, Caller

@@ -26,8 +26,8 @@ from typing import Any
 from peer.agents.definition.config import AgentConfig
 from peer.agents.definition.directory import CHECKLIST_FILE
 from peer.agents.routines.store import RoutineStore
+from peer.agents.runner.lifecycle import may_begin_turn
 from peer.agents.turn import PeerFactory, Turn, TurnFunction, run_turn_in_process
-from peer.agents.turns.lifecycle import may_begin_turn
 from peer.agents.turns.store import TurnStore
 from peer.bus.mail.send import build_message_body, send_items
 from peer.home.caller import AGENT_MARKERS

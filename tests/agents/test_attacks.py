@@ -9,7 +9,7 @@ import pytest
 
 from peer import Turn
 from peer.agents.briefing import builder
-from peer.agents.turns import launcher, lifecycle
+from peer.agents.runner import launcher, lifecycle
 from peer.agents.turns.limits import build_agent_status
 from peer.agents.turns.store import TurnResult
 from peer.bus.mail.send import send_items

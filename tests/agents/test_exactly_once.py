@@ -17,10 +17,10 @@ from hypothesis import strategies as st
 from peer import Peer, Turn
 from peer.agents.definition.config import Routine
 from peer.agents.routines.runs import run_by_hand
+from peer.agents.runner import lifecycle
+from peer.agents.runner.launcher import START_TIMEOUT_MS
 from peer.agents.status import list_waiting_work
 from peer.agents.turn import run_turn_in_process
-from peer.agents.turns import lifecycle
-from peer.agents.turns.launcher import START_TIMEOUT_MS
 from peer.agents.turns.limits import resume_agent
 from peer.agents.turns.store import TurnResult
 from peer.bus.mail import send

@@ -9,8 +9,8 @@ import pytest
 
 from peer import Turn
 from peer.agents.routines.status import list_routines
+from peer.agents.runner import lifecycle
 from peer.agents.status import list_agent_turns, list_agents
-from peer.agents.turns import lifecycle
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.agents.turns.store import TurnResult
 from soma_protocol import HOUR_MS

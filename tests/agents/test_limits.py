@@ -8,9 +8,9 @@ import pytest
 
 from peer import Turn
 from peer.agents.runner import __main__ as runner
+from peer.agents.runner import lifecycle
 from peer.agents.runner.context import RunningTurn
 from peer.agents.status import list_agents
-from peer.agents.turns import lifecycle
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.agents.turns.store import TurnResult
 from peer.interfaces.views.action_items import list_action_items

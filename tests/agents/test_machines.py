@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from peer.agents.turns import launcher
-from peer.agents.turns.launcher import start_turn
+from peer.agents.runner import launcher
+from peer.agents.runner.launcher import start_turn
 from tests.support.agent_machines import create_laptop
 
 pytestmark = pytest.mark.costly

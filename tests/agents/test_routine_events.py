@@ -14,8 +14,8 @@ from peer.agents.definition.config import Routine
 from peer.agents.routines import checks, conditions, files
 from peer.agents.routines.runs import MAX_TEXT_BYTES, run_by_hand
 from peer.agents.routines.status import list_routines, summarize_problems
-from peer.agents.turns.launcher import is_idle
-from peer.agents.turns.lifecycle import begin_turn
+from peer.agents.runner.launcher import is_idle
+from peer.agents.runner.lifecycle import begin_turn
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.home import marks
 from tests.support.turns import OWNER, Team

@@ -14,9 +14,9 @@ from peer.agents.definition.config import Routine
 from peer.agents.routines.runs import run_by_hand
 from peer.agents.routines.slots import collect_runs
 from peer.agents.routines.status import list_routines
+from peer.agents.runner import lifecycle
+from peer.agents.runner.launcher import is_idle, update_agent
 from peer.agents.status import list_agents
-from peer.agents.turns import lifecycle
-from peer.agents.turns.launcher import is_idle, update_agent
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.agents.turns.store import TurnResult
 from peer.home import marks

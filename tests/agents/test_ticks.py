@@ -28,7 +28,7 @@ def run_job(team: Team, step_ms: int, max_idle_ticks: int = IDLE_AGENTS_PER_TICK
 
 @pytest.mark.costly
 def test_idle_agents_take_turns_and_one_with_news_is_always_ticked(make_team, monkeypatch) -> None:
-    monkeypatch.setattr("peer.agents.turns.launcher.start_turn", lambda *_: None)
+    monkeypatch.setattr("peer.agents.runner.launcher.start_turn", lambda *_: None)
     monkeypatch.setattr(runner, "_start_background_work", lambda tick: None)
     team = make_team(**dict.fromkeys(NAMES, lambda turn: None))
     interval_ms = team["core"].next_tick_ms = 5 * 60_000

@@ -309,7 +309,7 @@ ALLOWED_GLOBAL_STATE = {
     "peer/extensions/tasks/git/command.py": {"_read_version"},
     "peer/extensions/tasks/dispatch/launcher.py": {"_started_workers", "_workers_by_slot"},
     "peer/extensions/chat/notifier_exchange.py": {"identify_target"},  # A slow, pure hash.
-    "peer/agents/turns/launcher.py": {"_started"},
+    "peer/agents/runner/launcher.py": {"_started"},
     "peer/agents/routines/checks.py": {"_started"},
     "peer/interfaces/web/pages.py": {"_load_templates"},
     "protocol/soma_protocol/cache.py": {"_active_caches"},

@@ -9,7 +9,7 @@ from typing import Any
 import psutil
 import pytest
 
-from peer.agents.turns.launcher import MAX_RUNNING_TURNS
+from peer.agents.runner.launcher import MAX_RUNNING_TURNS
 from tests.journeys.team import Account, add_agent
 from tests.support.polling import wait_until
 

@@ -68,7 +68,7 @@ class Machine(PeerCli):
 def create_laptop(base: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
     """Return the machine of the steward kay. No machine gets a job or starts a turn's process."""
     monkeypatch.setattr("peer.service.scheduling.install.list_schedulers", list)
-    monkeypatch.setattr("peer.agents.turns.launcher.start_turn", lambda *_: None)
+    monkeypatch.setattr("peer.agents.runner.launcher.start_turn", lambda *_: None)
     laptop = Machine(base / "laptop")
     laptop.base.mkdir()
     laptop(

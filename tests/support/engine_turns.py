@@ -10,7 +10,7 @@ from typing import Any
 
 import psutil
 
-from peer.agents.turns.launcher import TURN_LOCK
+from peer.agents.runner.launcher import TURN_LOCK
 from peer.home import lock
 from tests.support.peer_cli import PeerCli
 

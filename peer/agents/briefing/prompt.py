@@ -11,10 +11,10 @@ from functools import partial
 
 from peer.agents.briefing.builder import TurnBriefing, TurnMessage, list_journal
 from peer.agents.definition.config import load_agent_config
+from peer.agents.final_text import NO_REPLY, UNKNOWN
 from peer.agents.journal.actions import format_action
 from peer.agents.routines.runs import HEARTBEAT
 from peer.agents.routines.status import format_local_time, format_routine
-from peer.agents.turns.final_text import NO_REPLY, UNKNOWN
 from peer.agents.turns.hooks import TurnHooks, list_sections
 from peer.agents.turns.store import TurnRecord
 from peer.home.extension_points import list_hooks

@@ -9,11 +9,11 @@ from collections.abc import Iterator
 from contextlib import closing, suppress
 from functools import partial
 
+from peer.agents.final_text import find_owner
 from peer.agents.peers import open_host
 from peer.agents.routines.reminders import remove_routine
 from peer.agents.routines.slots import schedule_after
 from peer.agents.routines.store import RoutineStore, StoredRoutine
-from peer.agents.turns.final_text import find_owner
 from peer.bus.mail.send import send_items
 from peer.home.agent_facts import find_host_folder, list_agent_folders
 from peer.home.local_peer import LocalPeer, open_peer

@@ -12,10 +12,10 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from peer.agents.peers import open_host
+from peer.agents.runner import launcher
 from peer.agents.runner.command import run_command
 from peer.agents.runner.context import RunningTurn
 from peer.agents.runner.ticker import Ticker, load_ticker
-from peer.agents.turns import launcher
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.store import TurnResult, TurnStore
 from peer.home import lock
@@ -88,7 +88,7 @@ def _run_turn(turn: RunningTurn) -> TurnResult:
 
 
 def _end_turn(peer: LocalPeer, turn_id: int, result: TurnResult) -> None:
-    from peer.agents.turns.lifecycle import end_turn
+    from peer.agents.runner.lifecycle import end_turn
 
     end_turn(replace(peer, caller=Caller(program=TURN_PROGRAM)), turn_id, result)
 

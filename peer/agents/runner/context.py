@@ -7,8 +7,8 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from peer.agents.definition.config import load_agent_config
+from peer.agents.runner import launcher
 from peer.agents.runner.ticker import load_ticker
-from peer.agents.turns import launcher
 from peer.agents.turns.limits import PAUSED_BY_USER
 from peer.agents.turns.store import CANCELLED, TurnResult, TurnStore
 from peer.home import lock

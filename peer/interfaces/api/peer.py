@@ -190,7 +190,7 @@ class Peer(PeerHandle):
         Raises:
             TimedOutError: A message did not reach the stage in time.
         """
-        from peer.agents.turns.launcher import release_slot
+        from peer.agents.runner.launcher import release_slot
         from peer.bus.mail.replies import wait_for_stage
         from peer.home.validation import validate_timeout
         from peer.service.tick.request import request_tick

@@ -14,7 +14,7 @@ from contextlib import ExitStack, closing, suppress
 from functools import partial
 from itertools import product
 
-from peer.agents.turns.launcher import end_dead_turn
+from peer.agents.runner.launcher import end_dead_turn
 from peer.home import keys, lock, marks
 from peer.home.agent_access import FORMER_HOME
 from peer.home.environment import RECORD_FILE

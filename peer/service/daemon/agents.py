@@ -13,7 +13,7 @@ from peer.agents.peers import is_active_agent, open_hosted_agent
 from peer.agents.routines.checks import list_due_checks
 from peer.agents.routines.store import RoutineStore
 from peer.agents.routines.watches import FolderWatches
-from peer.agents.turns.launcher import is_tick_needed
+from peer.agents.runner.launcher import is_tick_needed
 from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer
 from peer.service.daemon.watcher import FolderScanner

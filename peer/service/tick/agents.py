@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager
 
 from peer.agents.peers import is_active_agent, open_hosted_agent
-from peer.agents.turns.launcher import is_idle
+from peer.agents.runner.launcher import is_idle
 from peer.home import lock
 from peer.home.agent_facts import list_agent_folders
 from peer.home.local_peer import LocalPeer

@@ -270,7 +270,7 @@ def _follow_up_questions(tick: Tick) -> None:
 
 
 def _update_agent(tick: Tick) -> None:
-    from peer.agents.turns.launcher import update_agent
+    from peer.agents.runner.launcher import update_agent
 
     update_agent(tick.peer)
 

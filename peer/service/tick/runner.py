@@ -64,7 +64,7 @@ def run_monitored_tick(
             else:
                 report.state = "busy"
         if report.state != "paused" and is_agent_home(peer.home):
-            from peer.agents.turns.launcher import start_turn
+            from peer.agents.runner.launcher import start_turn
 
             start_turn(peer, AGENT_TICKER)
     finally:

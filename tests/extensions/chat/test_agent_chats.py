@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from peer import Turn
-from peer.agents.turns import launcher
+from peer.agents.runner import launcher
 from peer.extensions.chat.scan import is_scan_due
 from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.chat.sync import sync_notifications

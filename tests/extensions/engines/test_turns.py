@@ -12,8 +12,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from peer.agents.runner import launcher, lifecycle
 from peer.agents.runner.context import RunningTurn
-from peer.agents.turns import launcher, lifecycle
 from peer.agents.turns.store import TurnRecord
 from peer.extensions.engines.interface.driver import encode_event
 from peer.extensions.engines.interface.engine import STUCK_NOTE, EngineEvent

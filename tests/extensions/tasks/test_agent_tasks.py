@@ -12,9 +12,9 @@ import pytest
 
 from peer import AgentGroup, OwnerMessage, Peer, Scenario, Turn, simulate
 from peer.agents.definition.config import Routine, load_agent_config
+from peer.agents.runner.launcher import is_tick_needed
 from peer.agents.status import list_agents
 from peer.agents.turn import run_turn_in_process
-from peer.agents.turns.launcher import is_tick_needed
 from peer.agents.turns.limits import compute_daily_cost, find_obstacle, resume_agent
 from peer.agents.turns.states import MAX_CHAIN_TURNS
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome

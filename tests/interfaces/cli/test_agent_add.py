@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from peer.agents import hosting
-from peer.agents.turns.launcher import TURN_LOCK
+from peer.agents.runner.launcher import TURN_LOCK
 from peer.home import lock, marks
 from peer.home.storage import state_keys
 from peer.interfaces.installation import agents

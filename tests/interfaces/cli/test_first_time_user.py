@@ -17,7 +17,7 @@ from tests.support.peer_cli import PeerCli
 @pytest.fixture
 def screen(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Screen:
     monkeypatch.setattr("peer.interfaces.installation.setup._install_service", Mock())
-    monkeypatch.setattr("peer.agents.turns.launcher.start_turn", Mock())
+    monkeypatch.setattr("peer.agents.runner.launcher.start_turn", Mock())
     account = dict.fromkeys(("HOME", "PATH", "XDG_DATA_HOME", "XDG_CONFIG_HOME"), str(tmp_path))
     return Screen(PeerCli(tmp_path, account | {"LOGNAME": "kay", "PEER_WORK_SANDBOX": "on"}))
 

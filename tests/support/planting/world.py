@@ -12,7 +12,7 @@ from unittest.mock import Mock
 import pytest
 
 from peer.agents.definition.config import AgentConfig, save_agent_config
-from peer.agents.turns.launcher import start_turn
+from peer.agents.runner.launcher import start_turn
 from peer.home.agent_facts import HOST_FILE
 from peer.home.clock import SystemClock
 from peer.home.local_peer import LocalPeer, open_peer

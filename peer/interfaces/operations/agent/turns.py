@@ -12,6 +12,8 @@ from peer.agents.journal.store import JournalStore
 from peer.agents.routines.reminders import remove_routine
 from peer.agents.routines.runs import MAX_EVENT_BYTES, list_open_runs, run_by_hand
 from peer.agents.routines.status import find_agent_problem
+from peer.agents.runner import launcher
+from peer.agents.runner.lifecycle import Cancellation, cancel_turn
 from peer.agents.status import (
     TurnSummary,
     list_agent_turns,
@@ -19,9 +21,7 @@ from peer.agents.status import (
     open_local_agents,
     read_turn_files,
 )
-from peer.agents.turns import launcher
 from peer.agents.turns.causes import describe_cause
-from peer.agents.turns.lifecycle import Cancellation, cancel_turn
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.agents.turns.store import TurnStore
 from peer.home.clock import sleep_ms

@@ -11,16 +11,16 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.agents.journal.store import JournalStore
-from peer.agents.routines.reminders import set_follow_up
-from peer.agents.turns import causes, outcomes
-from peer.agents.turns.final_text import (
+from peer.agents.final_text import (
     CANCELLATION,
     find_reader,
     remove_own_ids,
     send_final_text,
     send_notice,
 )
+from peer.agents.journal.store import JournalStore
+from peer.agents.routines.reminders import set_follow_up
+from peer.agents.turns import causes, outcomes
 from peer.agents.turns.limits import find_obstacle, list_due_causes
 from peer.agents.turns.states import UNFINISHED_REQUEST_STATES, apply_event
 from peer.agents.turns.store import CANCELLED, Cause, TurnRecord, TurnResult, TurnStore

@@ -77,7 +77,7 @@ def update_agent(peer: LocalPeer) -> None:
         status = canonical.encode(wire.dump(describe_agent(peer)))
         peer.home.state.put(state_keys.AGENT_STATUS, status)
     if get_authorization(peer).may_act and peer.home[TurnStore].list_causes("failed", "held"):
-        from peer.agents.turns.lifecycle import report_stopped_requests
+        from peer.agents.runner.lifecycle import report_stopped_requests
 
         report_stopped_requests(peer)
     if get_authorization(peer).may_act and peer.home[RoutineStore].has_notice():
@@ -167,7 +167,7 @@ def end_dead_turn(peer: LocalPeer) -> None:
     """Record the failure of a turn whose process has died, and kill what it has left running."""
     if (turn := find_dead_turn(peer)) is None:
         return
-    from peer.agents.turns.lifecycle import end_turn
+    from peer.agents.runner.lifecycle import end_turn
     from peer.home.processes.child_process import kill_leftover_processes
 
     assert peer.folder is not None
@@ -232,7 +232,7 @@ def start_turn(peer: LocalPeer, ticker_module: str = "") -> None:
     host_folder = find_host_folder(peer.folder)
     if host_folder is None or peer.folder is None or (since_ms := _find_queue_time(peer)) is None:
         return
-    from peer.agents.turns.lifecycle import begin_turn, end_turn
+    from peer.agents.runner.lifecycle import begin_turn, end_turn
 
     with lock.wait_for_lock(host_folder, _START_LOCK, lambda: None):
         if not _has_slot(peer, since_ms):
