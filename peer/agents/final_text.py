@@ -11,9 +11,9 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from peer.agents.journal.mail import ITEM, attach_journal
+from peer.agents.journal.mail import attach_journal
 from peer.agents.journal.replay import hash_arguments, record_action
-from peer.agents.journal.store import JournalStore
+from peer.agents.journal.store import ITEM, NOTICE, JournalStore
 from peer.agents.turns import causes
 from peer.agents.turns.store import Cause, TurnRecord
 from peer.bus.mail.message import FYI_PRIORITY
@@ -29,8 +29,6 @@ from soma_protocol.page import ALL
 
 NO_REPLY = "NO_REPLY"
 UNKNOWN = "UNKNOWN"  # It passes on a question to the whole team.
-NOTICE = "notice"  # This and the next are kinds of journal entry.
-CANCELLATION = "cancellation"
 MAX_TEXT_BYTES = 50_000  # As JSON. It leaves room for the rest of an item.
 _SILENT_TEXTS = ("", NO_REPLY, "HEARTBEAT_OK")  # OpenClaw's checklists ask for the last one.
 _ID = re.compile("[a-z2-7]{8,26}")

@@ -14,9 +14,9 @@ from typing import Any, TypeVar
 
 from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.directory import read_checklist
-from peer.agents.final_text import CANCELLATION, find_reader
+from peer.agents.final_text import find_reader
 from peer.agents.journal.actions import describe_actions
-from peer.agents.journal.store import JournalEntry, JournalStore
+from peer.agents.journal.store import CANCELLATION, JournalEntry, JournalStore
 from peer.agents.routines.runs import HEARTBEAT, unpack_event
 from peer.agents.routines.status import list_routines
 from peer.agents.routines.store import RoutineStore

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from peer.agents.final_text import CANCELLATION, NOTICE
-from peer.agents.journal.mail import ITEM
-from peer.agents.journal.store import JournalEntry
+from peer.agents.journal.store import CANCELLATION, ITEM, NOTICE, JournalEntry
 from peer.agents.turns import causes
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer

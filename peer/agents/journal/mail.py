@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from peer.agents.journal.replay import find_calling_turn, record_action, replay_action
-from peer.agents.journal.store import JournalStore
+from peer.agents.journal.store import ITEM, JournalStore
 from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
@@ -21,7 +21,6 @@ from peer.home.turn_journal import SendAction, TurnJournal
 from soma_protocol import wire
 from soma_protocol.messages import Answer, Attachment, Body, Note
 
-ITEM = "item"  # The kind of journal entry.
 # The routing of a question fills these in, and may decide differently in a repeated turn.
 _DERIVED_FIELDS = ("preferred_peers", "known_answer")
 

@@ -6,6 +6,11 @@ from typing import NamedTuple
 
 from peer.home.storage.database import Store
 
+# The kinds of entry that the core adds; see `JournalEntry`.
+ITEM = "item"
+NOTICE = "notice"
+CANCELLATION = "cancellation"
+
 
 class JournalEntry(NamedTuple):
     """One action of a turn.

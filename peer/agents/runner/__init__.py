@@ -1,10 +1,12 @@
-"""The process that runs one turn of an agent, and records its result.
+"""Begin a turn, run it in a process of its own, and record its result.
 
-__main__     The entry point, which a tick starts (`peer.agents.runner.launcher`).
-check        The entry point of a routine's check (`peer.agents.routines.checks`).
-ticker       The ticks that both processes run for the layer that has started them.
-context      The running turn: its environment, its log, and the reasons to stop it.
-command      The runner for a command, and for a Python function as the command `peer --call`.
+    lifecycle  A turn's beginning, end and cancellation, as they affect its causes.
+    launcher   A tick's work for an agent, and the start of the process.
+    __main__   The entry point of that process.
+    context    The running turn: its environment, its log, and the reasons to stop it.
+    command    The runner for a command, and for a Python function as the command `peer --call`.
+    check      The entry point of a routine's check (`peer.agents.routines.checks`).
+    ticker     The ticks that both processes run for the layer that has started them.
 
 An extension supplies the runner for engines, at the point `runners`.
 """

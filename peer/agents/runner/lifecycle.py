@@ -11,14 +11,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from peer.agents.final_text import (
-    CANCELLATION,
-    find_reader,
-    remove_own_ids,
-    send_final_text,
-    send_notice,
-)
-from peer.agents.journal.store import JournalStore
+from peer.agents.final_text import find_reader, remove_own_ids, send_final_text, send_notice
+from peer.agents.journal.store import CANCELLATION, JournalStore
 from peer.agents.routines.reminders import set_follow_up
 from peer.agents.turns import causes, outcomes
 from peer.agents.turns.limits import find_obstacle, list_due_causes

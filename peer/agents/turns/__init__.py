@@ -1,4 +1,4 @@
-"""Decide when an agent runs, and what follows from the result.
+"""Decide when an agent runs. `peer.agents.runner` then begins, runs and ends the turn.
 
 A *turn* is one run of an agent's runner in its directory, and a *cause* is the reason for one. No
 model takes part in these decisions, which the modules make in this order:
@@ -8,9 +8,6 @@ model takes part in these decisions, which the modules make in this order:
     causes      Each tick turns new mail, alerts, goals and the like into stored causes.
     outcomes    The answers that a turn waits for, and its one continuation.
     limits      The pauses and daily limits that keep a turn from starting.
-    final_text  The reader of its final text, and the notices about failures.
-    lifecycle   Its beginning, its end and its cancellation.
-    launcher    The start of the process that runs it, which is `peer.agents.runner`.
     summaries   The search in past turns.
 
 Extensions take part through `hooks`.

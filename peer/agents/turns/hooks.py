@@ -84,10 +84,6 @@ class TurnHooks:
         """Return the micro-USD that others have spent from the agent's budget since a time."""
         return 0
 
-    def sum_usage(self, peer: LocalPeer, since_ms: int) -> tuple[int, int]:
-        """Return the tokens and micro-USD that the peer has used outside turns since a time."""
-        return 0, 0
-
     def follow_turn(self, peer: LocalPeer, host: LocalPeer) -> None:
         """Act in a turn's process after the turn has ended."""
 

@@ -42,17 +42,15 @@ def _list_charter_remainders(peer: LocalPeer, resource: str) -> list[int]:
     """Return the unspent part of each of the charter's budgets of `tokens` or `money` per peer."""
     now_ms = peer.clock.wall_ms()
     return [
-        budget.amount - sum_own_usage(peer, now_ms - budget.window_ms)[resource == "money"]
+        budget.amount - sum_turn_usage(peer, now_ms - budget.window_ms)[resource == "money"]
         for budget in get_authorization(peer).policy.get_budgets(resource)
     ]
 
 
-def sum_own_usage(peer: LocalPeer, since_ms: int) -> tuple[int, int]:
-    """Return the tokens and micro-USD since a local time for the charter's budgets per peer."""
+def sum_turn_usage(peer: LocalPeer, since_ms: int) -> tuple[int, int]:
+    """Return the tokens and micro-USD of the peer's turns since a local time."""
     turns = peer.home[UsageStore].list_turn_usage(since_ms, peer.clock.wall_ms())
-    amounts = [(usage.tokens, usage.micro_usd) for usage in turns]
-    amounts += [hooks.sum_usage(peer, since_ms) for hooks in list_hooks(TurnHooks)]
-    return sum(tokens for tokens, _ in amounts), sum(micro_usd for _, micro_usd in amounts)
+    return sum(usage.tokens for usage in turns), sum(usage.micro_usd for usage in turns)
 
 
 def _find_exhausted_charter_budget(peer: LocalPeer) -> str:

@@ -256,6 +256,6 @@ def build_sections(peer: LocalPeer) -> dict[str, Any] | None:
 
 
 def _load_agent_status(peer: LocalPeer) -> AgentStatus | None:
-    """Return the state that `peer.agents.runner.launcher` last recorded, if the peer is an agent."""
+    """Return the state that `peer.agents.runner.launcher` last recorded, for an agent."""
     data = peer.home.state.get(state_keys.AGENT_STATUS)
     return None if data is None else AgentStatus(**canonical.decode(data))

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 from peer.agents.definition.config import load_agent_config
 from peer.agents.turns.hooks import BriefingSection, TurnHooks
 from peer.agents.turns.store import Cause, TurnStore
-from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.turns.task_records import compute_task_cost, list_ended_tasks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row
@@ -47,10 +46,6 @@ class TaskTurnHooks(TurnHooks):
     def compute_delegated_cost(self, peer: LocalPeer, since_ms: int) -> int:
         """Return the cost of the agent's tasks, which run on its host."""
         return compute_task_cost(peer, since_ms)
-
-    def sum_usage(self, peer: LocalPeer, since_ms: int) -> tuple[int, int]:
-        """Return the usage of the runs in the peer's own database."""
-        return peer.home[TaskStore].sum_usage(since_ms)
 
     def follow_turn(self, peer: LocalPeer, host: LocalPeer) -> None:
         """Start a worker, because one that the turn had started would have ended with it."""

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from peer.agents.turns.limits import sum_own_usage
+from peer.agents.turns.limits import sum_turn_usage
 from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.storage.options import TaskOptions
@@ -86,7 +86,9 @@ def list_charter_budgets(peer: LocalPeer) -> Iterator[Budget]:
     """Yield the budgets for all local agents and the reported usage of the user's remote tasks."""
     for index, resource in enumerate(("tokens", "money")):
         for budget in get_authorization(peer).policy.get_budgets(resource):
-            spent = sum_own_usage(peer, peer.clock.wall_ms() - budget.window_ms)[index]
+            since_ms = peer.clock.wall_ms() - budget.window_ms
+            spent = peer.home[TaskStore].sum_usage(since_ms)[index]
+            spent += sum_turn_usage(peer, since_ms)[index]
             reason = f"the charter's budget of {resource} is exhausted"
             yield Budget(budget.amount - spent, reason, refills=True, resource=resource)
 
