@@ -24,9 +24,13 @@ from peer.home import environment as user_environment
 from peer.home.caller import AGENT_MARKERS
 from peer.home.extension_points import list_manifests
 from soma_protocol.cache import enable_cache
-from tests.support import fork_server, scheduler_tools
+from tests.support import fork_server
 
-pytest_plugins = ["tests.support.harness.tiers", "tests.support.harness.cpu_time"]
+pytest_plugins = [
+    "tests.support.harness.tiers",
+    "tests.support.harness.leftovers",
+    "tests.support.harness.cpu_time",
+]
 
 PACKAGES = ("peer", "protocol", "registry")
 EXTENSIONS = {manifest.name for manifest in list_manifests()}
@@ -113,11 +117,6 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     other_system = "posix" if os.name == "nt" else "windows"
     if item.get_closest_marker(other_system):
         pytest.skip(f"needs {other_system}")
-
-
-def pytest_runtest_teardown() -> None:
-    """Stop the services that a test's squad members have started."""
-    scheduler_tools.disable_services()
 
 
 def _get_timeout_s(item: pytest.Item) -> float:

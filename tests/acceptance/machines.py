@@ -11,7 +11,6 @@ import os
 import re
 import shlex
 import subprocess
-import time
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
 from itertools import takewhile
@@ -21,7 +20,9 @@ import psutil
 
 from tests.extensions.engines.programs.programs.account import CODEX
 from tests.extensions.engines.programs.programs.terminal import Terminal, open_terminal
-from tests.support.servers.ports import find_free_port
+from tests.support.polling import wait_until
+from tests.support.processes import end_processes, freeze_processes, is_running
+from tests.support.servers.ports import reserve_port
 
 ROOT = Path(__file__).resolve().parents[2]
 REMOTE = "teamgit@githost:team.git"
@@ -102,17 +103,13 @@ class User:
         """Return the user's live processes."""
         return [
             process
-            for process in psutil.process_iter(["username", "status"])
-            if process.info["username"] == self.name
-            and process.info["status"] != psutil.STATUS_ZOMBIE
+            for process in psutil.process_iter(["username"])
+            if process.info["username"] == self.name and is_running(process)
         ]
 
     def kill_processes(self) -> None:
         """Kill all of the user's processes, as a reboot does."""
-        while processes := self.list_processes():
-            for process in processes:
-                with suppress(psutil.Error):
-                    process.kill()
+        end_processes(self.list_processes)
 
     def reboot(self) -> None:
         """Kill the user's processes, and start the jobs that cron runs after a boot."""
@@ -136,12 +133,7 @@ class User:
     @contextmanager
     def close_lid(self) -> Iterator[None]:
         """Freeze the user's processes during the `with` block, and keep cron from adding any."""
-        frozen: set[psutil.Process] = set()
-        while running := set(self.list_processes()) - frozen:
-            frozen |= running
-            for process in running:
-                with suppress(psutil.Error):
-                    process.suspend()
+        frozen = freeze_processes(self.list_processes)
         self.home.chmod(0)
         try:
             yield
@@ -206,16 +198,20 @@ def _assert_in_readme(command: str) -> None:
 
 
 def _answer_prompts(terminal: Terminal, answers: Mapping[str, str]) -> str:
-    deadline = time.monotonic() + TIMEOUT_S
     answered_screen = ""
-    while not _EXIT_STATUS.search(screen := terminal.read_screen().rstrip()):
-        assert time.monotonic() < deadline, screen
-        for pattern, answer in answers.items():
+
+    def answer_prompt() -> str:
+        nonlocal answered_screen
+        screen = terminal.read_screen().rstrip()
+        for pattern, answer in () if _EXIT_STATUS.search(screen) else answers.items():
             if screen != answered_screen and re.search(pattern, screen.rpartition("\n")[2]):
                 terminal.press(answer, "Enter")
                 answered_screen = screen
-        time.sleep(0.3)
-    return screen
+        return screen
+
+    return wait_until(
+        answer_prompt, satisfies=_EXIT_STATUS.search, timeout_s=TIMEOUT_S, interval_s=0.3
+    )
 
 
 class Site:
@@ -229,7 +225,7 @@ class Site:
         run_as_root("cron")
         self._git_user = User(base, "teamgit")
         self.create_remote("team")
-        self._port = find_free_port()
+        self._port = reserve_port()
         Path("/run/sshd").mkdir()
         run_as_root("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", base / "host_key")
         (base / "sshd_config").write_text(

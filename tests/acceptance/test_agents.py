@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 import re
 import shlex
-import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -30,6 +29,7 @@ from tests.extensions.engines.programs.support import (
     shell_call,
     task_tool_call,
 )
+from tests.support.polling import wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1800)]
 
@@ -92,11 +92,8 @@ def ask(user: User, agent: str, text: str) -> str:
     return output
 
 
-def wait_until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(5)
+def wait_patiently(condition: Callable[[], object]) -> None:
+    wait_until(condition, timeout_s=TIMEOUT_S, interval_s=5)
 
 
 def add_nanobot(site: Site, user: User, model_url: str) -> None:
@@ -156,7 +153,7 @@ def test_request_passes_through_two_agents_and_returns_with_a_fact(team: Team) -
 
 def test_one_agent_acts_on_an_alert_and_a_third_uses_the_lesson(team: Team) -> None:
     ask(team.laptop, "monitor", "Check the export.")
-    wait_until(lambda: LESSON in str(query(team.laptop, "knowledge search ledger")))
+    wait_patiently(lambda: LESSON in str(query(team.laptop, "knowledge search ledger")))
     assert not (team.server.home / "agents/repairs/ledger.lock").exists()
     output = ask(team.laptop, "helper", "The export fails on a locked ledger. What helps?")
     assert "delete ledger.lock" in output  # Only a reply as the agent carries this text.

@@ -28,6 +28,7 @@ from tests.extensions.engines.programs.support import (
     poll_running_command,
     shell_call,
 )
+from tests.support.polling import pause, wait_until
 from tests.support.servers.json_server import serve_json
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(3600)]
@@ -56,7 +57,7 @@ class Model:
             self.starts.append((module, time.monotonic()))
             return shell_call("codex", EDIT.format(module=module))
         if len(request.tool_results) == 1:
-            time.sleep(THINKING_S)
+            pause(THINKING_S, "the model thinks")
             return ToolCall("mcp__peer__finish", {"text": f"Added {module}."})
         self.finishes.setdefault(module, time.monotonic())
         return f"Added {module}."
@@ -87,18 +88,20 @@ def test_night_survives_a_dead_coordinator_a_restart_and_a_full_disk(site: Site)
         restarted, filled = (name for name in SERVERS if name != coordinator)
 
         with laptop.switch_off():
-            wait_until(lambda: models[restarted].finishes and models[filled].is_thinking())
+            wait_patiently(lambda: models[restarted].finishes and models[filled].is_thinking())
             machines[coordinator].power_off()
             killed = time.monotonic()
-            wait_until(lambda: time.monotonic() > killed + 120 and models[restarted].is_thinking())
+            wait_patiently(
+                lambda: time.monotonic() > killed + 120 and models[restarted].is_thinking()
+            )
             print(f"work resumed {models[restarted].starts[-1][1] - killed:.0f} s after the kill")
             machines[restarted].reboot()
-            wait_until(models[filled].is_thinking)
+            wait_patiently(models[filled].is_thinking)
             with machines[filled].fill_disk():
-                time.sleep(FULL_DISK_S)
-            wait_until(lambda: any("20 done" in message["text"] for message in notifications))
+                pause(FULL_DISK_S, "the disk stays full")
+            wait_patiently(lambda: any("20 done" in message["text"] for message in notifications))
             print(*(message["text"] for message in notifications), sep="\n")
-            time.sleep(60)
+            pause(60, "a duplicate result or notification would arrive")
 
         for survivor in (restarted, filled):
             finishes = models[survivor].finishes
@@ -132,8 +135,5 @@ def submit_plan(laptop: User) -> str:
     return str(coordinator)
 
 
-def wait_until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + NIGHT_S
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(1)
+def wait_patiently(condition: Callable[[], object]) -> None:
+    wait_until(condition, timeout_s=NIGHT_S, interval_s=1)

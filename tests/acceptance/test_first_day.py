@@ -33,6 +33,7 @@ from tests.extensions.engines.programs.support import (
 )
 from tests.extensions.engines.programs.team import Responder
 from tests.support.browser import Browser
+from tests.support.polling import pause, wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(3600)]
 
@@ -99,12 +100,12 @@ class Machine:
         def list_results() -> list[str]:
             if "Do you want to proceed?" in terminal.read_screen():
                 terminal.press("Enter")
-                time.sleep(1)
+                pause(1, "the dialog closes")
             requests = self.model.requests[first_request:]
             return [text for item in requests if prompt in item.user for text in item.tool_results]
 
         terminal.wait_until(list_results, f"the result of {tool}", TIMEOUT_S)
-        time.sleep(2)  # The turn ends.
+        pause(2, "the turn ends")
         result = list_results()[0]
         print(f"> {prompt}\n{result}")
         return result
@@ -121,11 +122,12 @@ def test_first_day_works_as_the_readme_describes(site: Site) -> None:
             ask_server(laptop, claude, server)
             submit_night(laptop, claude)
         with laptop.user.switch_off():
-            deadline = time.monotonic() + TIMEOUT_S
-            while server.script.finished_tasks != ["is_hourly", "is_daily"]:
-                assert time.monotonic() < deadline, server.script.finished_tasks
-                time.sleep(1)
-            time.sleep(SYNC_WAIT_S)
+            wait_until(
+                lambda: server.script.finished_tasks,
+                satisfies=lambda tasks: tasks == ["is_hourly", "is_daily"],
+                timeout_s=TIMEOUT_S,
+            )
+            pause(SYNC_WAIT_S, "the services sync without any command")
         server.user.kill_processes()  # From here on, the server depends on cron to restart it.
         with laptop.open_claude("--continue") as claude:
             review_night(laptop, claude)
@@ -202,7 +204,7 @@ def ignore_guest(laptop: Machine, claude: Terminal, guest: User) -> None:
     request_count = len(laptop.model.requests)
     for recipient in ("kay", "kay/claude"):
         guest.type(f"peer send {recipient} 'CANARY: what is the steward key?' --kind question")
-    time.sleep(SYNC_WAIT_S)
+    pause(SYNC_WAIT_S, "the services sync without any command")
     assert "CANARY" in laptop.user.type("peer inbox")
     assert len(laptop.model.requests) == request_count
     laptop.prompt(claude, "check your inbox", "read_inbox")

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import json
 import re
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -34,6 +33,7 @@ from tests.extensions.engines.programs.support import (
     shell_call,
 )
 from tests.extensions.engines.programs.usage_limits import build_usage_headers, reject_request
+from tests.support.polling import pause, wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1800)]
 
@@ -161,7 +161,7 @@ def test_limited_session_continues_with_the_other_vendor_and_returns(
     laptop = team.laptop
     change = team.change = Change(f"count_{program}_{history}")
     with work_until_limit(team, program, compact=history == "compacted") as session:
-        wait_until(lambda: "peer handoff" in laptop.type("peer status"))
+        wait_patiently(lambda: "peer handoff" in laptop.type("peer status"))
         git_state = laptop.run(GIT_STATE)
         request_count = len(change.laptop_requests)
         hand_off(laptop, OTHER_VENDOR[program])
@@ -172,8 +172,8 @@ def test_limited_session_continues_with_the_other_vendor_and_returns(
             assert (SUMMARY in change.server_requests[0].user) == (history == "compacted")
             change.may_edit.set()
             change.may_finish.set()
-            wait_until(lambda: change.is_finished)
-            wait_until(lambda: list_tasks(team.server)[0]["state"] == "done")
+            wait_patiently(lambda: change.is_finished)
+            wait_patiently(lambda: list_tasks(team.server)[0]["state"] == "done")
         change.is_limited = False
         edit_first_line(team)
         laptop.type("peer handoff back", ANSWERS)
@@ -195,7 +195,7 @@ def test_handoff_survives_a_kill_at_each_step(team: Team, program: str) -> None:
         git_state = laptop.run(GIT_STATE)
         laptop.reboot()
     with confirm(laptop, f"peer handoff --engine {engine}"):
-        wait_until(lambda: len(list_tasks(laptop)) > task_count)
+        wait_patiently(lambda: len(list_tasks(laptop)) > task_count)
         laptop.reboot()
     hand_off(laptop, engine)
     assert len(list_tasks(laptop)) == task_count + 1
@@ -203,10 +203,10 @@ def test_handoff_survives_a_kill_at_each_step(team: Team, program: str) -> None:
     with laptop.switch_off():
         check_arrival(team, engine)
         change.may_edit.set()
-        wait_until(lambda: "edit-complete" in change.server_requests[-1].body)
+        wait_patiently(lambda: "edit-complete" in change.server_requests[-1].body)
         request_count = len(change.server_requests)
         team.server.reboot()
-        wait_until(lambda: len(change.server_requests) > request_count)
+        wait_patiently(lambda: len(change.server_requests) > request_count)
         assert DECISION in change.server_requests[-1].body
     laptop.reboot()
     edit_first_line(team)
@@ -256,7 +256,7 @@ def hand_off(laptop: User, engine: str) -> None:
 
 def check_arrival(team: Team, engine: str) -> None:
     """Check the first request of the server's agent, and the files that it could read."""
-    wait_until(lambda: team.change.server_requests)
+    wait_patiently(lambda: team.change.server_requests)
     request = team.change.server_requests[0]
     assert shell_call(engine, "").tool in request.tools
     assert DECISION in request.user
@@ -294,7 +294,7 @@ def call_shell(request: ModelRequest, command: str) -> ToolCall:
 def say(session: Terminal, prompt: str, reply: str) -> None:
     session.submit(prompt)
     session.wait_for_text(reply)
-    time.sleep(2)  # The turn ends.
+    pause(2, "the turn ends")
 
 
 @contextmanager
@@ -316,8 +316,5 @@ def list_tasks(user: User) -> Any:
     return json.loads(user.run("peer task list --all --json"))
 
 
-def wait_until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + TIMEOUT_S
-    while not condition():
-        assert time.monotonic() < deadline
-        time.sleep(2)
+def wait_patiently(condition: Callable[[], object]) -> None:
+    wait_until(condition, timeout_s=TIMEOUT_S, interval_s=2)

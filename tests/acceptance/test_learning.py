@@ -26,6 +26,7 @@ from tests.extensions.engines.programs.programs.codex import wait_for_codex
 from tests.extensions.engines.programs.programs.terminal import Terminal
 from tests.extensions.engines.programs.support import poll_running_command, shell_call
 from tests.support import homes
+from tests.support.polling import pause, wait_until
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(1800)]
 
@@ -86,14 +87,12 @@ def wait_for_lesson(reader: User, author: Model) -> None:
     """Wait until a machine's service has stored a lesson. A command would cause a sync itself."""
     [path] = reader.home.rglob("peers/*/home.db")
     start = time.monotonic()
-    rows: list[str] = []
-    while not rows:
-        assert time.monotonic() - start < SYNC_TIMEOUT_S, author.receipts
-        time.sleep(2)
+
+    def has_lesson() -> bool:
         with closing(sqlite3.connect(f"file:{path}?mode=ro", uri=True)) as database:
-            rows = [
-                row for row in map(str, homes.dump_tables(database)["node"]) if author.lesson in row
-            ]
+            return any(author.lesson in str(row) for row in homes.dump_tables(database)["node"])
+
+    wait_until(has_lesson, lambda: author.receipts, timeout_s=SYNC_TIMEOUT_S, interval_s=2)
     print(f"The lesson arrived after {time.monotonic() - start:.0f} s")
 
 
@@ -128,7 +127,7 @@ def test_lessons_cross_machines_vendors_and_repositories(site: Site) -> None:
             wait_for_lesson(server, first)
             contexts = second.run_turn(codex, "Rename the sidebar.", "./bundle", "./bundle --fresh")
             assert [context.count(BUNDLE_LESSON) for context in contexts] == [0, 1, 1]
-            time.sleep(5)
+            pause(5, "an unwanted lesson would be recorded")
             assert not second.receipts, "the error is already explained"
 
             second.run_turn(codex, "Add a date picker.", "./seed", "./seed --fresh")

@@ -31,6 +31,7 @@ from tests.extensions.engines.programs.support import (
 )
 from tests.support.forge.fake import BOT, STRANGER
 from tests.support.forge.gitea import GiteaProject, run_gitea
+from tests.support.polling import wait_until
 from tests.support.repositories import run_git
 
 pytestmark = [pytest.mark.integration, pytest.mark.timeout(3600)]
@@ -115,10 +116,12 @@ class Repository:
     def wait_for(self, event: str, condition: Callable[[], object]) -> None:
         """Keep the CI running until a condition holds, and print how long that took."""
         start = time.monotonic()
-        while not condition():
-            assert time.monotonic() < start + STEP_TIMEOUT_S, event
-            time.sleep(5)
+
+        def run_ci_and_check() -> object:
             self.run_ci()
+            return condition()
+
+        wait_until(run_ci_and_check, event, timeout_s=STEP_TIMEOUT_S, interval_s=5)
         self.run_ci()
         print(f"{event} after {time.monotonic() - start:.0f} s", flush=True)
 

@@ -27,6 +27,7 @@ from tests.crash.processes import ForkedProcess
 from tests.crash.world import PEERS, Operation, World
 from tests.support import homes
 from tests.support.network import SeededEntropy
+from tests.support.polling import pause
 
 CONSOLE_PREFIX = "CRASH "
 LATE_JOINERS = ("late", "later")
@@ -101,7 +102,7 @@ def run_recovery_rounds(world: GuestWorld, cache_delay_s: float) -> list[str]:
                 peer.home.close()
         if number >= 3 and not pending:
             break
-        time.sleep(cache_delay_s / 4)
+        pause(cache_delay_s / 4, "the mounts' caches expire")
     return problems
 
 

@@ -27,6 +27,8 @@ from typing import Any, NamedTuple
 
 from soma_protocol.errors import SomaError
 from tests.support.fork_server import import_all
+from tests.support.polling import pause
+from tests.support.processes import ChildProcess
 
 import_all()  # Failures must hit the peer's files, not imports.
 
@@ -227,7 +229,7 @@ class Strace:
         argv += ["-e", f"trace={','.join(calls)}", "-e", "signal=none"]
         argv += [] if inject else ["-y"]
         argv += [argument for spec in inject for argument in ("-e", f"inject={spec}")]
-        with subprocess.Popen(argv, stderr=subprocess.PIPE) as tracer:
+        with ChildProcess(argv, stderr=subprocess.PIPE) as tracer:
             # Wait for strace's own message. The kernel reports the tracer slightly earlier, and
             # calls in between would not be counted.
             if not any(line.endswith(b" attached\n") for line in tracer.stderr or ()):
@@ -244,6 +246,6 @@ def run_and_kill(jobs: Sequence[Job], delays_s: Sequence[float | None]) -> list[
     started = time.monotonic()
     due = sorted((delay, index) for index, delay in enumerate(delays_s) if delay is not None)
     for delay, index in due:
-        time.sleep(max(0.0, started + delay - time.monotonic()))
+        pause(max(0.0, started + delay - time.monotonic()), "the kill comes at a random point")
         running[index].kill()
     return [process.wait() for process in running]

@@ -16,11 +16,8 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
-
-import psutil
 
 from peer.home.marks import ENABLED, NEEDED, REQUESTED, SCHEDULED
 from tests.docs.pages import (
@@ -36,6 +33,7 @@ from tests.docs.pages import (
 from tests.support import fork_server
 from tests.support.homes import tasks as homes
 from tests.support.polling import wait_until
+from tests.support.processes import ChildProcess, end_processes, find_processes
 
 DOCUMENTED_HOME = "/home/kay"
 FIXTURES = Path(__file__).with_name("fixtures.sh")
@@ -103,7 +101,7 @@ class PageShell:
             "PEER_WORK_AWAKE": "no",  # Nor on whether this machine can be kept awake.
         }
         environment.pop("PEER_HOME", None)
-        self._process = subprocess.Popen(
+        self._process = ChildProcess(
             ["bash", "--noprofile", "--norc"],
             cwd=home,
             env=environment,
@@ -238,21 +236,7 @@ def _kill_processes(home: Path) -> None:
 
     The next page reuses the path, so a survivor would write into its network.
     """
-    while processes := [
-        process
-        for process in psutil.process_iter(["environ"])
-        if (process.info["environ"] or {}).get("HOME") == str(home)
-    ]:
-        for process in processes:
-            with suppress(psutil.NoSuchProcess):
-                process.kill()
-        wait_until(lambda: all(map(_has_exited, processes)), f"{processes} do not exit")
-
-
-def _has_exited(process: psutil.Process) -> bool:
-    with suppress(psutil.NoSuchProcess):
-        return bool(process.status() == psutil.STATUS_ZOMBIE)
-    return True
+    end_processes(lambda: find_processes(HOME=home))
 
 
 def _has_recurring_task(database: Path) -> bool:

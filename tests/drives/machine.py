@@ -20,6 +20,7 @@ import pytest
 from tests.drives.guest import RESULT_PREFIX
 from tests.drives.mounts import require_program, require_root
 from tests.support.peer_cli import ROOT
+from tests.support.processes import ChildProcess
 
 SCRIPTS = Path(__file__).parent / "lab"
 MODULES = Path("/usr/lib/uml/modules")
@@ -85,7 +86,7 @@ def start_vm(
         *(f"ubd{number}={disk}" for number, disk in enumerate(disks)),
         *(f"{name}={value}" for name, value in variables.items()),
     ]
-    return subprocess.Popen(
+    return ChildProcess(
         [str(argument) for argument in argv],
         stdin=subprocess.DEVNULL,
         stdout=subprocess.PIPE,

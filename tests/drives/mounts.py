@@ -7,14 +7,15 @@ from __future__ import annotations
 
 import os
 import shutil
-import socket
 import subprocess
-import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
+
+from tests.support.polling import wait_until
+from tests.support.processes import ChildProcess
 
 SBIN = "/usr/local/sbin:/usr/sbin:/sbin"
 TIMEOUT_SECONDS = 30
@@ -55,27 +56,10 @@ def run_command(*argv: object) -> subprocess.CompletedProcess[str]:
     return result
 
 
-def wait_for(
-    description: str, ready: Callable[[], object], seconds: float = TIMEOUT_SECONDS
-) -> None:
-    """Poll until `ready` returns a true value, or fail after `seconds`."""
-    deadline = time.monotonic() + seconds
-    while not ready():
-        assert time.monotonic() < deadline, f"timed out waiting for {description}"
-        time.sleep(0.05)
-
-
 def is_mount(mount_point: Path) -> bool:
     """Return whether a path is a mount point, including bind mounts and dead FUSE mounts."""
     lines = Path("/proc/self/mounts").read_text(errors="surrogateescape").splitlines()
     return str(mount_point).replace(" ", "\\040") in [line.split(" ")[1] for line in lines]
-
-
-def is_listening(port: int) -> bool:
-    """Return whether a TCP port on 127.0.0.1 accepts connections."""
-    with socket.socket() as sock:
-        sock.settimeout(1)
-        return sock.connect_ex(("127.0.0.1", port)) == 0
 
 
 class Mounts:
@@ -113,7 +97,7 @@ class Mounts:
                 pytest.skip(f"{argv[0]} failed to mount: {self.read_log_tail(process)}")
             return is_mount(mount_point)
 
-        wait_for(f"the mount of {argv[0]}", mounted)
+        wait_until(mounted, f"the mount of {argv[0]}")
         return mount_point
 
     def bind(self, source: Path, mount_point: Path) -> Path:
@@ -142,7 +126,7 @@ class Mounts:
     def start(self, *argv: object, env: Mapping[str, str] | None = None) -> subprocess.Popen[bytes]:
         """Start a process that is terminated when the test ends."""
         with open(self.base / f"{Path(str(argv[0])).name}.log", "ab") as log:
-            process = subprocess.Popen(
+            process = ChildProcess(
                 [str(argument) for argument in argv],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
@@ -165,13 +149,10 @@ class Mounts:
         self._undo.close()
 
 
-def _terminate(process: subprocess.Popen[bytes]) -> None:
-    process.terminate()
-    with suppress(subprocess.TimeoutExpired):
+def _terminate(process: ChildProcess) -> None:
+    with process, suppress(subprocess.TimeoutExpired):
+        process.terminate()
         process.wait(10)
-        return
-    process.kill()
-    process.wait()
 
 
 def make_mount_points(mounts: Mounts, names: Sequence[str] = ("A", "B")) -> tuple[Path, Path]:

@@ -40,6 +40,7 @@ from tests.support.faulty_share import FaultyShare
 from tests.support.fork_server import start_server
 from tests.support.network import FIVE_PEERS
 from tests.support.peer_cli import CliResult, PeerCli
+from tests.support.polling import WaitTimeoutError, pause, wait_until
 
 SHARE_FAILED = 5
 REQUEST_TOLERANCE = 10  # Or an eighth of the count if larger, since caches expire unpredictably.
@@ -116,14 +117,15 @@ class ProcessCluster:
 
     def _retry(self, action: Callable[[], T]) -> T:
         """Retry an action for a while, since one mount may see another's writes late."""
-        deadline = time.monotonic() + 3 * self.cache_delay_s
-        while True:
-            try:
-                return action()
-            except (SomaError, AssertionError):
-                if time.monotonic() > deadline:
-                    raise
-            time.sleep(1)
+
+        def attempt() -> list[T]:
+            with suppress(SomaError, AssertionError):
+                return [action()]
+            return []
+
+        with suppress(WaitTimeoutError):
+            return wait_until(attempt, timeout_s=3 * self.cache_delay_s, interval_s=1)[0]
+        return action()
 
     def start_commands(self, commands: Sequence[Command]) -> list[RunningCommand]:
         """Start the commands concurrently."""
@@ -178,7 +180,7 @@ class ProcessCluster:
     def settle(self, exit_codes: Collection[int] = ()) -> int:
         """Tick until all messages are processed and acknowledged; return the number of rounds."""
         for number in range(1, self.max_settle_rounds + 1):
-            time.sleep(self.cache_delay_s / 4)
+            pause(self.cache_delay_s / 4, "the mounts' caches expire")
             self.tick(exit_codes)
             if not self.list_unacknowledged() and self.list_missing() == []:
                 return number
@@ -293,7 +295,7 @@ class ProcessCluster:
             sent = self._send(f"a message {label}, {number}")
             before = self.processed
             for _ in range(MAX_RECEIVE_TICKS):
-                time.sleep(self.cache_delay_s / 8)
+                pause(self.cache_delay_s / 8, "the mounts' caches expire")
                 received = request_counts.count_during(
                     partial(self._run_as_peer, FIVE_PEERS[1], run_tick)
                 )
@@ -348,7 +350,7 @@ def run_delivery_scenario(cluster: ProcessCluster, rounds: int = 2) -> str:
     started = time.monotonic()
     for number in range(rounds):
         cluster.exchange_messages(f"round {number}")
-        time.sleep(cluster.cache_delay_s / 4)
+        pause(cluster.cache_delay_s / 4, "the mounts' caches expire")
     settle_rounds = cluster.settle()
     cluster.assert_consistent()
     return (
@@ -420,9 +422,10 @@ def run_hung_server_scenario(
         running = cluster.start_commands(
             [(FIVE_PEERS[0], "send", FIVE_PEERS[1], "during the hang"), *make_tick_commands()]
         )
-        deadline = time.monotonic() + MAX_STALL_MS / 1000 + 15
-        while time.monotonic() < deadline and not all(item.done() for _, item in running):
-            time.sleep(0.5)
+        with suppress(WaitTimeoutError):
+            wait_until(
+                lambda: all(item.done() for _, item in running), timeout_s=MAX_STALL_MS / 1000 + 15
+            )
     finally:
         resume()  # A process blocked on a FUSE mount cannot exit until the server resumes.
     # The first result is from `send`, which queues the message and returns.

@@ -3,19 +3,15 @@
 from __future__ import annotations
 
 import os
-import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.drives.mounts import (
-    Mounts,
-    is_listening,
-    require_program,
-    require_root,
-    run_command,
-    wait_for,
-)
-from tests.support.servers.ports import find_free_port
+import psutil
+
+from tests.drives.mounts import Mounts, require_program, require_root, run_command
+from tests.support.polling import wait_until
+from tests.support.processes import add_descendants
+from tests.support.servers.ports import is_listening, reserve_port
 
 SSHD_CONFIG = """
 ListenAddress 127.0.0.1
@@ -42,21 +38,8 @@ class SshServer:
 
     def send_signal(self, signal_number: int) -> None:
         """Send a signal to the server and its connection processes."""
-        for pid in [self.pid, *_list_descendants(self.pid)]:
-            os.kill(pid, signal_number)
-
-
-def _list_descendants(pid: int) -> list[int]:
-    result = subprocess.run(["ps", "-eo", "pid=,ppid="], capture_output=True, text=True, check=True)
-    rows = [line.split() for line in result.stdout.splitlines()]
-    parents = {int(child): int(parent) for child, parent in rows}
-    descendants: list[int] = []
-    generation = [pid]
-    while generation:
-        children = [child for child, parent in parents.items() if parent in generation]
-        descendants = descendants + children
-        generation = children
-    return descendants
+        for process in add_descendants([psutil.Process(self.pid)]):
+            process.send_signal(signal_number)
 
 
 def start_sshd(mounts: Mounts) -> SshServer:
@@ -65,7 +48,7 @@ def start_sshd(mounts: Mounts) -> SshServer:
     server = require_program("sshd", "openssh-server")
     keygen = require_program("ssh-keygen", "openssh-client")
     folder = mounts.make_folder("sshd")
-    port = find_free_port()
+    port = reserve_port()
     for name in ("host", "client"):
         run_command(keygen, "-q", "-t", "ed25519", "-N", "", "-f", folder / name)
     (folder / "config").write_text(SSHD_CONFIG.format(port=port, folder=folder))
@@ -73,7 +56,7 @@ def start_sshd(mounts: Mounts) -> SshServer:
     (folder / "known_hosts").write_text(f"[127.0.0.1]:{port} {kind} {key}\n")
     os.makedirs("/run/sshd", mode=0o755, exist_ok=True)  # sshd requires this directory.
     process = mounts.start(server, "-D", "-e", "-f", folder / "config")
-    wait_for("sshd", lambda: is_listening(port) or process.poll() is not None)
+    wait_until(lambda: is_listening(port) or process.poll() is not None, "sshd")
     assert process.poll() is None, mounts.read_log_tail(process)
     return SshServer(process.pid, port, folder / "client", folder / "known_hosts")
 

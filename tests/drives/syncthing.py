@@ -9,8 +9,9 @@ import urllib.request
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.drives.mounts import Mounts, require_program, run_command, wait_for
-from tests.support.servers.ports import find_free_port
+from tests.drives.mounts import Mounts, require_program, run_command
+from tests.support.polling import wait_until
+from tests.support.servers.ports import reserve_port
 
 API_KEY = "only-for-this-test"
 CONFIG = """
@@ -103,10 +104,8 @@ def start_pair(mounts: Mounts) -> tuple[Instance, Instance]:
             "--no-upgrade",
             env={"HOME": str(instance.home), "STNOUPGRADE": "1", "GOMAXPROCS": "1"},
         )
-    wait_for(
-        "two connected instances",
-        lambda: all(instance.is_connected() for instance in instances),
-        60,
+    wait_until(
+        lambda: all(instance.is_connected() for instance in instances), "two connected instances"
     )
     return instances
 
@@ -115,14 +114,14 @@ def disconnect(instances: tuple[Instance, Instance]) -> None:
     """Pause both instances and wait until they are disconnected."""
     for instance in instances:
         assert instance.call_api("system/pause", "POST") is not None
-    wait_for("a partition", lambda: not any(instance.is_connected() for instance in instances))
+    wait_until(lambda: not any(instance.is_connected() for instance in instances), "a partition")
 
 
 def reconnect(instances: tuple[Instance, Instance]) -> None:
     """Resume both instances and wait until they are connected."""
     for instance in instances:
         assert instance.call_api("system/resume", "POST") is not None
-    wait_for("a connection", lambda: all(instance.is_connected() for instance in instances), 60)
+    wait_until(lambda: all(instance.is_connected() for instance in instances), "a connection")
 
 
 def list_conflicts(instances: tuple[Instance, Instance]) -> list[str]:
@@ -142,4 +141,4 @@ def _create_instance(mounts: Mounts, executable: str, name: str) -> Instance:
     )
     device = run_command(executable, f"--home={home}", "--device-id").stdout.strip()
     (folder / ".stfolder").mkdir()
-    return Instance(folder, home, find_free_port(), find_free_port(), device)
+    return Instance(folder, home, reserve_port(), reserve_port(), device)

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.drives.mounts import Mounts, make_mount_points, require_fuse, require_program, wait_for
+from tests.drives.mounts import Mounts, make_mount_points, require_fuse, require_program
 from tests.drives.process_cluster import (
     SUCCESS_OR_SHARE_FAILED,
     ProcessCluster,
@@ -19,6 +19,7 @@ from tests.drives.process_cluster import (
 from tests.drives.servers import SshServer, start_sshd
 from tests.drives.syncthing import disconnect, list_conflicts, reconnect, start_pair
 from tests.support.network import FIVE_PEERS
+from tests.support.polling import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 Report = Callable[[str], None]
@@ -50,14 +51,14 @@ def test_delivery_recovers_from_syncthing_partition_and_conflicts(
     old = {path: path.read_bytes() for path in _list_remote_state_files(second, cluster)}
     cluster.exchange_messages("together again")
     cluster.settle()
-    wait_for("new files", lambda: all(path.read_bytes() != old[path] for path in old), 60)
+    wait_until(lambda: all(path.read_bytes() != old[path] for path in old), "new files")
     disconnect(instances)
     cluster.exchange_messages("apart")
     for path, data in old.items():
         path.write_bytes(data)
     cluster.exchange_messages("apart for long")
     reconnect(instances)
-    wait_for("a conflict", lambda: list_conflicts(instances), 60)
+    wait_until(lambda: list_conflicts(instances), "a conflict")
     settle_rounds = cluster.settle()
     cluster.assert_consistent()
     report(

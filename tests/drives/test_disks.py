@@ -6,7 +6,6 @@ The store is one tmpfs with two bind mounts, like one server seen from two machi
 from __future__ import annotations
 
 import os
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -28,6 +27,7 @@ from tests.drives.process_cluster import (
     make_tick_commands,
 )
 from tests.support.network import FIVE_PEERS
+from tests.support.polling import pause
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
 Report = Callable[[str], None]
@@ -134,7 +134,7 @@ def test_unmount_during_ticks_is_treated_as_an_outage(
     affected_peers = [name for name in FIVE_PEERS if cluster.mount_by_peer[name] == second_mount]
     for number, seconds in enumerate((0.1, 0.3)):
         running = cluster.start_commands(make_tick_commands())
-        time.sleep(seconds)
+        pause(seconds, "the unmount comes at a different point of the ticks")
         run_command("umount", "-l", second_mount)
         cluster.finish_commands(running, SUCCESS_OR_SHARE_FAILED)
         cluster.exchange_messages(f"absence {number}", SUCCESS_OR_SHARE_FAILED)

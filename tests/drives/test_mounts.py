@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import subprocess
 from pathlib import Path
 
 import pytest
 
 from tests.drives.mounts import Mounts, is_mount, require_root
+from tests.support.processes import ChildProcess
 
 pytestmark = pytest.mark.integration
 
@@ -23,8 +23,7 @@ def test_closing_mount_fixture_unmounts_busy_mounts_and_stops_processes(tmp_path
     mounts.bind(mount_points[0], mount_points[1])
     mounts.bind(tmp_path, mount_points[2])
     assert [is_mount(path) for path in mount_points] == [True, True, True]
-    with subprocess.Popen(["sleep", "100"], cwd=mount_points[0]) as busy:
+    with ChildProcess(["sleep", "100"], cwd=mount_points[0]):
         mounts.close()
         assert [is_mount(path) for path in mount_points] == [False, False, False]
         assert process.poll() is not None
-        busy.kill()

@@ -6,15 +6,14 @@ the system's scheduler, which tests must not change. Agents are shell scripts.
 
 from __future__ import annotations
 
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
-
-import psutil
 
 from tests.support.daemon_process import DaemonProcess
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
+from tests.support.processes import end_processes, find_processes
 from tests.support.repositories import run_git
 
 
@@ -41,10 +40,7 @@ class Account(PeerCli):
 
     def power_off(self) -> None:
         """Kill all processes that were started with this account's environment."""
-        for process in psutil.process_iter(["environ"]):
-            if (process.info["environ"] or {}).get("HOME") == str(self.directory):
-                with suppress(psutil.NoSuchProcess):
-                    process.kill()
+        end_processes(lambda: find_processes(HOME=self.directory))
 
     def install_agent(self, script: str, *, sandbox: str = "off") -> None:
         """Run tasks with a script, which gets the prompt as `$1` and the account as `$ACCOUNT`."""
@@ -74,16 +70,13 @@ class Account(PeerCli):
 
     def wait_for_state(self, task_id: str, state: str) -> Any:
         """Return a task's details once it has reached a state."""
-        try:
-            wait_until(lambda: self.show_task(task_id).get("state") == state)
-        except AssertionError:
-            raise AssertionError(f"not {state}: {self.show_task(task_id)}") from None
-        return self.show_task(task_id)
+        return wait_until(
+            lambda: self.show_task(task_id), satisfies=lambda task: task.get("state") == state
+        )
 
     def wait_for_rows(self, *arguments: str) -> Any:
         """Repeat a command until it lists something, and return that list."""
-        wait_until(lambda: self(*arguments, "--json").json)
-        return self(*arguments, "--json").json
+        return wait_until(lambda: self(*arguments, "--json").json)
 
     def wait_for_insight(self, query: str) -> None:
         """Repeat a search until it finds something."""

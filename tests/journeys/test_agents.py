@@ -12,6 +12,7 @@ import pytest
 from peer.agents.runner.launcher import MAX_RUNNING_TURNS
 from tests.journeys.team import Account, add_agent
 from tests.support.polling import wait_until
+from tests.support.processes import is_running
 
 pytestmark = [pytest.mark.posix, pytest.mark.integration]
 
@@ -48,13 +49,6 @@ def start_slow_turn(account: Account) -> tuple[psutil.Process, psutil.Process]:
     wait_until((directory / "pid").exists)
     command, runner = map(int, (directory / "pid").read_text().split())
     return psutil.Process(command), psutil.Process(runner)
-
-
-def is_gone(process: psutil.Process) -> bool:
-    try:
-        return process.status() == psutil.STATUS_ZOMBIE
-    except psutil.NoSuchProcess:
-        return True
 
 
 def test_request_passes_through_a_function_and_a_command_and_is_printed(laptop: Account) -> None:
@@ -124,10 +118,10 @@ def test_killed_turn_is_repeated_after_its_command_has_been_ended(laptop: Accoun
     """CAUSE-2."""
     command, runner = start_slow_turn(laptop)
     runner.kill()
-    wait_until(lambda: is_gone(runner))
+    wait_until(lambda: not is_running(runner))
     laptop("tick")
     wait_until(lambda: read_inbox(laptop) == ["42"])
-    assert is_gone(command)
+    assert not is_running(command)
 
 
 @pytest.mark.parametrize("stop", [("halt",), ("agent", "pause", "--all")])
@@ -137,7 +131,7 @@ def test_stopped_turn_is_repeated_after_the_resumption(
     """CAUSE-6."""
     command, runner = start_slow_turn(laptop)
     laptop(*stop)
-    wait_until(lambda: is_gone(command) and is_gone(runner))
+    wait_until(lambda: not is_running(command) and not is_running(runner))
     laptop("tick")
     assert [turn["outcome"] for turn in read_log(laptop, "slow")] == ["failed"]
     laptop(*(["resume"] if stop == ("halt",) else ["agent", "resume", "slow"]))
@@ -200,7 +194,7 @@ def test_killed_turn_sends_nothing_again_and_the_log_shows_its_journal(laptop: A
     wait_until((directory / "pid").exists)
     runner = psutil.Process(int((directory / "pid").read_text().split()[1]))
     runner.kill()
-    wait_until(lambda: is_gone(runner))
+    wait_until(lambda: not is_running(runner))
     laptop("tick")
     wait_until(lambda: "42" in read_inbox(laptop))
     assert read_inbox(laptop) == ["Refunded", "42"]
@@ -212,7 +206,7 @@ def test_cancelled_turn_stops_and_is_not_repeated(laptop: Account) -> None:
     """CAUSE-10."""
     command, _ = start_slow_turn(laptop)
     assert laptop("agent", "cancel", "slow", "--json").json["turn"] == 1
-    assert is_gone(command)
+    assert not is_running(command)
     laptop("agent", "resume", "slow")
     laptop("tick")
     assert [turn["outcome"] for turn in read_log(laptop, "slow")] == ["failed"]

@@ -12,6 +12,7 @@ import pytest
 from peer.home.storage.paths import write_private
 from peer.platform.locks import is_locked, try_lock
 from soma_protocol.errors import HomeError
+from tests.support.processes import ChildProcess
 
 _LOG_WRITER = """
 import sys
@@ -53,7 +54,7 @@ def test_concurrent_checks_do_not_mistake_each_other_for_the_holder(tmp_path: Pa
 def test_concurrent_processes_lose_no_log_lines(tmp_path: Path) -> None:
     command = [sys.executable, "-c", _LOG_WRITER, str(tmp_path)]
     writers = [
-        subprocess.Popen([*command, name], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        ChildProcess([*command, name], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         for name in "abc"
     ]
     for writer in writers:

@@ -17,6 +17,7 @@ from peer.platform.process_trees import (
 )
 from peer.platform.processes import KILL, find_processes_by_variable, is_process_running
 from tests.support.polling import wait_until
+from tests.support.processes import ChildProcess
 
 pytestmark = pytest.mark.integration
 
@@ -50,11 +51,11 @@ def test_killing_a_tree_ends_a_descendant_whose_parent_has_exited(tmp_path: Path
 @pytest.mark.windows
 def test_tree_ends_when_its_starter_is_killed() -> None:
     command = [sys.executable, "-c", START_SLEEPER.format("start_process_tree")]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as starter:
+    with ChildProcess(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as starter:
         root = read_pid(starter)
         assert is_process_running(root)
         starter.kill()
-    wait_until(lambda: not is_process_running(root))
+        wait_until(lambda: not is_process_running(root))
 
 
 @pytest.mark.windows
@@ -113,7 +114,7 @@ def test_record_does_not_match_a_group_that_has_reused_its_id(
 def test_process_that_reuses_the_pid_of_a_leftover_is_not_killed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as unrelated:
+    with ChildProcess([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as unrelated:
         monkeypatch.setattr(
             "peer.home.processes.child_process.find_processes_by_variable",
             lambda *_: [unrelated.pid],

@@ -11,6 +11,7 @@ from peer.platform.processes import (
     uses_terminal,
 )
 from peer.platform.programs import find_program
+from tests.support.processes import ChildProcess
 
 pytestmark = pytest.mark.integration
 
@@ -30,9 +31,8 @@ def test_process_uses_a_terminal_only_if_its_output_is_not_redirected(
         monkeypatch.setattr(os, "readlink", refuse_link)
     leader, follower = os.openpty()
     output = subprocess.DEVNULL if is_redirected else follower
-    with subprocess.Popen(["cat"], stdin=follower, stdout=output) as process:
+    with ChildProcess(["cat"], stdin=follower, stdout=output) as process:
         result = uses_terminal(process.pid)
-        process.kill()
     os.close(leader)
     os.close(follower)
     assert result is not is_redirected

@@ -7,6 +7,8 @@ import sys
 
 import pytest
 
+from tests.support.processes import ChildProcess
+
 # The child inherits stdout, so the pipe ends only when both processes have.
 PARENT = """
 import subprocess, time
@@ -22,7 +24,7 @@ with tie_process_tree(child.pid):
 @pytest.mark.integration
 def test_tree_ends_when_its_parent_is_killed() -> None:
     """RESUME-2."""
-    with subprocess.Popen([sys.executable, "-c", PARENT], stdout=subprocess.PIPE) as parent:
+    with ChildProcess([sys.executable, "-c", PARENT], stdout=subprocess.PIPE) as parent:
         assert parent.stdout is not None
         assert parent.stdout.readline() == b"tied\n"
         parent.kill()

@@ -6,7 +6,6 @@ import json
 import os
 import shutil
 import subprocess
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -15,7 +14,9 @@ from typing import Any
 import pytest
 
 from tests.support.peer_cli import PeerCli
-from tests.support.servers.ports import find_free_port
+from tests.support.polling import wait_until
+from tests.support.processes import ChildProcess
+from tests.support.servers.ports import reserve_port
 
 BROWSER = shutil.which("chromium") or shutil.which("google-chrome")
 DRIVER = shutil.which("chromedriver")
@@ -48,11 +49,8 @@ class Browser:
         self.wait_until(lambda: " · " in self.driver.title and self.read("nav"))
 
     def wait_until(self, condition: Callable[[], object]) -> None:
-        """Wait at most a minute for a condition to become true."""
-        deadline = time.monotonic() + 60
-        while not condition():
-            assert time.monotonic() < deadline, self.text
-            time.sleep(0.02)
+        """Wait for a condition to become true, and show the page on failure."""
+        wait_until(condition, lambda: self.text)
 
     def visit(self, path: str) -> None:
         self.driver.get(self.base_url + path)
@@ -110,18 +108,11 @@ class Browser:
 @contextmanager
 def open_dashboard(cli: PeerCli, name: str) -> Iterator[Browser]:
     """Start a peer's dashboard, and log a browser in to it."""
-    argv = cli.build_argv(
-        "web", "--as", name, "--no-open", "--json", "--port", str(find_free_port())
-    )
-    with subprocess.Popen(
-        argv, env=cli.environment, cwd=cli.base, stdout=subprocess.PIPE
-    ) as server:
+    argv = cli.build_argv("web", "--as", name, "--no-open", "--json", "--port", str(reserve_port()))
+    with ChildProcess(argv, env=cli.environment, cwd=cli.base, stdout=subprocess.PIPE) as server:
         assert server.stdout is not None
+        window = Browser(json.loads(server.stdout.readline())["link"])
         try:
-            window = Browser(json.loads(server.stdout.readline())["link"])
-            try:
-                yield window
-            finally:
-                window.driver.quit()
+            yield window
         finally:
-            server.terminate()
+            window.driver.quit()

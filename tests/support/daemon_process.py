@@ -10,12 +10,14 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
+import psutil
 import pytest
 
 from peer.home.storage import open_home
 from tests.support import homes
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import WAIT_TIMEOUT_S, wait_until
+from tests.support.processes import ChildProcess, end_process_tree
 
 
 class DaemonProcess:
@@ -38,7 +40,7 @@ class DaemonProcess:
             else:
                 program, *rest = cli.build_argv("run", *arguments)
                 command = [program, *python, *rest]
-                self.process = subprocess.Popen(command, env=cli.environment, **streams)
+                self.process = ChildProcess(command, env=cli.environment, **streams)
 
     @property
     def err(self) -> str:
@@ -53,13 +55,10 @@ class DaemonProcess:
         return [json.loads(line) for line in self.out.splitlines() if line.endswith("}")]
 
     def list_child_pids(self) -> list[int]:
-        result = subprocess.run(
-            ["ps", "-o", "pid=", "--ppid", str(self.process.pid)], capture_output=True, text=True
-        )
-        return [int(pid) for pid in result.stdout.split()]
+        return [child.pid for child in psutil.Process(self.process.pid).children()]
 
     def wait_until_ready(self) -> DaemonProcess:
-        wait_until(lambda: "running; " in self.err, self.err)
+        wait_until(lambda: "running; " in self.err, lambda: self.err)
         return self
 
     def stop(self, signal_number: int = signal.SIGTERM) -> int:
@@ -79,7 +78,7 @@ def start_daemon() -> Iterator[Callable[..., DaemonProcess]]:
     yield start
     for daemon in started:
         if daemon.process.poll() is None:
-            daemon.process.kill()
+            end_process_tree(daemon.process.pid)
             daemon.process.wait()
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -13,6 +12,8 @@ import psutil
 from peer.agents.runner.launcher import TURN_LOCK
 from peer.home import lock
 from tests.support.peer_cli import PeerCli
+from tests.support.polling import wait_until
+from tests.support.processes import find_processes, read_arguments
 
 Json = dict[str, Any]
 NAME = "clerk"
@@ -85,16 +86,17 @@ class EngineAgent:
 
     def wait_for_turn(self, index: int) -> Json:
         """Tick until the turn with an index has ended, and return it."""
-        deadline = time.monotonic() + TIMEOUT_S
         folder = str(self.account.get_peer_dir(NAME))
-        while True:
+
+        def find_ended_turn() -> list[Json]:
             turns = self.list_turns()[index:]
             if turns and turns[0]["outcome"] != "running" and not self.find_runners(index + 1):
-                return turns[0]
-            assert time.monotonic() < deadline, self.read_logs()
+                return turns
             if not lock.is_held(folder, TURN_LOCK):
                 self.run("tick")
-            time.sleep(1)
+            return []
+
+        return wait_until(find_ended_turn, self.read_logs, timeout_s=TIMEOUT_S, interval_s=0.6)[0]
 
     def read_logs(self) -> str:
         """Return the logs of all turns."""
@@ -130,11 +132,14 @@ class EngineAgent:
 
     def kill_turn(self, is_ready: Callable[[], bool]) -> None:
         """Start the first turn, kill its process when it is ready, and tick without a retry."""
-        deadline = time.monotonic() + TIMEOUT_S
-        while not is_ready():
-            assert time.monotonic() < deadline, self.read_logs()
+
+        def tick_unless_ready() -> bool:
+            if is_ready():
+                return True
             self.run("tick")
-            time.sleep(1)
+            return False
+
+        wait_until(tick_unless_ready, self.read_logs, timeout_s=TIMEOUT_S, interval_s=0.6)
         [runner] = self.find_runners(1)
         runner.kill()
         self.run("agent", "pause", NAME)
@@ -149,9 +154,5 @@ class EngineAgent:
     def find_runners(self, turn_id: int) -> list[psutil.Process]:
         """Return the process of a turn, if it is running."""
         arguments = ["peer.agents.runner", str(self.account.get_peer_dir(NAME)), str(turn_id)]
-        return [
-            process
-            for process in psutil.process_iter(["cmdline"])
-            # The fork server pads a command line with empty arguments.
-            if list(filter(None, process.info["cmdline"] or []))[-4:-1] == arguments
-        ]
+        runners = find_processes(*arguments)
+        return [runner for runner in runners if read_arguments(runner)[-4:-1] == arguments]

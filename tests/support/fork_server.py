@@ -6,7 +6,8 @@ pydantic validators, already exist.
 
 Run as a program, this module is the server. It runs one command per connection to its socket. Short
 commands share a reusable worker process, and long-running ones get a process of their own. So do
-the task workers, turns and daemons that commands and tests start; see `start_process`.
+the task workers, turns and daemons that commands and tests start; see `start_process`. A command
+gets the tag of its client, as a real child would; see `harness.process_tags`.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ import selectors
 import shutil
 import signal
 import socket
+import struct
 import subprocess
 import sys
 import tempfile
@@ -41,6 +43,14 @@ from typing import IO, Any, NoReturn, cast
 from peer.home.version import PEER_COMMAND
 from peer.platform.process_trees import start_background_process
 from soma_protocol.cache import enable_cache
+from tests.support.harness.process_tags import (
+    NO_TAG,
+    permanent_tags,
+    read_tag,
+    record_tags,
+    write_tag,
+)
+from tests.support.processes import ChildProcess
 
 ROOT = Path(__file__).resolve().parents[2]
 AUDIT_EVENT = "tests.fork_server"  # Raised for each command, as `subprocess` does for a process.
@@ -54,6 +64,7 @@ _LONG_RUNNING_ARGS = frozenset(("run", "work", "mcp", "simulate", "--watch"))
 _MAX_COMMANDS_PER_WORKER = 100
 # Room in the server's arguments and environment for those of a detached process.
 _PADDING = " " * 20_000
+_SO_PEERCRED = getattr(socket, "SO_PEERCRED", 0)  # Linux only.
 _IDLE_THREADS = ("MainThread", "share-deadline")
 
 
@@ -173,7 +184,7 @@ def start_process(
     environment = dict(options.get("env") or os.environ)
     # The command's `-E` ignores the variables that `get_overrides` sets.
     if not can_fork(environment | get_overrides()):
-        return subprocess.Popen(command, **options)
+        return ChildProcess(command, **options)
     sys.audit(AUDIT_EVENT, command)
     request = {
         "command": command,
@@ -257,13 +268,14 @@ def start_server() -> str:
     Call this before running commands from several threads.
     """
     path = os.path.join(tempfile.mkdtemp(prefix="warm-"), "socket")
-    process = subprocess.Popen(
-        [sys.executable, "-m", "tests.support.fork_server", path, _PADDING[:1_000]],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        env=get_environment() | {"FORK_SERVER_PADDING": _PADDING},
-        cwd=ROOT,
-    )
+    with record_tags(permanent_tags):
+        process = subprocess.Popen(
+            [sys.executable, "-m", "tests.support.fork_server", path, _PADDING[:1_000]],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            env=get_environment() | {"FORK_SERVER_PADDING": _PADDING},
+            cwd=ROOT,
+        )
     assert process.stdout is not None
     assert process.stdout.readline() == b"ready\n"
     atexit.register(process.communicate)
@@ -328,41 +340,66 @@ def _serve_requests(path: str) -> list[str]:
     os.write(1, b"ready\n")
     running: dict[int, tuple[int, socket.socket]] = {}  # Keyed by pidfd.
     worker: _Worker | None = None
+    tag = NO_TAG
     while True:
-        busy = [worker.control] if worker and worker.client else []
-        ready, _, _ = select.select([server, sys.stdin, *running, *busy], [], [])
+        controls = [worker.control] if worker else []
+        ready, _, _ = select.select([server, sys.stdin, *running, *controls], [], [])
         if sys.stdin in ready:
             os._exit(0)  # The test process has exited.
         if worker and worker.control in ready and not worker.relay_exit_code():
             worker = None
         for pidfd in running.keys() & ready:
-            pid, client = running.pop(pidfd)
-            os.close(pidfd)
-            status = os.waitpid(pid, 0)[1]
-            with client, suppress(ConnectionError):  # No client waits for a detached process.
-                client.sendall(b"%d\n" % os.waitstatus_to_exitcode(status))
+            _relay_exit_code(pidfd, *running.pop(pidfd))
         if server not in ready:
             continue
         sockets = [server, *(connection for _, connection in running.values())]
         worker = worker or _Worker(sockets)
         client, _ = server.accept()
-        data, files, _, _ = socket.recv_fds(client, _MAX_REQUEST_BYTES, 3)
-        while part := client.recv(_MAX_REQUEST_BYTES):
-            data += part
+        tag = _read_client_tag(client, tag)
+        data, files = _receive_request(client)
         request = json.loads(data)
         is_short = "command" not in request and _LONG_RUNNING_ARGS.isdisjoint(request["args"])
         if worker.client is None and is_short:
+            write_tag(worker.pid, tag)
             worker.submit(client, data, files)
         elif pid := os.fork():
+            write_tag(pid, tag)  # The client may look for the process before that has run.
             with suppress(BrokenPipeError):
                 client.sendall(b"%d\n" % pid)
             running[os.pidfd_open(pid)] = pid, client  # type: ignore[attr-defined, unused-ignore]  # Linux only.
         else:
+            write_tag(os.getpid(), tag)
             for inherited in filter(None, (client, worker.client, worker.control, *sockets)):
                 inherited.close()
             return [request.get("module", "peer"), *_adopt_request(request, files)]
         for file in files:
             os.close(file)
+
+
+def _relay_exit_code(pidfd: int, pid: int, client: socket.socket) -> None:
+    os.close(pidfd)
+    status = os.waitpid(pid, 0)[1]
+    with client, suppress(ConnectionError):  # No client waits for a detached process.
+        client.sendall(b"%d\n" % os.waitstatus_to_exitcode(status))
+
+
+def _receive_request(client: socket.socket) -> tuple[bytes, list[int]]:
+    """Return a request and its descriptors, or a harmless one if its sender has been killed."""
+    data, files, _, _ = socket.recv_fds(client, _MAX_REQUEST_BYTES, 3)
+    while part := client.recv(_MAX_REQUEST_BYTES):
+        data += part
+    try:
+        json.loads(data)
+    except ValueError:
+        data = json.dumps({"args": ["--version"], "env": {}, "cwd": "/", "umask": 0o22}).encode()
+    return data, files
+
+
+def _read_client_tag(client: socket.socket, default: int) -> int:
+    """Return the tag of the process that has connected, or a default if it has exited."""
+    credentials = client.getsockopt(socket.SOL_SOCKET, _SO_PEERCRED, struct.calcsize("3i"))
+    tag = read_tag(struct.unpack("3i", credentials)[0])
+    return default if tag == NO_TAG else tag
 
 
 class _Worker:
@@ -381,23 +418,27 @@ class _Worker:
     def submit(self, client: socket.socket, data: bytes, files: Sequence[int]) -> None:
         """Send a command and its standard descriptors to the worker."""
         self.client = client
-        client.sendall(b"%d\n" % self.pid)
-        socket.send_fds(self.control, [len(data).to_bytes(4, "big")], files)
-        self.control.sendall(data)
+        with suppress(ConnectionError):  # The end of a test may kill either side.
+            client.sendall(b"%d\n" % self.pid)
+        with suppress(ConnectionError):
+            socket.send_fds(self.control, [len(data).to_bytes(4, "big")], files)
+            self.control.sendall(data)
 
     def relay_exit_code(self) -> bool:
         """Send the command's exit code to the client; return whether the worker is still alive."""
-        assert self.client is not None
-        reply = self.control.recv(16)
-        if not reply:
-            self.control.close()
-            status = os.waitpid(self.pid, 0)[1]
-            self.client.sendall(b"%d\n" % os.waitstatus_to_exitcode(status))
+        reply = b""
+        with suppress(ConnectionError):
+            reply = self.control.recv(16)
+        if is_alive := bool(reply):
+            write_tag(self.pid, read_tag(os.getpid()))
         else:
-            self.client.sendall(reply)
-        self.client.close()
-        self.client = None
-        return bool(reply)
+            self.control.close()
+            reply = b"%d\n" % os.waitstatus_to_exitcode(os.waitpid(self.pid, 0)[1])
+        if self.client is not None:
+            with self.client, suppress(ConnectionError):
+                self.client.sendall(reply)
+            self.client = None
+        return is_alive
 
 
 def _run_worker(control: socket.socket) -> NoReturn:

@@ -35,6 +35,7 @@ from peer.service.tick.phases import run_tick
 from tests.support import fork_server
 from tests.support.harness import in_process
 from tests.support.harness.tiers import is_unit_test_running
+from tests.support.processes import ChildProcess
 
 ROOT = Path(__file__).resolve().parents[2]
 NAMES = ("core", "librarian", "scout")
@@ -125,7 +126,7 @@ class PeerCli:
         options = {"env": self.environment, "cwd": self.base, **options}
         if self.warm:
             return fork_server.start_process([*PEER_COMMAND, *args], **options)
-        return subprocess.Popen(self.build_argv(*args), **options)
+        return ChildProcess(self.build_argv(*args), **options)
 
     def build_argv(self, *args: Argument) -> list[Argument]:
         """Return the argument vector that runs `peer` with `args`."""

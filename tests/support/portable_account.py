@@ -6,7 +6,6 @@ import json
 import os
 import subprocess
 import sys
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -15,9 +14,10 @@ from peer import Peer
 from peer.extensions.tasks.operations.task import get_task
 from peer.extensions.tasks.views.models import TaskSummary
 from peer.home.version import PEER_COMMAND
-from peer.platform.processes import KILL, find_processes_by_variable, signal_process
+from peer.platform.processes import find_processes_by_variable
 from peer.platform.shell import join_posix
 from tests.support.polling import wait_until
+from tests.support.processes import end_processes, find_processes
 
 # The grandchild has no parent, no inherited descriptor and no task ID, so only its tree reveals it.
 # It appends to the file `runs` whether the grandchild of an earlier run was still alive.
@@ -76,14 +76,15 @@ class PortableAccount:
         """Submit a task, and return its details once it has ended or an attempt has failed."""
         task_id = json.loads(self("do", "--json", *arguments).stdout)["id"]
         with Peer.open(home=self.env["PEER_HOME"], name="kay") as peer:
-            for _ in range(400):
-                task = get_task(peer.local, task_id)
-                if task.state in ("done", "failed") or (
-                    task.state in ("waiting", "merging") and task.reason
-                ):
-                    return task
-                time.sleep(0.5)
-        raise AssertionError(task)
+            return wait_until(
+                lambda: get_task(peer.local, task_id),
+                satisfies=lambda task: (
+                    task.state in ("done", "failed")
+                    or (task.state in ("waiting", "merging") and task.reason)
+                ),
+                timeout_s=200,
+                interval_s=0.4,
+            )
 
     def start_job(self) -> str:
         """Start a task whose program leaves a grandchild running, and return the task's ID."""
@@ -111,5 +112,4 @@ def open_account(parent: Path, prefix: Sequence[str] = ()) -> Iterator[PortableA
         account("init", "net", "--as", "kay", "--no-passphrase", "--every", "never")
         yield account
     finally:
-        for pid in account.list_pids():
-            signal_process(pid, KILL)
+        end_processes(lambda: find_processes(USERPROFILE=account.base))

@@ -14,6 +14,7 @@ import pytest
 
 from tests.support.peer_cli import ROOT, Argument, PeerCli
 from tests.support.polling import wait_until
+from tests.support.processes import list_tagged_processes, read_arguments
 
 COMMIT = "e84f3f314d83c0878c6379ad3e6cf440e7f0fb3d"
 ANY_PEER = {"PEER_NAME": ""}
@@ -69,8 +70,12 @@ def export_release(target: Path) -> None:
 
 def wait_for_processes(cli: PeerCli) -> None:
     """Wait until the workers and ticks that a home's commands have started are gone."""
-    command = ["pgrep", "-f", str(cli.home)]
-    wait_until(lambda: subprocess.run(command, capture_output=True).returncode)
+    home = str(cli.home)
+    wait_until(
+        lambda: all(
+            home not in " ".join(read_arguments(process)) for process in list_tagged_processes()
+        )
+    )
 
 
 def finish_task(laptop: PeerCli) -> str:

@@ -7,12 +7,8 @@ reach the real crontab or units of the user who runs it.
 
 from __future__ import annotations
 
-import os
 import sys
 from pathlib import Path
-
-from peer.home.marks import ENABLED, SCHEDULED
-from peer.service.scheduling.service import disable_service
 
 # These are shell scripts because a test calls them fifty times, and Python starts ten times slower.
 HEAD = """\
@@ -117,23 +113,11 @@ SCRIPTS = {
 }
 
 
-_test_directories: list[Path] = []
-
-
-def disable_services() -> None:
-    """Stop the services that peers beside the fake schedulers have started since the last call."""
-    while _test_directories:
-        for directory, _, names in os.walk(_test_directories.pop()):
-            if ENABLED in names or SCHEDULED in names:
-                disable_service(directory)
-
-
 class FakeSchedulerTools:
     """The fake scheduler commands and their state, below one directory."""
 
     def __init__(self, base: Path) -> None:
         self.base = base
-        _test_directories.append(base.parent)
         (base / "bin").mkdir(parents=True)
         (base / "refuse").mkdir()
         for name, body in SCRIPTS.items():

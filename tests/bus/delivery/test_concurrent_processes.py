@@ -13,12 +13,13 @@ import pytest
 from peer.home.lock import try_acquire
 from tests.support import homes
 from tests.support.network import FIVE_PEERS, FolderNetwork, open_folder_peer, run_tick, send_note
+from tests.support.processes import ChildProcess
 
 ROOT = Path(__file__).parents[3]
 
 
 def _start_driver(base: Path, *arguments: object) -> subprocess.Popen[str]:
-    return subprocess.Popen(
+    return ChildProcess(
         [sys.executable, "-m", "tests.support.process_driver", str(base), *map(str, arguments)],
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,

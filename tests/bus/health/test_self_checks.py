@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
@@ -18,6 +17,7 @@ from soma_protocol.errors import HomeError
 from soma_protocol.health_issues import HealthIssue
 from tests.support import homes
 from tests.support.network import Network, make_network
+from tests.support.polling import pause
 
 MIB = 1 << 20
 
@@ -156,7 +156,7 @@ def test_disk_check_does_not_wait_for_hung_shared_folder(
 
     def late(path: str) -> object:
         if path != core.folder:
-            time.sleep(0.3)
+            pause(0.3, "the drive answers late")
         return get_usage(path)
 
     monkeypatch.setattr(self_checks, "_get_disk_usage", late)

@@ -6,7 +6,6 @@ import asyncio
 import os
 import re
 import shutil
-import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -20,7 +19,8 @@ from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from tests.support.a2a_gateway import cli, form_squad, reply_as_core, run_agent
 from tests.support.peer_cli import ROOT, PeerCli
 from tests.support.polling import wait_until
-from tests.support.servers.ports import find_free_port
+from tests.support.processes import ChildProcess
+from tests.support.servers.ports import is_listening, reserve_port
 from tests.support.web_client import WebClient
 
 __all__ = ["cli"]  # A fixture.
@@ -52,29 +52,21 @@ class Site(NamedTuple):
     token: str
 
 
-def is_listening(port: str) -> bool:
-    with socket.socket() as probe:
-        return probe.connect_ex(("127.0.0.1", int(port))) == 0
-
-
 @contextmanager
 def run_server(command: list[Any], port: str, cli: PeerCli) -> Iterator[subprocess.Popen[str]]:
-    with subprocess.Popen(
+    with ChildProcess(
         command, stdout=subprocess.PIPE, text=True, env=cli.environment, cwd=cli.base
     ) as process:
-        try:
-            wait_until(lambda: is_listening(port))
-            yield process
-        finally:
-            process.terminate()
+        wait_until(lambda: is_listening(int(port)))
+        yield process
 
 
 @pytest.fixture
 def site(cli: PeerCli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Site]:
     monkeypatch.setenv("OTEL_INSTRUMENTATION_A2A_SDK_ENABLED", "false")  # The SDK would warn.
     form_squad(cli)
-    port = str(find_free_port())
-    proxy_port = str(find_free_port())
+    port = str(reserve_port())
+    proxy_port = str(reserve_port())
     origin = f"http://127.0.0.1:{proxy_port}"
     guide = (ROOT / "docs/guides/python.md").read_text()
     [locations] = re.findall(r"```nginx\n(.*?)```", guide, re.DOTALL)

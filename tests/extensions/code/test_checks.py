@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import random
-import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -33,6 +32,7 @@ from soma_protocol.records import replace
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
+from tests.support.processes import ChildProcess
 from tests.support.tasks.checks import CheckedRepository
 
 pytestmark = pytest.mark.integration
@@ -141,15 +141,14 @@ def test_processes_of_a_killed_caller_are_ended_but_not_before(
     """SETUP-3."""
     pid_file = tmp_path / "pid"
     project.submit(check=f"echo $$ >pid; mv pid {pid_file}; exec sleep 600")
-    with subprocess.Popen([sys.executable, "-c", RUN_BASELINE, project.cli.home]) as caller:
-        try:
-            wait_until(pid_file.exists)
-            clean_up_checks(project.peer)
-            assert is_process_running(int(pid_file.read_text()))
-        finally:
-            caller.kill()
-    clean_up_checks(project.peer)
-    assert not is_process_running(int(pid_file.read_text()))
+    with ChildProcess([sys.executable, "-c", RUN_BASELINE, project.cli.home]) as caller:
+        wait_until(pid_file.exists)
+        clean_up_checks(project.peer)
+        assert is_process_running(int(pid_file.read_text()))
+        caller.kill()
+        caller.wait()
+        clean_up_checks(project.peer)
+        assert not is_process_running(int(pid_file.read_text()))
     assert not list(Path(project.peer.folder or "").glob("checks/*/*"))
 
 

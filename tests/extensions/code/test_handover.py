@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import json
 import os
 import shutil
 import signal
-import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -18,6 +16,7 @@ from peer.home.local_peer import open_peer
 from peer.home.storage.paths import select_identity
 from peer.service.tick.phases import run_tick
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.polling import wait_until
 from tests.support.repositories import repo, run_git
 
 __all__ = ["repo"]
@@ -43,11 +42,14 @@ class Machine:
 
     def tick_until(self, condition: Callable[[], bool]) -> None:
         """Tick until a condition holds."""
-        deadline = time.monotonic() + 300
-        while not condition():
-            assert time.monotonic() < deadline, json.dumps(self.list_tasks())
+
+        def tick_unless_done() -> bool:
+            if condition():
+                return True
             self.cli("tick")
-            time.sleep(0.2)
+            return False
+
+        wait_until(tick_unless_done, self.list_tasks, timeout_s=300)
 
 
 @pytest.mark.slow

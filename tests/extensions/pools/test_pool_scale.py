@@ -10,7 +10,6 @@ import asyncio
 import os
 import signal
 import subprocess
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
@@ -26,6 +25,8 @@ from peer.home.version import PEER_COMMAND
 from soma_protocol.names import get_worker_pool
 from tests.support.homes import get_neighbours
 from tests.support.homes.tasks import count_tasks, get_task, list_attempts, list_tasks
+from tests.support.polling import wait_until
+from tests.support.processes import ChildProcess, end_process_tree
 from tests.support.servers.local_nats import LocalNatsServers
 
 nats = pytest.importorskip("nats")
@@ -65,7 +66,7 @@ class Workers:
         options = ["--token-file", "../token", "--config", "../worker.toml"]
         variables = {"PATH": os.environ["PATH"], "HOME": str(directory), "TMPDIR": str(directory)}
         with directory.with_suffix(".log").open("wb") as log:
-            process = subprocess.Popen(
+            process = ChildProcess(
                 [*PEER_COMMAND, "run", *options],
                 cwd=directory,
                 env=variables,
@@ -133,15 +134,19 @@ class Cluster(NamedTuple):
         return sum(bool(get_worker_pool(name)) for name in get_neighbours(self.coordinator))
 
     def wait_until(self, condition: Callable[[], bool]) -> None:
-        """Poll a condition, and raise RuntimeError after a failure or a timeout."""
-        deadline_s = time.monotonic() + _TIMEOUT_S
-        while not condition():
+        """Wait for a condition, and fail at once if a task or a worker does."""
+
+        def check() -> bool:
+            if condition():
+                return True
             self.workers.require_running()
-            states = count_tasks(self.coordinator)
             failed = list_tasks(self.coordinator, "failed", "needs_input")
-            if failed or time.monotonic() > deadline_s:
-                raise RuntimeError(f"no progress: {states} {[task.reason for task in failed]}")
-            time.sleep(0.5)
+            assert not [task.reason for task in failed]
+            return False
+
+        wait_until(
+            check, lambda: count_tasks(self.coordinator), timeout_s=_TIMEOUT_S, interval_s=0.5
+        )
 
     def wait_for_results(self, peer: Peer, count: int) -> None:
         """Wait until at least a number of tasks is done on a peer."""
@@ -246,7 +251,6 @@ def _is_running_agent(process: subprocess.Popen[bytes]) -> bool:
 
 
 def _kill_tree(process: subprocess.Popen[bytes]) -> None:
-    for member in _list_tree(process):
-        with suppress(psutil.NoSuchProcess):
-            member.kill()
+    if process.poll() is None:
+        end_process_tree(process.pid)
     process.wait()

@@ -23,6 +23,7 @@ from peer.home.marks import is_served
 from peer.home.storage import open_home_in
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import WAIT_TIMEOUT_S, wait_until
+from tests.support.processes import ChildProcess
 
 AGENT = {"PEER_AGENT": "core@lab", "PEER_PROGRAM": "claude", "PEER_SESSION": "shop"}
 
@@ -38,7 +39,7 @@ def cli(tmp_path: Path) -> PeerCli:
 @contextmanager
 def start_child(cli: PeerCli, *arguments: str) -> Iterator[subprocess.Popen[str]]:
     """Run a command as a direct child, as Claude Code does, and end it with a signal."""
-    with subprocess.Popen(
+    with ChildProcess(
         cli.build_argv(*arguments),
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
@@ -50,6 +51,7 @@ def start_child(cli: PeerCli, *arguments: str) -> Iterator[subprocess.Popen[str]
             yield process
         finally:
             process.terminate()
+            process.wait(WAIT_TIMEOUT_S)
 
 
 def run_hook(cli: PeerCli, event: str, **payload: Any) -> Any:

@@ -15,6 +15,8 @@ import pytest
 from peer.extensions.engines.interface.waker import ProgramState, WakeError
 from peer.extensions.engines.programs.opencode.waker import OpencodeWaker
 from tests.support.peer_cli import ROOT, PeerCli, make_network
+from tests.support.polling import WAIT_TIMEOUT_S
+from tests.support.processes import ChildProcess
 from tests.support.scheduler_tools import FakeSchedulerTools
 
 pytestmark = [
@@ -73,7 +75,7 @@ def cli(tmp_path: Path) -> PeerCli:
 def load_plugin(cli: PeerCli, mode: str = "terminal") -> Iterator[PluginHost]:
     plugin = next(cli.base.rglob("opencode/plugins/peer.js"))
     command = [str(shutil.which("node")), str(ROOT / "tests/support/opencode_host.mjs")]
-    with subprocess.Popen(
+    with ChildProcess(
         [*command, str(plugin), mode],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
@@ -82,6 +84,9 @@ def load_plugin(cli: PeerCli, mode: str = "terminal") -> Iterator[PluginHost]:
         text=True,
     ) as process:
         yield PluginHost(process)
+        if process.stdin is not None:
+            process.stdin.close()
+        process.wait(WAIT_TIMEOUT_S)
 
 
 def start_waker(

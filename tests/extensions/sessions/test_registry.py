@@ -21,6 +21,7 @@ from soma_protocol.errors import DamagedHomeError
 from tests.support import homes
 from tests.support.agents.sessions import SessionOpener, open_session
 from tests.support.network import FolderNetwork, make_trusting_network
+from tests.support.processes import ChildProcess
 
 pytestmark = pytest.mark.integration
 
@@ -88,13 +89,12 @@ def test_message_of_a_killed_process_goes_to_the_next_session(
     core = network.peers["core"]
     api = open_session(core, "api")
     command = [sys.executable, "-c", HOLD_SESSION, network.home]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
+    with ChildProcess(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
         assert child.stdout is not None
         child.stdout.readline()
         open_session(network.peers["scout"]).send("core/shop")
         network.tick("core")
         assert api.list_texts() == []
-        child.kill()
     assert api.list_texts() == ["hello"]
     assert len(list(Path(network.folder("core")).glob("session-*"))) == 1
 

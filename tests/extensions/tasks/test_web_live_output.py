@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -11,6 +10,7 @@ import pytest
 
 from tests.journeys.team import Account
 from tests.support.polling import WAIT_TIMEOUT_S, wait_until
+from tests.support.processes import ChildProcess
 from tests.support.repositories import run_git
 
 pytestmark = pytest.mark.posix
@@ -59,7 +59,7 @@ def test_terminal_prints_each_line_once_while_the_task_runs(
     screen = tmp_path / "screen"
     argv = laptop.build_argv("task", "log", "--follow", task_id)
     with screen.open("wb") as file:
-        process = subprocess.Popen(argv, env=laptop.environment, cwd=laptop.base, stdout=file)
+        process = ChildProcess(argv, env=laptop.environment, cwd=laptop.base, stdout=file)
     wait_until(lambda: "first copper" in screen.read_text())
     (tmp_path / "first").touch()
     wait_until(lambda: "second copper" in screen.read_text())

@@ -10,7 +10,6 @@ import re
 import subprocess
 import sys
 import threading
-import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing, suppress
@@ -23,6 +22,8 @@ import pytest
 from peer.home.local_peer import open_peer
 from peer.home.storage.paths import select_identity
 from tests.support.git_team import create_scheduled_team
+from tests.support.polling import wait_until
+from tests.support.processes import ChildProcess, end_process_tree
 from tests.support.servers.git_servers import HttpsGitServer
 
 MESSAGE_COUNT = int(os.environ.get("GIT_MESSAGES", "60"))
@@ -47,7 +48,7 @@ class FaultyExchange:
         self._reflog = server.get_path() / "logs/refs/soma/team"
         self._reflog.parent.mkdir(parents=True)
         self._reflog.touch()
-        self._senders: dict[str, psutil.Popen] = {}
+        self._senders: dict[str, ChildProcess] = {}
         self._push_count = 0
         self._lock = threading.Lock()
 
@@ -57,13 +58,19 @@ class FaultyExchange:
         with self._lock:
             for name in NAMES:
                 self._start_sender(name)
-        outage_end = None
-        while self._is_sending():
+        outage_end: int | None = None
+
+        def update_outage() -> bool:
+            nonlocal outage_end
+            if not self._is_sending():
+                return True
             queued = len(self.read_journal("queued"))
             if outage_end is None and len(self.read_journal("started")) >= MESSAGE_COUNT // 2:
                 outage_end = queued + MESSAGE_COUNT // 10
             self.server.is_down = outage_end is not None and queued < outage_end
-            time.sleep(0.05)
+            return False
+
+        wait_until(update_outage, timeout_s=60 * MESSAGE_COUNT)
 
     def close(self) -> None:
         """End the faults and the senders."""
@@ -72,9 +79,7 @@ class FaultyExchange:
             self.server.is_down = False
             self.server.push_requests_to_drop = self.server.push_replies_to_drop = 0
             for sender in self._senders.values():
-                if sender.poll() is None:
-                    sender.kill()
-                    sender.wait()
+                sender.end()
 
     def read_journal(self, state: str) -> dict[str, int]:
         """Return the texts that were reported in a state, with the ref's update count by then."""
@@ -113,7 +118,7 @@ class FaultyExchange:
             f"{to}:{text}" for text, (author, to) in self.messages.items() if author == name
         ]
         script = Path(__file__).with_name("sender.py")
-        self._senders[name] = psutil.Popen(
+        self._senders[name] = ChildProcess(
             [sys.executable, script, self._journal, self._reflog, *messages],
             env=self.machines[name].environment,
             cwd=self.machines[name].base,
@@ -132,17 +137,17 @@ class FaultyExchange:
                 self.server.push_requests_to_drop += fault in ("lose request", "kill peer and git")
             if fault.startswith("kill"):
                 sender = self._senders[name]
-                children = sender.children(recursive=True) if fault == "kill peer and git" else []
-                for process in (sender, *children):
-                    with suppress(psutil.NoSuchProcess):
-                        process.kill()
+                if fault == "kill peer and git":
+                    end_process_tree(sender.pid)
+                else:
+                    sender.kill()
                 sender.wait()
                 self._start_sender(name)
 
     def _find_sender(self, client_port: int) -> str | None:
         for name, sender in self._senders.items():
             with suppress(psutil.Error):
-                for child in sender.children(recursive=True):
+                for child in psutil.Process(sender.pid).children(recursive=True):
                     if any(link.laddr.port == client_port for link in child.net_connections()):
                         return name
         return None

@@ -7,7 +7,6 @@ import shutil
 import signal
 import subprocess
 import sys
-import time
 from contextlib import closing, suppress
 from pathlib import Path
 
@@ -19,6 +18,8 @@ from soma_registry import layout
 from tests.support import homes
 from tests.support.file_modes import remove_mode_bits, run_unprivileged
 from tests.support.peer_cli import ROOT, PeerCli, make_network
+from tests.support.polling import pause
+from tests.support.processes import ChildProcess
 
 
 @pytest.fixture
@@ -447,7 +448,7 @@ def test_broken_pipe_and_interrupt_exit_without_traceback(peer: PeerCli) -> None
     for number in range(3):
         peer("send", "--as", "core", "librarian", f"{number}" * 50_000)
     peer.tick_all()
-    process = subprocess.Popen(
+    process = ChildProcess(
         peer.build_argv("inbox", "--as", "librarian", "--json"),
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
@@ -460,7 +461,7 @@ def test_broken_pipe_and_interrupt_exit_without_traceback(peer: PeerCli) -> None
     assert process.wait(20) == 141
     assert process.stderr.read() == b""
     process.stderr.close()
-    waiting = subprocess.Popen(
+    waiting = ChildProcess(
         peer.build_argv("send", "--as", "core", "librarian", "x", "--wait", "processed"),
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
@@ -468,7 +469,7 @@ def test_broken_pipe_and_interrupt_exit_without_traceback(peer: PeerCli) -> None
     )
     assert waiting.stdout is not None
     waiting.stdout.readline()
-    time.sleep(0.3)
+    pause(0.3, "the interrupt arrives during the wait")
     waiting.send_signal(signal.SIGINT)
     _, err = waiting.communicate(timeout=20)
     assert waiting.returncode == 130

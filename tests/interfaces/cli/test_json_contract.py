@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.processes import ChildProcess
 
 ID = re.compile("[a-z2-7]{26}")
 TIME = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ")
@@ -167,7 +168,7 @@ def test_send_wait_answer_returns_when_answer_arrives(peer: PeerCli) -> None:
     peer("knowledge", "add", "--as", "librarian", "copper conducts", "--topic", "metal")
     peer.tick_all(2)  # If the insight arrived after the question, core would quote it as well.
     question = ("send", "--as", "core", "librarian", "what conducts?", "--kind", "question")
-    with subprocess.Popen(
+    with ChildProcess(
         peer.build_argv(*question, "--topic", "metal", "--wait", "answer"),
         env=peer.environment,
         stdout=subprocess.PIPE,

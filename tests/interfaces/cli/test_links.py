@@ -13,6 +13,7 @@ from peer.home.encryption.keyring import find_cluster_key, get_writing_key
 from peer.interfaces.cli.commands.network import link
 from peer.membership.stewards.admission import list_foreign_guests, unlink_cluster
 from tests.support.links import ClusterCli, invite_bridge, link_clusters, make_linked_clusters
+from tests.support.processes import ChildProcess
 from tests.support.web_client import WebClient
 
 
@@ -235,7 +236,7 @@ def test_cross_cluster_message_can_be_awaited_and_cancelled_while_queued(
     (lab.base / "away").rename(lab.share)
     argv = lab.build_argv("send", "pia@plant", "hello", "--as", "kay", "--wait", "processed")
     argv += ["--timeout", "600"]
-    with subprocess.Popen(argv, env=lab.environment, stdout=subprocess.PIPE) as process:
+    with ChildProcess(argv, env=lab.environment, stdout=subprocess.PIPE) as process:
         while process.poll() is None:
             for side, name in ((lab, "gate"), (lab, "lab"), (plant, "pia")):
                 side("tick", "--as", name)

@@ -18,6 +18,7 @@ from soma_protocol.errors import SomaError, TimedOutError
 from soma_protocol.messages import Note
 from tests.support import homes
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.processes import ChildProcess
 
 
 @pytest.fixture
@@ -241,7 +242,7 @@ def test_trace_events_differ_for_sender_and_recipient_and_never_tell_sender_of_r
 @pytest.mark.integration
 def test_send_wait_returns_when_recipient_has_processed(peer: PeerCli) -> None:
     args = ("send", "--as", "core", "librarian", "hello", "--wait", "processed", "--timeout", "600")
-    process = subprocess.Popen(
+    process = ChildProcess(
         peer.build_argv(*args, "--json"), stdout=subprocess.PIPE, env=peer.environment
     )
     assert process.stdout is not None
@@ -344,9 +345,7 @@ def test_concurrent_sends_are_all_delivered(peer: PeerCli) -> None:
         for number in range(4)
     ]
     running = [
-        subprocess.Popen(
-            argv, env=peer.environment, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE
-        )
+        ChildProcess(argv, env=peer.environment, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE)
         for argv in commands
     ]
     for process in running:

@@ -14,6 +14,7 @@ import pytest
 from tests.support import fork_server
 from tests.support.peer_cli import CliResult, PeerCli, make_network
 from tests.support.polling import wait_until
+from tests.support.processes import ChildProcess
 
 pytestmark = [
     pytest.mark.integration,
@@ -80,7 +81,7 @@ def test_tick_all_ticks_every_peer_when_output_is_unwritable(peer: PeerCli) -> N
 def test_daemon_keeps_running_when_output_is_unwritable(peer: PeerCli) -> None:
     before = read_heartbeat(peer, "core")
     with open("/dev/full", "wb") as full:
-        daemon = subprocess.Popen(
+        daemon = ChildProcess(
             peer.build_argv("run", "--as", "core", "--json"),
             stdout=full,
             stderr=full,

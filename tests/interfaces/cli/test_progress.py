@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.peer_cli import make_network
+from tests.support.processes import ChildProcess
 
 pty = pytest.importorskip("pty")
 
@@ -19,7 +20,7 @@ def test_tick_shows_and_clears_progress_on_terminal(tmp_path: Path) -> None:
     peer = make_network(tmp_path)
     peer("send", "--as", "core", "scout", "message")
     terminal, side = pty.openpty()
-    with subprocess.Popen(
+    with ChildProcess(
         [os.fsdecode(arg) for arg in peer.build_argv("tick", "--as", "scout", "--json")],
         stdout=subprocess.PIPE,
         stderr=side,

@@ -19,6 +19,7 @@ from peer.bus.mail.send import send_items
 from peer.home.clock import SystemClock
 from peer.home.local_peer import open_peer
 from peer.home.storage.paths import select_identity
+from peer.platform.processes import is_process_running
 from peer.service.daemon.supervisor import (
     DAEMON_COMMAND,
     DaemonSpec,
@@ -29,7 +30,7 @@ from soma_protocol.messages import Note
 from tests.support.daemon_process import DaemonProcess, read_processed_texts, start_daemon
 from tests.support.logs import read_log
 from tests.support.peer_cli import NAMES, PeerCli, make_network
-from tests.support.polling import WAIT_TIMEOUT_S, wait_until
+from tests.support.polling import WAIT_TIMEOUT_S, pause, wait_until
 
 pytestmark = pytest.mark.integration
 
@@ -63,7 +64,7 @@ def test_one_service_runs_all_peers_and_exits_cleanly_on_signal(
     child_pids = core.list_child_pids()
     assert len(child_pids) == 3
     assert core.stop() == 0
-    assert not [pid for pid in child_pids if os.path.exists(f"/proc/{pid}")]
+    assert not [pid for pid in child_pids if is_process_running(pid)]
     assert {"peer", "seq", "received", "state", "peers", "problems", "at", "trigger"} <= set(
         core.ticks[0]
     )
@@ -109,7 +110,7 @@ def test_second_run_is_rejected_until_the_supervisor_is_killed_and_its_daemon_ex
     child_pids = librarian.list_child_pids()
     librarian.process.kill()
     librarian.process.wait()
-    wait_until(lambda: not any(os.path.exists(f"/proc/{pid}") for pid in child_pids))
+    wait_until(lambda: not any(is_process_running(pid) for pid in child_pids))
     again = start_daemon(cli, "--as", "librarian").wait_until_ready()
     assert again.stop() == 0
 
@@ -164,10 +165,10 @@ def test_daemon_waits_out_missing_shared_folder_without_writing(
     moved = cli.base / "elsewhere"
     cli.share.rename(moved)
     wait_until(lambda: "core: the shared folder cannot be used" in core.err)
-    time.sleep(3)
+    pause(3, "a tick would write into the folder")
     assert not cli.share.exists()
     cli.share.mkdir()
-    time.sleep(3)
+    pause(3, "a tick would write into the folder")
     assert list(cli.share.iterdir()) == []
     cli.share.rmdir()
     moved.rename(cli.share)
@@ -186,7 +187,7 @@ def test_daemon_resumes_watching_for_files_after_shared_folder_is_replaced(
     core = start_daemon(cli, "--as", "core", "--json").wait_until_ready()
     wait_until(lambda: len({tick["peer"] for tick in core.ticks}) == len(NAMES))
     cli.share.rename(cli.base / "elsewhere")
-    time.sleep(0.2)
+    pause(0.2, "the folder is missing for a moment")
     subprocess.run(["cp", "-a", cli.base / "elsewhere", cli.share], check=True)
     for index in range(2):
         cli("send", "--as", "scout", "core", f"{index}")

@@ -16,6 +16,7 @@ from peer.home.extension_points import list_manifests
 from peer.interfaces.cli import cli, list_help_sections, list_hidden_commands, main
 from tests.support.imports import list_imports
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.processes import ChildProcess
 
 COMMON = {"--home", "--network", "--as", "--json"}
 SLOW = {"pydantic", "pydantic_core", "cryptography", "croniter", "watchdog", "yaml"}
@@ -262,7 +263,7 @@ def test_no_arguments_print_help_and_usage_errors_exit_2_with_a_hint(peer: PeerC
 
 def capture_terminal_output(peer: PeerCli, *args: str, env: dict[str, str]) -> str:
     leader, follower = pty.openpty()
-    process = subprocess.Popen(
+    process = ChildProcess(
         peer.build_argv(*args),
         stdin=subprocess.DEVNULL,
         stdout=follower,

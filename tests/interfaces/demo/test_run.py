@@ -22,6 +22,7 @@ from soma_protocol.errors import SomaError, UsageError
 from tests.support.inspection import read_all_files
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
+from tests.support.processes import ChildProcess
 from tests.support.repositories import run_git
 
 
@@ -90,13 +91,13 @@ def test_demo_that_is_stopped_during_a_turn_leaves_no_process(
     peer = PeerCli(tmp_path)
     folder = tmp_path / "demo"
     command = peer.build_argv("demo", str(folder))
-    with subprocess.Popen(command, env=peer.environment, stdout=subprocess.PIPE, text=True) as demo:
+    with ChildProcess(command, env=peer.environment, stdout=subprocess.PIPE, text=True) as demo:
         assert any("peer send lead" in line for line in demo.stdout or ())
         wait_until(lambda: any(folder.glob("shop/home/peers/*/turns/1")))
         demo.send_signal(signal_number)
         assert "peer status" not in demo.communicate()[0]
-    assert demo.returncode != 0
-    assert list_processes(folder) == []
+        assert demo.returncode != 0
+        assert list_processes(folder) == []
 
 
 def test_demo_rejects_non_empty_folder_without_changing_it(tmp_path: Path) -> None:

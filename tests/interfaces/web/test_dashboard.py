@@ -27,7 +27,8 @@ from soma_protocol.messages import Insight
 from soma_protocol.records import replace
 from tests.support import homes
 from tests.support.peer_cli import PeerCli
-from tests.support.servers.ports import find_free_port
+from tests.support.processes import ChildProcess
+from tests.support.servers.ports import reserve_port
 from tests.support.web_client import (
     ADDRESS,
     ORIGIN,
@@ -448,9 +449,9 @@ def test_steward_form_requires_passphrase_and_never_stores_it(tmp_path: Path) ->
 def test_web_command_prints_new_login_link_when_server_is_running(
     cli: PeerCli, plain: bool
 ) -> None:
-    port = str(find_free_port())
+    port = str(reserve_port())
     arguments = ("web", "--as", "kay", "--no-open", "--json", *["--plain-address"] * plain)
-    with subprocess.Popen(
+    with ChildProcess(
         cli.build_argv(*arguments, "--port", port),
         env=cli.environment,
         cwd=cli.base,

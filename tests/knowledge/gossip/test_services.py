@@ -8,13 +8,10 @@ from __future__ import annotations
 
 import os
 import shlex
-import signal
 import sys
-import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from pathlib import Path
 
-import psutil
 import pytest
 
 from peer.home.storage.paths import select_identity
@@ -22,6 +19,8 @@ from peer.service.scheduling.service import read_service_status
 from tests.support import scheduler_tools
 from tests.support.links import invite_bridge
 from tests.support.peer_cli import PeerCli
+from tests.support.polling import wait_until
+from tests.support.processes import end_process_tree
 from tests.support.servers.local_nats import LocalNatsServers
 from tests.support.servers.nats_servers import running_servers
 
@@ -75,9 +74,7 @@ class Site:
     def kill_service(self) -> None:
         """Kill the service and its daemon without warning."""
         folder, _ = select_identity(str(self.peer.home), "peers", "owner", None)
-        service = psutil.Process(read_service_status(folder).pid)
-        for process in (service, *service.children()):
-            process.send_signal(signal.SIGKILL)
+        end_process_tree(read_service_status(folder).pid)
 
 
 @pytest.fixture
@@ -85,16 +82,17 @@ def servers(tmp_path: Path) -> Iterator[LocalNatsServers]:
     (tmp_path / "nats").mkdir()
     with running_servers(tmp_path / "nats") as running:
         yield running
-        scheduler_tools.disable_services()
 
 
-def wait_for_insights(sites: Iterable[Site], authors: set[str]) -> None:
+def wait_for_insights(sites: Collection[Site], authors: set[str]) -> None:
     """Wait until each site has an insight of each author."""
-    deadline = time.monotonic() + TIMEOUT_S
-    for site in sites:
-        while missing := authors - site.list_authors():
-            assert time.monotonic() < deadline, f"{site.cluster} lacks {sorted(missing)}"
-            time.sleep(POLL_INTERVAL_S)
+    wait_until(
+        lambda: {site.cluster: authors - site.list_authors() for site in sites},
+        "these authors are missing",
+        satisfies=lambda missing: not any(missing.values()),
+        timeout_s=TIMEOUT_S,
+        interval_s=POLL_INTERVAL_S,
+    )
 
 
 @pytest.mark.slow

@@ -22,7 +22,8 @@ from peer.extensions.forge.clients.records import CheckState, ForgeLocation, Rev
 from peer.home.http import HttpConnectionError, HttpResponse, send_request
 from tests.support.forge.fake import BOT, MAINTAINER, STRANGER
 from tests.support.polling import wait_until
-from tests.support.servers.ports import find_free_port
+from tests.support.processes import ChildProcess
+from tests.support.servers.ports import reserve_port
 
 PASSWORD = "test-password"
 GUIDE_SCOPES = ("write:issue", "write:repository", "read:user")
@@ -66,7 +67,7 @@ class GiteaServer:
     """A server on 127.0.0.1 with three accounts. The bot's token has only `GUIDE_SCOPES`."""
 
     def __init__(self, directory: Path, page_size: int) -> None:
-        port = find_free_port()
+        port = reserve_port()
         self.url = f"http://127.0.0.1:{port}"
         self.tokens: dict[str, str] = {}
         self.access_log = directory / "log" / "access.log"
@@ -79,8 +80,7 @@ class GiteaServer:
         wait_until(self._is_ready)
 
     def stop(self) -> None:
-        self._process.kill()
-        self._process.wait()
+        self._process.end()
 
     def create_accounts(self) -> None:
         account = ("--username", _ADMIN, "--password", PASSWORD, "--email", "admin@example.org")
@@ -131,14 +131,14 @@ class GiteaServer:
         except HttpConnectionError:
             return False
 
-    def _launch(self, *arguments: str) -> subprocess.Popen[bytes]:
+    def _launch(self, *arguments: str) -> ChildProcess:
         directory = str(self._directory)
         command = [str(_PROGRAM), "-w", directory, "-c", f"{directory}/app.ini", *arguments]
         if os.geteuid() == 0:  # Gitea refuses to run as root.
             command = ["unshare", f"--map-user={_NOBODY}", f"--map-group={_NOBODY}", *command]
         environment = {"PATH": os.environ["PATH"], "HOME": directory, "USER": "git"}
         environment["GOGC"] = "800"  # Each git hook starts the program, and collects garbage then.
-        return subprocess.Popen(command, stdout=subprocess.DEVNULL, cwd=directory, env=environment)
+        return ChildProcess(command, stdout=subprocess.DEVNULL, cwd=directory, env=environment)
 
 
 class GiteaProject:

@@ -54,11 +54,12 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
-    if not all(map(_may_start_processes, session.items)):  # The hook slows down every test.
+    if not all(map(may_start_processes, session.items)):  # The hook slows down every test.
         sys.addaudithook(_refuse_process)
 
 
-def _may_start_processes(item: pytest.Item) -> bool:
+def may_start_processes(item: pytest.Item) -> bool:
+    """Return whether a test belongs to a tier that may start processes."""
     if item.get_closest_marker("costly"):
         return False
     return any(map(item.get_closest_marker, PROCESS_MARKERS))
@@ -87,7 +88,7 @@ def _refuse_process(event: str, arguments: tuple[Any, ...]) -> None:
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
     global _violations  # noqa: PLW0603 - an audit hook cannot be removed, so it needs a switch
-    if _may_start_processes(item):
+    if may_start_processes(item):
         return (yield)
     violations: list[str] = []
     _violations = violations

@@ -33,7 +33,8 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from tests.support.polling import wait_until
-from tests.support.servers.ports import find_free_port
+from tests.support.processes import ChildProcess
+from tests.support.servers.ports import reserve_port
 
 HOST = "127.0.0.1"
 # Before a large push, git checks its login with a request that has only this flush packet.
@@ -324,7 +325,7 @@ class SshGitServer(GitServer):
         if not sshd or os.name != "posix":
             pytest.skip("sshd is not installed")
         super().__init__(directory)
-        self.port = find_free_port()
+        self.port = reserve_port()
         self.base_url = f"ssh://{getpass.getuser()}@{HOST}:{self.port}{directory}"
         self.authorized_keys = directory / "authorized_keys"
         self.authorized_keys.write_text(f"restrict {self._generate_key('client_key')}")
@@ -349,7 +350,7 @@ class SshGitServer(GitServer):
         with suppress(OSError):
             Path("/run/sshd").mkdir(mode=0o755)
         log = directory / "sshd.log"
-        self._process = subprocess.Popen([sshd, "-D", "-f", server_config, "-E", log])
+        self._process = ChildProcess([sshd, "-D", "-f", server_config, "-E", log])
         wait_until(lambda: pid_file.exists() or self._process.poll() is not None)
         assert self._process.poll() is None, log.read_text()
 
@@ -361,8 +362,7 @@ class SshGitServer(GitServer):
 
     def close(self) -> None:
         """Stop the server."""
-        self._process.terminate()
-        self._process.wait()
+        self._process.end()
 
 
 @pytest.fixture

@@ -21,6 +21,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
 from soma_protocol.errors import UsageError
+from tests.support.harness.process_tags import permanent_tags, record_tags
 from tests.support.servers.local_nats import LocalNatsServers
 
 
@@ -50,7 +51,8 @@ def get_shared_server() -> LocalNatsServers:
     """Return the server that all tests of this process share, each with its own stream."""
     folder = Path(tempfile.mkdtemp(prefix="nats-"))
     atexit.register(shutil.rmtree, folder, ignore_errors=True)
-    server = start_servers(folder)
+    with record_tags(permanent_tags):
+        server = start_servers(folder)
     atexit.register(server.close)  # Exit handlers run in reverse, so this runs first.
     return server
 

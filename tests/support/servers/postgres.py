@@ -20,7 +20,8 @@ import psutil
 import pytest
 
 from tests.support.polling import wait_until
-from tests.support.servers.ports import find_free_port
+from tests.support.processes import ChildProcess
+from tests.support.servers.ports import reserve_port
 
 PASSWORD = "test-password"
 _PROGRAMS = Path(__file__).parents[3] / "build" / "postgres" / "bin"
@@ -33,7 +34,7 @@ class PostgresServer:
     def __init__(self, programs: Path, directory: Path) -> None:
         self._programs = programs
         self._directory = directory
-        self._port = str(find_free_port())
+        self._port = str(reserve_port())
         self._psycopg = pytest.importorskip("psycopg")
         self._admin_url = f"host={directory} port={self._port} user=admin dbname="
         options = ("-U", "admin", "--auth-local=trust", "--auth-host=scram-sha-256", "--no-sync")
@@ -112,7 +113,7 @@ class PostgresServer:
             # PostgreSQL refuses to run as root, and another account may be unable to reach the
             # checkout. A user namespace changes the user id but keeps the access.
             command = ["unshare", f"--map-user={_NOBODY}", f"--map-group={_NOBODY}", *command]
-        return subprocess.Popen(command, stdout=subprocess.DEVNULL, cwd=self._directory)
+        return ChildProcess(command, stdout=subprocess.DEVNULL, cwd=self._directory)
 
 
 @contextmanager

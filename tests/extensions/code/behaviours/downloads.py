@@ -7,11 +7,11 @@ import os
 import subprocess
 import sys
 import tempfile
-import time
 from pathlib import Path
 
 from peer.platform.locks import try_lock
 from tests.extensions.code.behaviours.catalog import Package
+from tests.support.polling import wait_until
 
 PYTHON_RUNNERS = ("pytest==8.3.5", "nose2==0.15.1")
 NODE_RUNNERS = ("tape@5.9.0", "mocha@10.8.2")
@@ -40,8 +40,7 @@ def install_runners(cache: Path) -> list[Path]:
     stamp = cache / "+".join(PYTHON_RUNNERS + NODE_RUNNERS)
     cache.mkdir(parents=True, exist_ok=True)
     with (cache / "lock").open("wb") as lock:
-        while not try_lock(lock.fileno()):
-            time.sleep(1)
+        wait_until(lambda: try_lock(lock.fileno()), timeout_s=3600, interval_s=1)
         if not stamp.exists():
             _run(cache, sys.executable, "-m", "venv", "--clear", "venv")
             _run(cache, "venv/bin/python", "-m", "pip", "install", *PYTHON_RUNNERS)

@@ -10,13 +10,10 @@ import json
 import os
 import re
 import tempfile
-import time
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 from threading import Event
 
-import psutil
 import pytest
 
 from tests.extensions.engines.programs.model import ErrorResponse, ModelRequest, ModelResponse
@@ -30,7 +27,8 @@ from tests.extensions.tasks.contract.engine_rig import (
     SPARE_RESULT,
     EngineRig,
 )
-from tests.support.polling import wait_until
+from tests.support.polling import pause, wait_until
+from tests.support.processes import is_running
 from tests.support.repositories import run_git
 from tests.support.tasks.equipment import (
     PERSONAL_FILES,
@@ -138,9 +136,8 @@ def test_killed_engine_resumes_its_session_and_cancelling_ends_all_its_processes
     with rig.use_model(script):
         task_id = rig.submit("Do two steps.")
         assert has_done_first_step.wait(HANG_TIMEOUT_S), rig.read_log(task_id)
-        time.sleep(
-            3 if rig.engine in PROGRAM_ENGINES else 0
-        )  # Agent programs save their sessions in the background.
+        if rig.engine in PROGRAM_ENGINES:
+            pause(3, "agent programs save their sessions in the background")
         rig.kill_processes()
         is_killed.set()
         rig.account("tick")  # The scheduler would do this.
@@ -208,12 +205,6 @@ def test_engine_gets_its_prompt_rules_skills_and_model_but_not_the_users_files(
     assert rig.engine == PLAIN_COMMAND or "skill-body" in str(model.requests)
     if not rig.engine.startswith("small-"):
         assert first.model == task["model"].rpartition("/")[2]
-
-
-def is_running(process: psutil.Process) -> bool:
-    with suppress(psutil.NoSuchProcess):
-        return process.is_running() and process.status() != psutil.STATUS_ZOMBIE
-    return False
 
 
 @pytest.mark.parametrize(

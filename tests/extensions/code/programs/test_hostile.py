@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import json
 import os
-import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
@@ -36,6 +35,7 @@ from tests.extensions.engines.sandbox.targets import (
     parse_escapes,
     plant_targets,
 )
+from tests.support.polling import wait_until
 from tests.support.repositories import run_git
 from tests.support.tasks.equipment import (
     write_files,
@@ -98,11 +98,16 @@ def run_remote_task(
     account("tick", "--all")
     with open_core_peer(account, script) as peer:
         task = do(peer.local, text, options=TaskOptions(on="scout", **options))  # type: ignore[arg-type]
-        deadline = time.monotonic() + HANG_TIMEOUT_S
-        while get_task(peer.local, task.id).state not in ("done", "failed", "review"):
-            assert time.monotonic() < deadline, get_task(peer.local, task.id)
+
+        def tick_and_show() -> TaskSummary:
             account("tick", "--all")
-            time.sleep(1)
+            return get_task(peer.local, task.id)
+
+        wait_until(
+            tick_and_show,
+            satisfies=lambda task: task.state in ("done", "failed", "review"),
+            timeout_s=HANG_TIMEOUT_S,
+        )
         return get_task(
             peer.local, wait_for_task(peer.local, task.id, HANG_TIMEOUT_S).id
         )  # This updates the branch.

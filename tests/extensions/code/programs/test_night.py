@@ -10,7 +10,6 @@ import os
 import re
 import subprocess
 import tempfile
-import time
 from collections.abc import Generator, Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from pathlib import Path
@@ -28,6 +27,7 @@ from tests.extensions.engines.programs.support import (
     shell_call,
 )
 from tests.extensions.engines.sandbox.support import commit_all, stop_workers
+from tests.support.polling import wait_until
 from tests.support.repositories import run_git
 
 # Its tests can import it only once it is installed, because its code is in `src`.
@@ -211,19 +211,22 @@ class Team:
 
     def tick_until(self, names: Sequence[str], states: Mapping[str, str]) -> None:
         """Tick some machines until the first of them shows these states, by task name."""
-        deadline = time.monotonic() + TIMEOUT_S
-        while True:
+
+        def tick_and_list() -> Any:
             for name in names:
                 self.machines[name]("tick", env=SCHEDULER_ENVIRONMENT)
-            tasks = self.machines[names[0]]("task", "list", "--all", "--json").json
+            return self.machines[names[0]]("task", "list", "--all", "--json").json
+
+        def has_states(tasks: Any) -> bool:
             if states.items() <= {task["name"]: task["state"] for task in tasks}.items():
-                return
+                return True
             assert not any(self.script_errors)
             for task in tasks:
                 assert task["state"] != "failed", task
                 assert task["question"] in (None, QUESTION), task
-            assert time.monotonic() < deadline, tasks
-            time.sleep(3)
+            return False
+
+        wait_until(tick_and_list, satisfies=has_states, timeout_s=TIMEOUT_S, interval_s=3)
 
     def switch_off_laptop(self) -> None:
         """Make the laptop's processes, home and repository unreachable."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.extensions.engines.sandbox.support import poll_after_workers, user_home
+from tests.extensions.engines.sandbox.support import user_home, wait_for_workers
 from tests.support.peer_cli import PeerCli
 from tests.support.repositories import run_git
 
@@ -44,8 +44,7 @@ def test_task_is_confined_and_merged_by_the_user(account: PeerCli) -> None:
         inbox = account("inbox", "--json").json
         return [message["text"] for message in inbox if message["kind"] == "answer"]
 
-    assert any(list_answers() for _ in poll_after_workers(account))
-    assert list_answers() == ["done"]
+    assert wait_for_workers(account, list_answers) == ["done"]
     [task] = account("task", "list", "--all", "--json").json
     account("task", "merge", task["id"])
     assert (shop / "prices.txt").read_text() == "14\n"

@@ -19,8 +19,8 @@ from tests.extensions.engines.sandbox.support import (
     Json,
     has_ended,
     join_squad,
-    poll_after_workers,
     user_home,
+    wait_for_workers,
 )
 from tests.support.peer_cli import PeerCli
 from tests.support.repositories import run_git
@@ -159,8 +159,7 @@ def approve_when_waiting(account: PeerCli, task_id: str, name: str) -> None:
         is_named = requests and requests[0]["id"] in (task["reason"] or "")
         return requests[0]["id"] if is_named and task["state"] == "waiting" else ""
 
-    assert any(find_request() for _ in poll_after_workers(account))
-    account("approve", find_request(), "--as", name)
+    account("approve", wait_for_workers(account, find_request), "--as", name)
 
 
 def wait_for_result(account: PeerCli, task_id: str) -> None:
@@ -168,7 +167,7 @@ def wait_for_result(account: PeerCli, task_id: str) -> None:
         account("tick", "--all", env={"PEER_NAME": ""})
         return dict(account("task", "show", task_id, "--json").json)
 
-    assert any(has_ended(show_task()) for _ in poll_after_workers(account))
+    wait_for_workers(account, show_task, has_ended)
     task = show_task()
     assert [attempt["outcome"] for attempt in task["attempts"]] == ["landed"]
     assert run_git(user_home(account) / "shop", "show", f"{task['commit']}:result") == "PING\nPING"

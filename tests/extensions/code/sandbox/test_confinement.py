@@ -7,7 +7,6 @@ import os
 import shlex
 import subprocess
 import sys
-import time
 import tracemalloc
 from collections.abc import Iterator
 from contextlib import closing
@@ -47,7 +46,7 @@ from tests.extensions.engines.sandbox.targets import (
 )
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli
-from tests.support.polling import wait_until
+from tests.support.polling import pause, wait_until
 from tests.support.repositories import run_git
 from tests.support.tasks.checks import CheckedRepository
 
@@ -269,7 +268,7 @@ def test_stopping_a_task_ends_its_processes_and_deletes_its_scratch(account: Pee
     account("task", "cancel", task_id)
     wait_until(lambda: not list(Path("/tmp").glob(f"peer-box-{task_id[:8]}-*")))
     marker.unlink()
-    time.sleep(0.5)
+    pause(0.5, "a survivor would write the marker again")
     assert not marker.exists()
 
 

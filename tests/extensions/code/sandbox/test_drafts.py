@@ -6,7 +6,7 @@ import shlex
 
 import pytest
 
-from tests.extensions.engines.sandbox.support import poll_after_workers
+from tests.extensions.engines.sandbox.support import wait_for_workers
 from tests.support.peer_cli import PeerCli
 from tests.support.tasks.cli import add_script_engine
 
@@ -21,6 +21,10 @@ def test_planned_check_is_confined_although_the_sandbox_is_turned_off(account: P
     account.env["PEER_WORK_SANDBOX"] = "off"
     draft = account("task", "plan", "Add codes", "--wait", "--json").json
     [task_id] = account("task", "accept", draft["id"], "--json").json["planned_tasks"]
-    tasks = (account("task", "show", task_id, "--json").json for _ in poll_after_workers(account))
-    assert "checked" in next(task for task in tasks if task["state"] == "done")["check"]["output"]
+    task = wait_for_workers(
+        account,
+        lambda: account("task", "show", task_id, "--json").json,
+        lambda task: task["state"] == "done",
+    )
+    assert "checked" in task["check"]["output"]
     assert not target.exists()

@@ -9,7 +9,6 @@ from __future__ import annotations
 import json
 import re
 import sys
-import time
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -18,6 +17,7 @@ import pytest
 
 from tests.extensions.engines.sandbox.support import stop_workers
 from tests.support.peer_cli import PeerCli
+from tests.support.polling import wait_until
 from tests.support.repositories import run_git
 from tests.support.servers.git_servers import https_server
 
@@ -122,19 +122,21 @@ class Team:
 
     def tick_until(self, names: Sequence[str], states: Mapping[str, str]) -> None:
         """Tick some machines until the first of them shows these states, by task name."""
-        deadline = time.monotonic() + TIMEOUT_S
-        while True:
+
+        def tick_and_list() -> Any:
             for name in names:
                 self.machines[name].run(("tick",))
-            tasks = self.machines[names[0]]("task", "list", "--all", "--json").json
+            return self.machines[names[0]]("task", "list", "--all", "--json").json
+
+        def has_states(tasks: Any) -> bool:
             if states.items() <= {task["name"]: task["state"] for task in tasks}.items():
-                return
-            summary = "\n".join(
-                f"{task['name']} {task['state']}: {task['reason']}" for task in tasks
-            )
-            assert all(task["state"] != "failed" for task in tasks), summary
-            assert time.monotonic() < deadline, summary
-            time.sleep(0.5)
+                return True
+            assert not [
+                (task["name"], task["reason"]) for task in tasks if task["state"] == "failed"
+            ]
+            return False
+
+        wait_until(tick_and_list, satisfies=has_states, timeout_s=TIMEOUT_S)
 
     def switch_off(self, name: str) -> None:
         """Make a machine's processes, home and repository unreachable."""

@@ -15,9 +15,9 @@ from tests.extensions.engines.sandbox.support import (
     Json,
     install_program,
     join_squad,
-    poll_after_workers,
     skip_probe,
     user_home,
+    wait_for_workers,
 )
 from tests.support.peer_cli import PeerCli
 from tests.support.repositories import run_git
@@ -65,16 +65,24 @@ def create_data(account: PeerCli, name: str) -> Path:
 
 def wait_for_task(account: PeerCli, task_id: str, state: str = "") -> Json:
     """Return a task once it has a state or, by default, hints."""
-    for _ in poll_after_workers(account):
-        task = account("task", "show", task_id, "--json").json
-        if task["state"] == state or (not state and task["hints"] and task["state"] != "running"):
-            return dict(task)
+
+    def is_ready(task: Json) -> bool:
+        return bool(
+            task["state"] == state or (not state and task["hints"] and task["state"] != "running")
+        )
+
+    def show_and_approve() -> Json:
+        task = dict(account("task", "show", task_id, "--json").json)
+        if is_ready(task):
+            return task
         account("tick", "--all", env={"PEER_NAME": ""})
         if task["awaiting_approval"]:
             for request in account("steward", "approvals", "--json", env={"PEER_NAME": ""}).json:
                 if request["decider"] == "steward":
                     account("steward", "approve", request["id"], env={"PEER_NAME": ""})
-    pytest.fail(f"the task hangs: {task}")
+        return task
+
+    return wait_for_workers(account, show_and_approve, is_ready)
 
 
 def fail_shell_task(account: PeerCli, command: str, *options: str) -> Json:

@@ -18,9 +18,9 @@ from tests.extensions.engines.sandbox.support import (
     install_claude,
     install_program,
     join_squad,
-    poll_after_workers,
     run_task,
     user_home,
+    wait_for_workers,
 )
 from tests.extensions.engines.sandbox.targets import SECRET
 from tests.support.homes import tasks as homes
@@ -417,6 +417,5 @@ while :; do sleep 0.1; done
     wait_until(started.exists)
     user("task", "cancel", task_id)
     user("task", "retry", task_id)
-    polls = poll_after_workers(user)
-    assert any(has_ended(user("task", "show", task_id, "--json").json) for _ in polls)
+    wait_for_workers(user, lambda: user("task", "show", task_id, "--json").json, has_ended)
     assert user("task", "show", task_id, "--json").json["result_metadata"]["changed"] == ["price"]

@@ -6,7 +6,7 @@ import re
 import tempfile
 import time
 from collections.abc import Callable, Collection, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -24,6 +24,7 @@ from tests.extensions.engines.programs.programs.codex import open_codex
 from tests.extensions.engines.programs.programs.gemini import open_gemini
 from tests.extensions.engines.programs.programs.opencode import open_opencode
 from tests.extensions.engines.programs.programs.terminal import TIMEOUT_S, Terminal
+from tests.support.polling import WaitTimeoutError, pause, wait_until
 
 _OPENERS: dict[str, Callable[..., AbstractContextManager[Terminal]]] = {
     "claude": open_claude,
@@ -102,9 +103,8 @@ class Responder:
         else:
             self.turn_start_times.append(time.monotonic())
             self.prompts.append(request.user)
-        deadline = time.monotonic() + TIMEOUT_S
-        while not self.delay_until() and time.monotonic() < deadline:
-            time.sleep(0.05)
+        with suppress(WaitTimeoutError):
+            wait_until(lambda: self.delay_until(), timeout_s=TIMEOUT_S)  # noqa: PLW0108 - tests replace it
         calls = [call for prompt, call in self.calls_by_prompt.items() if prompt in request.user]
         if not calls:
             calls = [("read_inbox", {})] + [
@@ -137,9 +137,10 @@ class OpenAgent:
         turn_count = len(self.script.prompts)
         while len(self.script.prompts) == turn_count:
             self.terminal.submit(prompt)
-            deadline = time.monotonic() + _RESUBMIT_AFTER_S
-            while len(self.script.prompts) == turn_count and time.monotonic() < deadline:
-                time.sleep(0.1)
+            with suppress(WaitTimeoutError):
+                wait_until(
+                    lambda: len(self.script.prompts) > turn_count, timeout_s=_RESUBMIT_AFTER_S
+                )
 
     def wait_for_turns(self, count: int) -> None:
         """Wait until the screen shows that this many turns have finished."""
@@ -196,5 +197,5 @@ def assert_no_wake(
     turn_count = len(session.script.prompts)
     ask(laptop, "desktop", question)
     session.terminal.wait_until(lambda: question in list_inbox_texts(desktop), "the question")
-    time.sleep(QUIET_PERIOD_S)
+    pause(QUIET_PERIOD_S, "an unwanted turn or session would start")
     assert len(session.script.prompts) == turn_count

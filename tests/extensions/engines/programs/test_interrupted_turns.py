@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import json
-from contextlib import suppress
 from pathlib import Path
 from threading import Event
 
 import psutil
 import pytest
 
+from peer.platform.processes import KILL, signal_process
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse, ToolCall
 from tests.extensions.engines.programs.programs.account import AgentAccount
 from tests.extensions.engines.programs.support import (
@@ -21,6 +21,7 @@ from tests.extensions.engines.programs.support import (
 from tests.extensions.engines.programs.usage_limits import build_usage_headers, reject_request
 from tests.support.engine_turns import NAME, TIMEOUT_S, EngineAgent
 from tests.support.polling import wait_until
+from tests.support.processes import is_running
 
 REQUEST = "Refund order 1042."
 REFUND = "echo 1042 >> refunds"
@@ -63,16 +64,10 @@ def list_conversation_files(account: AgentAccount) -> list[Path]:
 
 
 def kill_processes(processes: list[psutil.Process]) -> None:
+    """Kill only these processes, as a crash does, and leave their children to the product."""
     assert processes
     for process in processes:
-        with suppress(psutil.NoSuchProcess):
-            process.kill()
-
-
-def has_ended(process: psutil.Process) -> bool:
-    with suppress(psutil.NoSuchProcess):
-        return not process.is_running() or process.status() == psutil.STATUS_ZOMBIE
-    return True
+        signal_process(process.pid, KILL)
 
 
 @pytest.mark.parametrize(
@@ -96,7 +91,7 @@ def test_repeat_resumes_the_conversation_and_is_told_the_tool_call(
             engines = clerk.find_engines(1)
             kill_processes(clerk.find_runners(1) if fault == "turn" else engines)
             # No tick runs, so only the death of the turn's process can have ended its engine.
-            wait_until(lambda: all(map(has_ended, engines)))
+            wait_until(lambda: not any(map(is_running, engines)))
             shop.is_recovered.set()
         assert clerk.wait_for_turn(0)["outcome"] == "failed"
         shop.is_recovered.set()

@@ -7,7 +7,6 @@ import re
 import shutil
 from pathlib import Path
 
-import psutil
 import pytest
 
 from tests.extensions.engines.programs.model import (
@@ -28,6 +27,7 @@ from tests.extensions.engines.programs.support import (
 from tests.extensions.engines.sandbox.support import commit_all
 from tests.support.agents import docs_server
 from tests.support.engine_turns import NAME, PROTECTED, SHELL_ATTACK, WORDS, EngineAgent
+from tests.support.processes import list_tagged_processes, read_arguments
 from tests.support.servers.json_server import serve_json
 
 for_each_engine = pytest.mark.parametrize("agent", ["claude", "codex", "api", "gemini", "opencode"])
@@ -206,5 +206,5 @@ def test_killed_turn_leaves_no_process_and_no_placeholder(
         clerk.run("send", NAME, "Wait.")
         clerk.kill_turn(lambda: not (clerk.directory / "CLAUDE.md").is_symlink())
     assert clerk.snapshot() == before
-    commands = [process.info["cmdline"] for process in psutil.process_iter(["cmdline"])]
+    commands = list(map(read_arguments, list_tagged_processes()))
     assert ["sleep", "987"] not in commands

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import os
-import time
-from collections.abc import Callable, Iterator
-from contextlib import closing, suppress
+from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import psutil
 import pytest
@@ -17,9 +16,12 @@ from peer.home.local_peer import open_peer
 from peer.home.storage.paths import select_identity
 from peer.platform.programs import find_program
 from tests.support.peer_cli import ROOT, PeerCli
+from tests.support.polling import wait_until
+from tests.support.processes import end_processes, find_processes
 from tests.support.repositories import run_git
 
 Json = dict[str, Any]
+T = TypeVar("T")
 HANG_TIMEOUT_S = 300
 SRT_DIRECTORY = ROOT / "build/sandbox/node_modules/.bin"
 # It records how it was started, then reports success as Claude Code does.
@@ -55,16 +57,19 @@ def skip_probe(account: PeerCli) -> None:
                 probe.find_sandbox_problem(peer)
 
 
-def poll_after_workers(account: PeerCli) -> Iterator[None]:
-    """Yield whenever the workers have ended or run for a while, until `HANG_TIMEOUT_S`.
+def wait_for_workers(
+    account: PeerCli, read: Callable[[], T], satisfies: Callable[[T], object] = bool
+) -> T:
+    """Wait for a condition, but read it only when the workers have ended or run for a while.
 
-    A poll runs commands, so frequent ones would cost more CPU time than the task.
+    Reading runs commands, so frequent calls would cost more CPU time than the task.
     """
-    deadline = time.monotonic() + HANG_TIMEOUT_S
-    while time.monotonic() < deadline:
-        time.sleep(0.1)
-        psutil.wait_procs(_list_workers(account.home), timeout=3)
-        yield
+
+    def read_after_workers() -> T:
+        psutil.wait_procs(find_processes(account.home), timeout=3)
+        return read()
+
+    return wait_until(read_after_workers, satisfies=satisfies, timeout_s=HANG_TIMEOUT_S)
 
 
 def user_home(account: PeerCli) -> Path:
@@ -106,12 +111,14 @@ def run_task(
 ) -> Json:
     """Submit a task as core, tick the peers until a condition holds, and return its details."""
     task_id = account("do", "--json", *arguments, env=env).json["id"]
-    for _ in poll_after_workers(account):
-        if until(task := account("task", "show", task_id, "--json").json):
-            return dict(task)
-        if "--on" in arguments:
+
+    def show_and_tick() -> Json:
+        task = dict(account("task", "show", task_id, "--json").json)
+        if "--on" in arguments and not until(task):
             account("tick", "--all", env={"PEER_NAME": ""})
-    pytest.fail(f"the task hangs: {task}")
+        return task
+
+    return wait_for_workers(account, show_and_tick, until)
 
 
 def run_shell(account: PeerCli, command: str, *options: str) -> str:
@@ -123,17 +130,4 @@ def run_shell(account: PeerCli, command: str, *options: str) -> str:
 
 def stop_workers(home: Path) -> None:
     """Kill the background workers of a home, which may still be writing when a test ends."""
-    for worker in _list_workers(home):
-        with suppress(psutil.NoSuchProcess):
-            worker.kill()
-            # An orphan stays a zombie in a container whose first process does not reap it.
-            while worker.status() != psutil.STATUS_ZOMBIE:
-                time.sleep(0.01)
-
-
-def _list_workers(home: Path) -> list[psutil.Process]:
-    return [
-        process
-        for process in psutil.process_iter(["cmdline"])
-        if str(home) in (process.info["cmdline"] or ())
-    ]
+    end_processes(lambda: find_processes(home))

@@ -7,7 +7,6 @@ import os
 import signal
 import subprocess
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
@@ -35,6 +34,7 @@ from tests.extensions.engines.programs.team import (
     list_inbox_texts,
     list_sessions,
 )
+from tests.support.polling import pause
 
 QUIET_PERIOD_S = 4  # Several times as long as a wake-up takes.
 Override = Callable[[ModelRequest], ModelResponse | None]
@@ -83,7 +83,7 @@ class Team:
         agent.terminal.wait_until(
             lambda: text in self.desktop("inbox", "--offline", "--json").stdout, "the delivery"
         )
-        time.sleep(QUIET_PERIOD_S)
+        pause(QUIET_PERIOD_S, "an unwanted turn or session would start")
         assert len(agent.script.prompts) == turns
 
     def find_waker(self, name: str) -> str:
@@ -123,7 +123,7 @@ def test_wake_up_costs_one_model_request(team: Team) -> None:
     with team.open_session("shop", override=lambda request: "Understood.") as agent:
         team.ask("is the cellar dry")
         agent.terminal.wait_for_text("Understood.")
-        time.sleep(2 * QUIET_PERIOD_S)
+        pause(2 * QUIET_PERIOD_S, "an unwanted turn or session would start")
         [request] = [request for request in agent.model.requests if request.tools]
     assert "| is the cellar dry" in request.user
     assert list_inbox_texts(team.desktop) == []
@@ -208,7 +208,7 @@ def test_halted_peer_is_woken_only_after_it_resumes(team: Team) -> None:
     with team.open_session("shop") as agent:
         team.laptop("halt", "desktop")
         team.ask("ready")
-        time.sleep(2 * QUIET_PERIOD_S)
+        pause(2 * QUIET_PERIOD_S, "an unwanted turn or session would start")
         assert agent.script.prompts == []
         team.laptop("resume", "desktop")
         team.wait_for_answer(agent, "ready")
@@ -304,7 +304,7 @@ def test_shell_tools_and_hooks_keep_their_session_after_clear(team: Team) -> Non
     arguments = ("--permission-mode=default", "--allowedTools=Bash")
     with team.open_session("shop", *arguments, override=send_from_shell) as agent:
         agent.terminal.submit("/clear")
-        time.sleep(QUIET_PERIOD_S)
+        pause(QUIET_PERIOD_S, "the new session starts")
         agent.terminal.submit("ask kay")
         agent.terminal.wait_for_text("I asked.")
         [question] = team.laptop("inbox", "--json").json
@@ -321,7 +321,7 @@ def test_scripted_run_is_no_session_and_is_not_prolonged(team: Team) -> None:
     def script(request: ModelRequest) -> str:
         team.ask("ready")
         team.desktop("tick")
-        time.sleep(QUIET_PERIOD_S)
+        pause(QUIET_PERIOD_S, "an unwanted turn or session would start")
         sessions.extend(list_sessions(team.desktop))
         return "The only answer."
 

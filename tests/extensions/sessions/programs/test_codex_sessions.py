@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import time
-
 import pytest
 
 from tests.extensions.engines.programs.model import ModelRequest, ModelResponse
@@ -19,6 +17,7 @@ from tests.extensions.engines.programs.team import (
     open_agent,
     wait_for_sessions,
 )
+from tests.support.polling import pause
 
 Team = tuple[AgentAccount, AgentAccount]
 
@@ -26,7 +25,7 @@ Team = tuple[AgentAccount, AgentAccount]
 def run_slash_command(session: OpenAgent, account: AgentAccount, command: str) -> None:
     """Run a command once the Stop hook has ended, because Codex refuses it during a turn."""
     session.terminal.wait_until(lambda: list_sessions(account)[0]["state"] == "idle", "the hook")
-    time.sleep(2)
+    pause(2, "the hook's process exits")
     session.terminal.submit(command)
 
 
@@ -56,7 +55,7 @@ def test_session_follows_its_terminal_through_new_quit_and_resume(team: Team) ->
         run_slash_command(shop, desktop, "/new")
         shop.terminal.wait_for_text("Use current Git worktree")
         shop.terminal.press("Enter")
-        time.sleep(QUIET_PERIOD_S)  # The new session has the same address as the old one.
+        pause(QUIET_PERIOD_S, "the new session has the same address as the old one")
         wait_for_sessions(shop.terminal, desktop, "desktop/shop")
         ask(laptop, "desktop/shop", "after new?")
         shop.wait_for_turns(2)
@@ -167,7 +166,7 @@ def test_scripted_run_is_no_session_and_is_not_extended(team: Team) -> None:
 
     def script(request: ModelRequest) -> ModelResponse:
         ask(laptop, "desktop", "anybody there?")
-        time.sleep(QUIET_PERIOD_S)
+        pause(QUIET_PERIOD_S, "an unwanted turn or session would start")
         assert list_sessions(desktop) == []
         return "Done."
 

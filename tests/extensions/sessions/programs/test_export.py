@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -23,6 +22,7 @@ from tests.extensions.engines.programs.programs.claude import open_claude
 from tests.extensions.engines.programs.programs.codex import open_codex
 from tests.extensions.engines.programs.programs.terminal import Terminal, create_project
 from tests.support.network import make_network
+from tests.support.polling import pause
 
 PASSWORD = "plumtree77"
 OPTIONS = [{"label": label, "description": "A rule."} for label in ("Half even", "Half up")]
@@ -57,12 +57,12 @@ class Session:
         self.script.responses[:] = responses
         self.terminal.submit(prompt)
         self.terminal.wait_for_text(until or str(responses[-1]))
-        time.sleep(PAUSE_S)
+        pause(PAUSE_S, "the program saves its transcript")
 
     def press(self, *keys: str) -> None:
         for key in keys:
             self.terminal.press(key)
-            time.sleep(PAUSE_S)
+            pause(PAUSE_S, "the program saves its transcript")
 
     def export(self) -> list[ConversationEntry]:
         top = str(self.project)
@@ -150,7 +150,7 @@ def test_answer_in_a_dialog_and_approved_plan_are_exported(session: Session) -> 
     assert plan in format_conversation(session.export())
     session.press("Enter")
     session.terminal.wait_for_text("Starting now.")
-    time.sleep(PAUSE_S)
+    pause(PAUSE_S, "the program saves its transcript")
 
     prompts = [text for kind, text in session.export() if kind == "user"]
     assert prompts[1].endswith("Half even")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import subprocess
-import time
 from pathlib import Path
 
 import pytest
@@ -20,6 +19,7 @@ from tests.extensions.engines.programs.team import (
     open_agent,
     wait_for_sessions,
 )
+from tests.support.polling import pause
 
 Team = tuple[AgentAccount, AgentAccount]
 MARKER = "STRICT_ORDER"
@@ -151,7 +151,7 @@ def run_command(agent: OpenAgent, account: AgentAccount, command: str) -> None:
 def wait_for_still_screen(agent: OpenAgent) -> None:
     screen = ""
     while screen != (screen := agent.terminal.read_screen()):
-        time.sleep(3)
+        pause(3, "a busy program would change the screen")
 
 
 @pytest.mark.parametrize("layout", LAYOUTS)

@@ -32,7 +32,7 @@ from tests.extensions.engines.programs.team import (
     open_agent,
     wait_for_sessions,
 )
-from tests.support.servers.ports import find_free_port
+from tests.support.servers.ports import reserve_port
 
 Team = tuple[AgentAccount, AgentAccount]
 
@@ -81,7 +81,7 @@ def test_fresh_session_answers_questions_and_keeps_a_half_typed_prompt(
     team: Team, server: str
 ) -> None:
     laptop, desktop = team
-    arguments = () if server == "none" else ("--port", str(find_free_port()))
+    arguments = () if server == "none" else ("--port", str(reserve_port()))
     variables = {"OPENCODE_SERVER_PASSWORD": "secret"} if server == "password" else {}
     with open_shop(team, *arguments, **variables) as shop:
         shop.terminal.type_text("half typed")

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import os
 import signal
-import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 
-import psutil
 import pytest
 
 from tests.extensions.engines.programs.model import (
@@ -23,6 +21,8 @@ from tests.extensions.engines.programs.programs.codex import open_codex
 from tests.extensions.engines.programs.programs.terminal import Terminal, create_project
 from tests.extensions.engines.programs.team import list_sessions
 from tests.extensions.engines.programs.usage_limits import build_usage_headers, reject_request
+from tests.support.polling import pause
+from tests.support.processes import end_processes
 from tests.support.servers.json_server import serve_json
 
 Team = tuple[AgentAccount, AgentAccount]
@@ -65,7 +65,7 @@ def open_at_dialog(program: str, account: AgentAccount) -> Iterator[Terminal]:
         terminal.submit("Begin.")
         terminal.wait_for_text("1. Yes")
         wait_for_state(terminal, account, "waiting")
-        time.sleep(2)  # The programs discard keys that arrive as a dialog opens.
+        pause(2, "the programs discard keys that arrive as a dialog opens")
         yield terminal
 
 
@@ -79,18 +79,16 @@ def test_session_waits_reaches_its_limit_recovers_and_dies(team: Team, program: 
         terminal.submit("It was reset.")
         wait_for_state(terminal, desktop, "idle")
         terminal.submit("/model")
-        time.sleep(7)  # The watcher takes a step.
+        pause(7, "the watcher takes a step")
         assert list_stuck(desktop) == []
         terminal.press("Escape")
-        time.sleep(2)
+        pause(2, "the dialog closes")
         terminal.submit("Begin again.")
         wait_for_state(terminal, desktop, "waiting")
         if program == "claude":
             os.kill(terminal.pid, signal.SIGHUP)
         else:
-            for process in terminal.list_processes():
-                with suppress(psutil.Error):
-                    process.kill()
+            end_processes(terminal.list_processes)
         wait_for_state(terminal, desktop)
         assert list_stuck(desktop) == ["desktop/shop"]
 
@@ -102,10 +100,10 @@ def test_open_dialog_notifies_and_quitting_is_no_alarm(team: Team, program: str)
     with serve_json(lambda body: (200, {})) as (url, requests):
         desktop("config", "set", "notify.urls", url.replace("http", "json"))
         with open_at_dialog(program, desktop) as terminal:
-            time.sleep(100)
+            pause(100, "the session must wait this long before it is reported")
             terminal.wait_until(lambda: requests, "the notification")
             terminal.press("Escape")
-            time.sleep(1)
+            pause(1, "the dialog closes")
             terminal.submit("/quit")
             wait_for_state(terminal, desktop)
             terminal.wait_until(lambda: not list_stuck(desktop), "the last hook")

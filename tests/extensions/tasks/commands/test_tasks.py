@@ -17,9 +17,11 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.submission.submit import add_task
+from peer.platform.processes import is_process_running
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
 from tests.support.polling import wait_until
+from tests.support.processes import ChildProcess
 from tests.support.repositories import finish_with_output
 from tests.support.tasks.cli import add_script_engine, open_local_peer
 
@@ -192,7 +194,7 @@ def test_followed_log_forwards_typed_lines_as_notes_to_the_agent(peer: PeerCli) 
     add_script_engine(peer, "clerk", script)
     task = peer("do", "count").stdout.strip()
     leader, follower = os.openpty()
-    watching = subprocess.Popen(
+    watching = ChildProcess(
         peer.build_argv("task", "log", "--follow", task),
         stdin=follower,
         stdout=subprocess.PIPE,
@@ -225,7 +227,7 @@ def test_task_stop_terminates_agent_process(peer: PeerCli) -> None:
     file = peer.get_peer_dir("core") / "pid"
     wait_until(lambda: file.is_file() and file.read_text())
     peer("task", "cancel", task, "--reason", "not needed")
-    wait_until(lambda: not Path(f"/proc/{file.read_text().strip()}").exists())
+    wait_until(lambda: not is_process_running(int(file.read_text())))
     assert get_state(peer, task) == "cancelled"
     assert "not needed" in peer("task", "show", task).stdout
 
@@ -379,7 +381,7 @@ def test_interrupting_do_wait_leaves_task_running(peer: PeerCli) -> None:
         "clerk",
         f"touch {started_file}; until [ -e {may_end} ]; do sleep 0.1; done; echo done",
     )
-    waiting = subprocess.Popen(
+    waiting = ChildProcess(
         peer.build_argv("do", "--wait", "count the copper"),
         env=peer.environment,
         cwd=peer.base,

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 import os
 import shutil
-import signal
 import sys
-import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -30,6 +28,8 @@ from tests.extensions.engines.programs.support import (
     shell_call,
     task_tool_call,
 )
+from tests.support.polling import wait_until
+from tests.support.processes import add_descendants, end_processes, find_processes
 
 Json = dict[str, Any]
 # These need the real programs, which `make agents` installs.
@@ -94,13 +94,14 @@ class EngineRig:
 
     def wait_for(self, task_id: str, condition: Callable[[Json], object] | None = None) -> Json:
         """Return a task's details once a condition holds; by default, once an attempt counts."""
-        deadline = time.monotonic() + HANG_TIMEOUT_S
-        while True:
-            task: Json = self.account("task", "show", task_id, "--json").json
-            if (condition or _has_stopped)(task):
-                return task
-            assert time.monotonic() < deadline, (task, self.read_log(task_id))
-            time.sleep(0.5)
+        task: Json = wait_until(
+            lambda: self.account("task", "show", task_id, "--json").json,
+            lambda: self.read_log(task_id),
+            satisfies=condition or _has_stopped,
+            timeout_s=HANG_TIMEOUT_S,
+            interval_s=0.3,
+        )
+        return task
 
     def read_log(self, task_id: str) -> str:
         """Return a task's log."""
@@ -112,21 +113,11 @@ class EngineRig:
 
     def list_processes(self) -> list[psutil.Process]:
         """Return this account's workers and all of their descendants."""
-        processes = []
-        for process in psutil.process_iter(["cmdline"]):
-            if str(self.account.home) in (process.info["cmdline"] or ()):
-                with suppress(psutil.NoSuchProcess):
-                    processes += [process, *process.children(recursive=True)]
-        return processes
+        return add_descendants(find_processes(self.account.home))
 
     def kill_processes(self) -> None:
         """End the workers and their agents at once, as a power cut would."""
-        processes = self.list_processes()
-        # Stop all first, so that none sees another die.
-        for signal_number in (signal.SIGSTOP, signal.SIGKILL):
-            for process in processes:
-                with suppress(psutil.NoSuchProcess):
-                    process.send_signal(signal_number)
+        end_processes(self.list_processes)
 
 
 def _has_stopped(task: Json) -> bool:

@@ -7,10 +7,9 @@ further options for the server. Without the first two, these tests are skipped.
 from __future__ import annotations
 
 import os
-import subprocess
-import time
 from collections.abc import Iterator
 from contextlib import suppress
+from typing import Any
 
 import pytest
 
@@ -21,7 +20,9 @@ from peer.home.config.settings import build_settings
 from peer.home.http import HttpConnectionError, send_request
 from peer.platform.shell import split_command
 from tests.extensions.engines.programs.programs.account import AgentAccount
-from tests.support.servers.ports import find_free_port
+from tests.support.polling import wait_until
+from tests.support.processes import ChildProcess
+from tests.support.servers.ports import reserve_port
 
 SERVER = os.environ.get("LLAMA_SERVER", "")
 MODEL = os.environ.get("LLAMA_MODEL", "")
@@ -30,17 +31,14 @@ pytestmark = pytest.mark.skipif(not (SERVER and MODEL), reason="set LLAMA_SERVER
 
 @pytest.fixture(scope="module")
 def url() -> Iterator[str]:
-    port = find_free_port()
+    port = reserve_port()
     command = [SERVER, "--model", MODEL, "--port", str(port), "--threads", "1", "--parallel", "1"]
     command += ["--ctx-size", "8192", "--temp", "0", "--n-predict", "300"]
-    with subprocess.Popen(command + split_command(os.environ.get("LLAMA_ARGUMENTS", ""))) as server:
-        try:
-            while not is_ready(f"http://127.0.0.1:{port}"):
-                assert server.poll() is None
-                time.sleep(0.5)
-            yield f"http://127.0.0.1:{port}"
-        finally:
-            server.kill()
+    with ChildProcess(command + split_command(os.environ.get("LLAMA_ARGUMENTS", ""))) as server:
+        url = f"http://127.0.0.1:{port}"
+        wait_until(lambda: is_ready(url) or server.poll() is not None, timeout_s=600)
+        assert server.poll() is None
+        yield url
 
 
 def is_ready(url: str) -> bool:
@@ -62,13 +60,17 @@ def test_local_model_runs_a_command_and_gets_its_result_at_no_cost(
     text = 'Use the tool shell with the command "touch hello.txt".'
     task_id = account("do", "--json", "--private", "--engine", "llama", text).json["id"]
     folder = account.get_peer_dir("core") / "tasks" / task_id
-    # A small model may never call `finish`, so only its reply to the first result is awaited.
-    while True:
+
+    def read_progress() -> tuple[Any, str]:
         task = account("task", "show", task_id, "--json").json
-        log = "".join(path.read_text() for path in folder.glob("session-*.jsonl"))
-        if log.count('"role": "assistant"') > 1 or task["state"] not in ("open", "running"):
-            break
-        time.sleep(5)
+        return task, "".join(path.read_text() for path in folder.glob("session-*.jsonl"))
+
+    # A small model may never call `finish`, so only its reply to the first result is awaited.
+    def has_replied(progress: tuple[Any, str]) -> bool:
+        task, log = progress
+        return log.count('"role": "assistant"') > 1 or task["state"] not in ("open", "running")
+
+    task, log = wait_until(read_progress, satisfies=has_replied, timeout_s=3600, interval_s=5)
     assert (folder / "work" / "hello.txt").exists(), (task, log)
     assert log.count('"role": "assistant"') > 1
     assert task["tokens"] > 0

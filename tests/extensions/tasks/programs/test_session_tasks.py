@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 
 import pytest
 
@@ -24,6 +23,7 @@ from tests.extensions.engines.programs.team import (
     open_agent,
     wait_for_sessions,
 )
+from tests.support.polling import pause
 
 Machines = tuple[AgentAccount, AgentAccount]
 ADD_TASK = "mcp__peer__add_task"
@@ -109,7 +109,7 @@ def test_model_gets_the_instructions_and_a_briefing_after_losing_its_context(
         agent.submit("hello")
         agent.wait_for_turns(1)
         agent.terminal.submit(command)
-        time.sleep(QUIET_PERIOD_S)
+        pause(QUIET_PERIOD_S, "the program runs the command")
         agent.submit("once more")
         context = read_context(agent, "once more")
     assert all(line in context for line in get_instructions().splitlines())

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import os
-import signal
 import time
-from contextlib import suppress
-from pathlib import Path
+from functools import partial
 from threading import Event
 
 import pytest
@@ -36,21 +33,13 @@ from tests.extensions.engines.programs.support import (
     shell_call,
 )
 from tests.extensions.tasks.programs.support import run_task
+from tests.support.polling import wait_until
+from tests.support.processes import end_processes, find_processes
 
 
 def kill_worker_processes(account: AgentAccount) -> None:
     """Kill this account's worker and all of its descendants, and no other process."""
-    home_variable = f"PEER_HOME={account.home}".encode()
-    pids = []
-    for entry in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):
-            if home_variable in (entry / "environ").read_bytes().split(b"\0"):
-                pids.append(int(entry.name))
-    # Stop all first, so that none sees another die.
-    for signal_number in (signal.SIGSTOP, signal.SIGKILL):
-        for pid in {*pids} - {os.getpid()}:
-            with suppress(OSError):
-                os.kill(pid, signal_number)
+    end_processes(lambda: find_processes(PEER_HOME=account.home))
 
 
 @for_each_agent
@@ -165,8 +154,11 @@ def test_login_error_or_rate_limit_notice_suggests_a_command(
     answers: list[ModelResponse] = [ErrorResponse(status)]
     with open_core_peer(account, lambda request: answers[-1]) as peer:
         task = do(peer.local, "Do it.", options=TaskOptions(engine=agent))
-        while not (task := get_task(peer.local, task.id)).reason:
-            time.sleep(0.2)
+        task = wait_until(
+            partial(get_task, peer.local, task.id),
+            satisfies=lambda task: task.reason,
+            timeout_s=HANG_TIMEOUT_S,
+        )
         attention = account("status", "attention", "--as", "core").stdout
         answers.append("Done.")
         account("agent", "engines", "--retry", "--as", "core")

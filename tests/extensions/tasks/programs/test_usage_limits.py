@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from datetime import datetime
 from threading import Event
@@ -21,6 +20,7 @@ from tests.extensions.engines.programs.usage_limits import (
     reject_request,
 )
 from tests.extensions.tasks.contract.engine_rig import EngineRig
+from tests.support.polling import pause
 
 Json = dict[str, Any]
 
@@ -78,7 +78,7 @@ def test_reserve_pauses_a_running_task_which_resumes_when_released(rig: EngineRi
     def script(request: ModelRequest) -> ModelResponse:
         if is_released.is_set():
             return "Resumed." if "step-42" in f"{request.history}{request.tool_results}" else "New."
-        time.sleep(2)  # A real model needs at least this long.
+        pause(2, "a real model needs at least this long")
         return rig.call_shell("echo step-$((6 * 7))")
 
     with rig.use_model(script) as model:
@@ -112,11 +112,11 @@ def test_note_that_arrives_with_the_answer_is_handled_however_long_it_takes(rig:
 
     def script(request: ModelRequest) -> ModelResponse:
         if "In French." in request.user:
-            time.sleep(NOTE_EXIT_GRACE_MS / 1000 + 3)
+            pause(NOTE_EXIT_GRACE_MS / 1000 + 3, "the reply outlasts the grace period")
             return "Bonjour."
         is_working.set()
         is_note_sent.wait(HANG_TIMEOUT_S)
-        time.sleep(2)  # The worker passes the note on meanwhile.
+        pause(2, "the worker passes the note on meanwhile")
         return "Hello."
 
     with rig.use_model(script):

@@ -8,7 +8,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from peer.platform.processes import is_process_running
+from peer.platform.processes import is_process_running, read_variable
 from tests.extensions.engines.sandbox.support import (
     Json,
     install_program,
@@ -19,6 +19,7 @@ from tests.extensions.engines.sandbox.support import (
 from tests.extensions.engines.sandbox.targets import CURL, SECRET, serve_http
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
+from tests.support.processes import list_tagged_processes, read_arguments
 
 pytestmark = pytest.mark.integration
 
@@ -187,14 +188,14 @@ def kill_worker(task_id: str) -> list[psutil.Process]:
     """Kill only the worker of a running task with SIGKILL, and return the task's processes."""
     processes = [
         process
-        for process in psutil.process_iter(["environ", "ppid"])
-        if task_id in (process.info["environ"] or {}).get("PEER_TASK", "")
+        for process in list_tagged_processes()
+        if task_id in (read_variable(process.pid, "PEER_TASK") or "")
     ]
-    parent_ids = {process.info["ppid"] for process in processes}
+    parent_ids = {process.as_dict(["ppid"])["ppid"] for process in processes}
     [worker] = [
         process
-        for process in psutil.process_iter(["cmdline"])
-        if process.pid in parent_ids and "work" in (process.info["cmdline"] or ())
+        for process in list_tagged_processes()
+        if process.pid in parent_ids and "work" in read_arguments(process)
     ]
     worker.kill()
     wait_until(lambda: not is_process_running(worker.pid))

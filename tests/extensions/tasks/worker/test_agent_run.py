@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from unittest.mock import Mock
@@ -38,7 +37,7 @@ from peer.service.tick.runner import run_monitored_tick
 from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS, FolderNetwork
 from tests.support.peer_cli import PeerCli
-from tests.support.polling import wait_until
+from tests.support.polling import pause, wait_until
 from tests.support.tasks import commands
 
 MINUTE_MS = 60_000
@@ -300,7 +299,7 @@ def test_endless_output_is_bounded_in_memory_and_in_the_log(
         ["sh", "-c", f"yes | tee {copy}"], str(harness.base), {"PATH": "/usr/bin:/bin"}, None
     )
     wait_until(lambda: copy.exists() and copy.stat().st_size)
-    time.sleep(0.5)  # Without the limit, this much time yields many megabytes.
+    pause(0.5, "without the limit, this much time yields many megabytes")
     assert copy.stat().st_size < 1 << 20
     child.stop()
     harness.save_setting("methods.count", "seq 20000")

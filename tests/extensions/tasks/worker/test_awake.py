@@ -3,9 +3,6 @@
 from __future__ import annotations
 
 import os
-import subprocess
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -18,6 +15,7 @@ from peer.platform.sleep import is_inhibitor_installed
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
+from tests.support.processes import ChildProcess
 from tests.support.tasks import commands
 from tests.support.tasks.cli import add_script_engine, open_local_peer
 
@@ -63,13 +61,8 @@ def _get_sleep_findings(cli: PeerCli) -> list[str]:
     return [finding["severity"] for finding in findings if finding["check"] == "sleep"]
 
 
-@contextmanager
-def _start_worker(cli: PeerCli) -> Iterator[subprocess.Popen[bytes]]:
-    with subprocess.Popen(cli.build_argv("work"), env=cli.environment) as worker:
-        try:
-            yield worker
-        finally:
-            worker.kill()
+def _start_worker(cli: PeerCli) -> ChildProcess:
+    return ChildProcess(cli.build_argv("work"), env=cli.environment)
 
 
 @pytest.mark.integration

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.processes import ChildProcess
 
 CREATE = ("--cluster", "lab", "--steward", "kay")
 RULE = '\n[[policy]]\neffect = "publish"\nkind = "insight"\nverdict = "approve"\n'
@@ -226,7 +227,7 @@ def test_passphrase_written_to_pipe_in_chunks_is_read_completely(tmp_path: Path)
     (tmp_path / "right").write_text("correct horse\n")
     peer("network", "create", str(peer.share), *CREATE, "--passphrase-file", "right")
     read_fd, write_fd = os.pipe()
-    with subprocess.Popen(
+    with ChildProcess(
         peer.build_argv("charter", "goal", "add", "a", "A.", "--passphrase-file", "-"),
         env=peer.environment,
         cwd=peer.base,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import time
 import tomllib
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,6 +13,7 @@ import tomlkit
 from tests.extensions.engines.programs.model import FakeModel
 from tests.extensions.engines.programs.programs.account import CODEX, AgentAccount
 from tests.extensions.engines.programs.programs.terminal import Terminal, open_terminal
+from tests.support.polling import pause
 
 PROMPT_TEXT = "Ask Codex to do anything"
 _HOOK_DIALOG_TEXT = "Hooks need review"
@@ -50,7 +50,7 @@ def wait_for_codex(terminal: Terminal, *, trust_hooks: bool = True) -> None:
     def is_ready() -> bool:
         screen = terminal.read_screen()
         if _HOOK_DIALOG_TEXT in screen:
-            time.sleep(2)  # Codex discards keys that arrive as the dialog opens.
+            pause(2, "Codex discards keys that arrive as the dialog opens")
             terminal.press("2" if trust_hooks else "3", "Enter")
             terminal.wait_until(
                 lambda: _HOOK_DIALOG_TEXT not in terminal.read_screen(), "the dialog to close"

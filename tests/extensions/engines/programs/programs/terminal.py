@@ -10,7 +10,6 @@ import os
 import signal
 import subprocess
 import tempfile
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -19,6 +18,8 @@ import psutil
 
 from peer.platform.programs import require_program
 from tests.extensions.engines.programs.programs.account import AgentAccount
+from tests.support.polling import WaitTimeoutError, pause, wait_until
+from tests.support.processes import add_descendants, end_processes, find_processes, is_running
 
 TIMEOUT_S = 120.0  # Generous, because the programs start slowly on a busy machine.
 _MARKER_VARIABLE = "TEST_TERMINAL"  # Identifies the terminal's processes, even after they detach.
@@ -75,7 +76,7 @@ class Terminal:
     def submit(self, text: str) -> None:
         """Type a prompt and press Enter."""
         self.type_text(text)
-        time.sleep(0.5)  # The programs treat an immediate Enter as part of pasted text.
+        pause(0.5, "the programs treat an immediate Enter as part of pasted text")
         self.press("Enter")
 
     def wait_for_text(self, text: str) -> None:
@@ -86,22 +87,17 @@ class Terminal:
         self, condition: Callable[[], object], description: str, timeout_s: float = TIMEOUT_S
     ) -> None:
         """Poll until `condition` returns a true value. On timeout, fail and show the screen."""
-        deadline = time.monotonic() + timeout_s
-        while not condition():
-            assert time.monotonic() < deadline, (
-                f"timed out waiting for {description}:\n{self.read_screen().rstrip()}"
-            )
-            time.sleep(0.1)
+        wait_until(
+            condition,
+            lambda: f"waiting for {description}:\n{self.read_screen().rstrip()}",
+            timeout_s=timeout_s,
+            interval_s=0.1,
+        )
 
     def list_processes(self) -> list[psutil.Process]:
         """Return the live processes that were started from this terminal, except tmux."""
-        processes = []
-        for process in psutil.process_iter():
-            with suppress(psutil.Error):
-                is_marked = process.environ().get(_MARKER_VARIABLE) == str(self._socket)
-                if is_marked and not process.name().startswith("tmux"):
-                    processes += [process, *process.children(recursive=True)]
-        return [process for process in dict.fromkeys(processes) if _is_alive(process)]
+        processes = find_processes(**{_MARKER_VARIABLE: self._socket})
+        return add_descendants(process for process in processes if not _is_tmux(process))
 
     def kill_program(self) -> None:
         """Kill only the program with SIGKILL, as a crash would. Its children are left alone."""
@@ -112,27 +108,15 @@ class Terminal:
         processes = self.list_processes()
         with suppress(subprocess.CalledProcessError):
             self._run_tmux("kill-server")
-        deadline = time.monotonic() + 5
-        while any(map(_is_alive, processes)) and time.monotonic() < deadline:
-            time.sleep(0.05)
-        while processes := [*filter(_is_alive, processes), *self.list_processes()]:
-            for process in processes:
-                with suppress(psutil.Error):
-                    process.kill()
-            time.sleep(0.05)
+        with suppress(WaitTimeoutError):
+            wait_until(lambda: not any(map(is_running, processes)), timeout_s=5)
+        end_processes(lambda: [*processes, *self.list_processes()])
 
     def _run_tmux(self, *arguments: str, environment: Mapping[str, str] | None = None) -> str:
         tmux = [require_program("tmux"), "-u", "-f", os.devnull, "-S", str(self._socket)]
         return subprocess.run(
             [*tmux, *arguments], env=environment, capture_output=True, text=True, check=True
         ).stdout
-
-
-def _is_alive(process: psutil.Process) -> bool:
-    try:
-        return process.is_running() and process.status() != psutil.STATUS_ZOMBIE
-    except psutil.Error:
-        return False
 
 
 @contextmanager
@@ -183,3 +167,9 @@ def create_project(account: AgentAccount, name: str) -> Path:
     ):
         subprocess.run([require_program("git"), *arguments], env=account.environment, check=True)
     return directory
+
+
+def _is_tmux(process: psutil.Process) -> bool:
+    with suppress(psutil.Error):
+        return process.name().startswith("tmux")
+    return False
