@@ -327,7 +327,7 @@ def _join(host: LocalPeer, plan: AgentPlan) -> None:
     signer = keys.load_key(folder)
     with closing(create_database(folder, network, host.clock, host.entropy)) as database:
         _store_config(host, database, plan.definition)
-        identity, _ = ensure_identity(home, network, host.entropy, None, for_link=False)
+        identity, _ = ensure_identity(home, network, host.entropy, for_link=False)
         voucher = (host.name, host.signer)
         register_peer(identity, database, network.share, signer, host.clock, host=voucher)
 

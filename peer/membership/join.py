@@ -186,7 +186,6 @@ def join_network(
     root: str | None,
     clock: Clock,
     entropy: Entropy,
-    seed: bytes | None = None,
     *,
     rekey: bool = False,
     for_link: bool = False,
@@ -200,7 +199,6 @@ def join_network(
         root: The expected root fingerprint, or None to trust the folder on first use.
         clock: The source of time.
         entropy: The source of randomness for new keys.
-        seed: The seed of the peer's key, or None for a random one.
         rekey: Claim a name that is in use, because its home and key were lost.
         for_link: Mark a new identity as the remote end of a link. An existing identity is
             unchanged.
@@ -217,7 +215,7 @@ def join_network(
     roster = network.roster
     if not rekey:
         _check_name_available(home, network.identity.share, share, roster, name, roster.network)
-    identity, folder = ensure_identity(home, network, entropy, seed, for_link=for_link)
+    identity, folder = ensure_identity(home, network, entropy, for_link=for_link)
     signer = keys.load_key(folder)
     with closing(create_database(folder, network, clock, entropy)) as database:
         has_ticked = database.state.get(state_keys.TICK) > 0
@@ -435,7 +433,7 @@ def redeem_ticket(
     ):
         database.state.delete(state_keys.HAS_LEFT)
     # The identity comes last, so that a kill never leaves a peer without its request or database.
-    return *ensure_identity(home, network, entropy, None, for_link=link is not None), signer
+    return *ensure_identity(home, network, entropy, for_link=link is not None), signer
 
 
 def _check_ticket_usable(
@@ -635,13 +633,13 @@ def _load_verified_roster(
 
 
 def ensure_identity(
-    home: str, network: VerifiedNetwork, entropy: Entropy, seed: bytes | None, *, for_link: bool
+    home: str, network: VerifiedNetwork, entropy: Entropy, *, for_link: bool
 ) -> tuple[Identity, str]:
     """Load or create an identity and return it with its directory. Never replaces a key."""
     requested = network.identity
     folder = get_identity_dir(home, "peers", requested.address, requested.network)
     existing = _read_existing_identity(folder)
-    signer = _ensure_key(folder, entropy, seed)
+    signer = _ensure_key(folder, entropy)
     if existing is None:
         existing = replace(requested, key=signer.key, for_link=for_link)
     elif (existing.network, existing.key) != (requested.network, signer.key):
@@ -656,7 +654,7 @@ def ensure_identity(
     return identity, folder
 
 
-def _ensure_key(folder: str, entropy: Entropy, seed: bytes | None) -> Signer:
+def _ensure_key(folder: str, entropy: Entropy, seed: bytes | None = None) -> Signer:
     """Return the key of an existing peer or of an interrupted join, or else create one."""
     if any(os.path.exists(os.path.join(folder, name)) for name in ("key", "identity.json")):
         return keys.load_key(folder)

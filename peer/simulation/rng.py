@@ -1,21 +1,16 @@
 """Reproducible random numbers, derived by hashing labels and identical on every Python.
 
 The labels alone determine the sequence. Each decision uses its own generator, such as
-`SeededRng(seed, "kill", "core", 12)` or a fork, so omitting one decision changes no other. Never
+`SeededRng(seed, "cluster", "main")` or a fork, so omitting one decision changes no other. Never
 use this module for the keys of real peers.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from hashlib import blake2b
-from typing import TypeVar
-
-T = TypeVar("T")
+from typing import Self
 
 BLOCK_BYTES = 64
-# Two bytes give 65,536 values; rejecting those from 65,000 up avoids modulo bias.
-_UNBIASED_LIMIT = 65_000
 
 
 class SeededRng:
@@ -30,9 +25,9 @@ class SeededRng:
         self._block = b""
         self._offset = 0
 
-    def fork(self, *labels: str | int) -> SeededRng:
+    def fork(self, *labels: str | int) -> Self:
         """Return a new generator with extra labels, unaffected by earlier draws from this one."""
-        child = SeededRng.__new__(SeededRng)
+        child = object.__new__(type(self))
         child._hash_state = self._hash_state.copy()
         child._hash_state.update(_encode_labels(labels))
         child._block_count = child._offset = 0
@@ -61,40 +56,6 @@ class SeededRng:
         while (number := int.from_bytes(self.random_bytes(size), "big") & mask) >= stop:
             pass
         return number
-
-    def roll_permille(self, permille: int) -> bool:
-        """Return True with a probability of `permille` in 1,000."""
-        while True:
-            offset = self._offset
-            if len(self._block) - offset < 2:
-                self._block = self._next_block()
-                offset = 0
-            self._offset = offset + 2
-            number = self._block[offset] << 8 | self._block[offset + 1]
-            if number < _UNBIASED_LIMIT:
-                return number % 1_000 < permille
-
-    def choice(self, options: Sequence[T]) -> T:
-        """Return a random element of a sequence.
-
-        Raises:
-            ValueError: The sequence is empty.
-        """
-        return options[self.randrange(len(options))]
-
-    def sample(self, options: Sequence[T], count: int) -> list[T]:
-        """Return `count` random elements without replacement, in the order drawn.
-
-        Raises:
-            ValueError: `count` is negative or exceeds the number of options.
-        """
-        if not 0 <= count <= len(options):
-            raise ValueError(f"cannot sample {count} elements from {len(options)}")
-        pool = list(options)
-        for index in range(count):
-            other = index + self.randrange(len(pool) - index)
-            pool[index], pool[other] = pool[other], pool[index]
-        return pool[:count]
 
     def _next_block(self) -> bytes:
         block = self._hash_state.copy()

@@ -163,13 +163,6 @@ def _to_rule_error(cls: type[Any], rule: str, error: ValueError) -> RuleError:
     return RuleError(rule, f"{location or cls.__name__}: {first['msg']}", first["loc"])
 
 
-def json_schema(cls: type[Any]) -> dict[str, Any]:
-    """Return the JSON Schema (2020-12) of a wire type."""
-    from pydantic import TypeAdapter
-
-    return TypeAdapter(cls).json_schema()
-
-
 def dump(instance: Any) -> dict[str, Any]:
     """Convert a record to a JSON object, omitting None fields and turning tuples into lists.
 

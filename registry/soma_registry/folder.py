@@ -17,11 +17,11 @@ from __future__ import annotations
 import errno
 import os
 import stat
-import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import islice
+from time import sleep
 from typing import TypeVar
 
 from soma_protocol.errors import OversizedError, ShareError, ShareUnavailableError
@@ -93,7 +93,6 @@ class FolderShare:
         root: str,
         writer: str,
         nonce: Callable[[], str],
-        sleep: Callable[[float], None] = time.sleep,
     ) -> None:
         """Open the shared folder in an existing directory, without accessing it yet.
 
@@ -102,12 +101,10 @@ class FolderShare:
             writer: The first part of temporary file names, `.<writer>.<nonce>`. It must be a safe
                 name.
             nonce: Returns a new safe name on each call.
-            sleep: Waits for the given seconds between retries.
         """
         self.root = os.path.abspath(root)
         self._writer = writer
         self._nonce = nonce
-        self._sleep = sleep
         self.on_progress: Callable[[], object] = _ignore_progress
         self.by_descriptor = SUPPORTS_DIR_FD
 
@@ -459,7 +456,7 @@ class FolderShare:
             except OSError as error:
                 if not is_in_use(error) or (seconds := next(remaining_delays_s, None)) is None:
                     raise
-            self._sleep(seconds)
+            sleep(seconds)
 
 
 def _iter_rename_delays_s(directory: DirectoryHandle, target: str) -> Iterator[float]:

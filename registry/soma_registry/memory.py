@@ -115,15 +115,6 @@ class MemoryShare:
             self._resolve_folder(parts[:depth], path).setdefault(name, {})
         self._resolve_folder(parts, path)
 
-    def put_special(self, path: str) -> None:
-        """Create a special file, such as a link or FIFO, at `path`. This is for tests."""
-        folder, name = self._resolve_parent(path)
-        folder[name] = None
-
-    def get_folder_nodes(self, folder: str) -> dict[str, Node]:
-        """Return a folder's underlying dict, so that tests can add names that `write` rejects."""
-        return self._resolve_folder(folder.split("/") if folder else [], folder)
-
     def _resolve_parent(self, path: str) -> tuple[dict[str, Node], str]:
         parts = split_path(path)
         return self._resolve_folder(parts[:-1], path), parts[-1]

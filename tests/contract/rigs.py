@@ -16,16 +16,16 @@ from typing import Protocol
 import pytest
 
 from peer.home.storage.paths import Identity
-from peer.simulation.rng import SeededRng
 from soma_protocol.file_encryption import make_cluster_key
 from soma_registry.encrypted import EncryptedShare
 from soma_registry.folder import FolderShare
 from soma_registry.interface import Share
-from soma_registry.memory import MemoryShare
 from soma_registry.platform import SUPPORTS_DIR_FD
 from tests.contract.git_rig import GitRig
 from tests.simulation.simulator.batching import BatchingView
 from tests.simulation.simulator.drive import Drive
+from tests.simulation.simulator.rng import SeededRng
+from tests.support.editable_share import EditableShare
 from tests.support.faulty_share import FaultyShare
 from tests.support.plaintext import AllKeys
 
@@ -52,7 +52,7 @@ class Rig(Protocol):
 
 class MemoryRig:
     def __init__(self) -> None:
-        self.memory = MemoryShare()
+        self.memory = EditableShare()
         self.share: Share = self.memory
 
     def put_special(self, path: str) -> None:

@@ -411,11 +411,12 @@ class TestPermissions:
     @pytest.mark.parametrize("by_descriptor", FOLDER_ACCESS_MODES)
     @pytest.mark.posix
     def test_permission_error_is_raised_without_retries(
-        self, guarded: Path, by_descriptor: bool
+        self, guarded: Path, by_descriptor: bool, monkeypatch: pytest.MonkeyPatch
     ) -> None:
         """SHARE-15."""
         pauses: list[float] = []
-        share = FolderShare(str(guarded), "core", lambda: "2", pauses.append)
+        monkeypatch.setattr("soma_registry.folder.sleep", pauses.append)
+        share = FolderShare(str(guarded), "core", lambda: "2")
         share.by_descriptor = by_descriptor
         operations: list[Callable[[Share], object]] = [
             lambda share: share.read("unreadable", 9),

@@ -343,10 +343,10 @@ class TestWindows:
         subprocess.run(command, cwd=root, check=True, timeout=60)
 
     @pytest.fixture
-    def pauses(self, rig: FolderRig) -> list[float]:
+    def pauses(self, monkeypatch: pytest.MonkeyPatch) -> list[float]:
         rig.folder.by_descriptor = False
         pauses: list[float] = []
-        rig.folder._sleep = pauses.append
+        monkeypatch.setattr("soma_registry.folder.sleep", pauses.append)
         return pauses
 
     def fail_as_in_use(
@@ -449,7 +449,9 @@ class TestWindows:
         assert rig.share.list_names("f", 9) == ["a"]
 
     @pytest.mark.windows
-    def test_file_is_replaced_once_a_slow_reader_closes_it(self, rig: FolderRig) -> None:
+    def test_file_is_replaced_once_a_slow_reader_closes_it(
+        self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch
+    ) -> None:
         waits_s: list[float] = []
         with (rig.root / "f" / "a").open("rb") as reader:
 
@@ -458,7 +460,8 @@ class TestWindows:
                 if sum(waits_s) > 0.5:
                     reader.close()
 
-            FolderShare(str(rig.root), "core", lambda: "1f", sleep=sleep).write("f/a", b"new")
+            monkeypatch.setattr("soma_registry.folder.sleep", sleep)
+            FolderShare(str(rig.root), "core", lambda: "1f").write("f/a", b"new")
             assert reader.closed
         assert rig.share.read("f/a", 9) == b"new"
 

@@ -18,7 +18,7 @@ from typing import Any
 from peer.home.encryption.keyring import get_writing_key
 from peer.membership.stewards.key_rotation import rotate_cluster_key
 from peer.membership.stewards.roster_keys import list_holders
-from peer.membership.stewards.signing import SigningSession, load_current_roster
+from peer.membership.stewards.signing import SigningSession
 from peer.membership.stewards.tickets import issue_ticket
 from peer.membership.tickets import build_request, publish_request
 from peer.trust.governance.authorization import get_authorization
@@ -41,6 +41,7 @@ from tests.fuzz.signature_mutations import (
     AttackerKeys,
     apply_forgery,
 )
+from tests.support.governance.rosters import load_current_roster
 from tests.support.network import CLUSTER, DAY_MS, Network, get_document_path, sign_halt
 
 ADMITTER = "smith"

@@ -25,9 +25,10 @@ from soma_protocol.messages import Alert, Announcement, Body, Insight, Note, Que
 from soma_protocol.signing import Signer
 from soma_registry import layout
 from soma_registry.interface import Entry, read_sequentially
-from soma_registry.memory import MemoryShare, Node
+from soma_registry.memory import Node
 from tests.fuzz import stewards
 from tests.fuzz.signature_mutations import INSIDER, AttackerKeys
+from tests.support.editable_share import EditableShare
 from tests.support.faulty_share import FaultyShare
 from tests.support.network import CLUSTER, Network, deny_access, sign_halt
 
@@ -40,7 +41,7 @@ UNREADABLE = "unreadable"  # The digest recorded for a special file, folder or o
 class RecordingShare:
     """One peer's view of the shared folder, which records every read and write in the world."""
 
-    def __init__(self, memory: MemoryShare, world: World, name: str) -> None:
+    def __init__(self, memory: EditableShare, world: World, name: str) -> None:
         self._memory = memory
         self._world = world
         self._name = name

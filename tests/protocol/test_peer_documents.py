@@ -7,6 +7,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 import pytest
+from pydantic import TypeAdapter
 
 from soma_protocol import limits, peer_documents, wire
 from soma_protocol.canonical import decode, encode, encode_base64
@@ -95,7 +96,7 @@ def test_document_signed_by_a_peer_is_unchanged_after_verification(kind: Kind) -
 def test_peer_document_with_missing_or_mistyped_field_is_rejected(kind: Kind) -> None:
     """HB-1, RCPT-1, CARD-1."""
     fields = wire.dump(kind.sample)
-    schema = wire.json_schema(type(kind.sample))
+    schema = TypeAdapter(type(kind.sample)).json_schema()
     assert {"network", "key", "at"} <= set(schema["required"])
     for field in schema["required"]:
         value = decode(encode(sign_with_overrides(kind.sample, kind.signer, **{field: None})))

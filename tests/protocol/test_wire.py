@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Annotated, Any, Literal, Union
 
 import pytest
+from pydantic import TypeAdapter
 
 from soma_protocol.canonical import encode
 from soma_protocol.errors import RuleError
@@ -20,7 +21,6 @@ from soma_protocol.wire import (
     Length,
     Matches,
     dump,
-    json_schema,
     trusted,
     validate,
 )
@@ -198,7 +198,7 @@ def test_fast_loader_for_trusted_json_rejects_ambiguous_union_types() -> None:
 
 def test_json_schema_includes_every_constraint() -> None:
 
-    schema = json_schema(Tree)
+    schema = TypeAdapter(Tree).json_schema()
     leaf = schema["$defs"]["Leaf"]
     fields = schema["properties"]
     assert schema["required"] == ["name"]

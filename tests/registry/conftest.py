@@ -9,7 +9,7 @@ import pytest
 from soma_registry import layout, peer_folder, steward_documents
 from soma_registry.folder import FolderShare
 from soma_registry.interface import Share
-from soma_registry.memory import MemoryShare
+from tests.support.editable_share import EditableShare
 
 
 def populate_share(share: Share) -> None:
@@ -21,9 +21,9 @@ def populate_share(share: Share) -> None:
 
 
 @pytest.fixture
-def share() -> MemoryShare:
+def share() -> EditableShare:
     """Return a populated in-memory share."""
-    share = MemoryShare()
+    share = EditableShare()
     populate_share(share)
     return share
 

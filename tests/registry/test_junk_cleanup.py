@@ -6,15 +6,15 @@ import pytest
 
 from soma_registry import inbox, layout, outbox, peer_folder
 from soma_registry.layout import PageName
-from soma_registry.memory import MemoryShare
 from soma_registry.peer_folder import remove_junk
+from tests.support.editable_share import EditableShare
 
 INBOX = layout.inbox_folder("scout")
 PAGE_NAME = PageName("core", "abcdefg2", 1)
 
 
 def test_inbox_cleanup_keeps_messages_and_removes_possible_temp_files_only_on_second_pass(
-    share: MemoryShare,
+    share: EditableShare,
 ) -> None:
     """PAGE-16: a hidden name may be the temporary file of a write in progress."""
     inbox.deliver_page(share, "scout", PAGE_NAME, b"x")
@@ -38,7 +38,7 @@ def test_inbox_cleanup_keeps_messages_and_removes_possible_temp_files_only_on_se
 
 
 def test_junk_cleanup_removes_and_remembers_a_bounded_number_of_files_per_call(
-    share: MemoryShare, monkeypatch: pytest.MonkeyPatch
+    share: EditableShare, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """PAGE-16."""
     monkeypatch.setattr(peer_folder, "MAX_REMOVED_PER_CALL", 4)
@@ -56,7 +56,7 @@ def test_junk_cleanup_removes_and_remembers_a_bounded_number_of_files_per_call(
 
 
 def test_junk_cleanup_removes_files_whatever_characters_their_names_contain(
-    share: MemoryShare,
+    share: EditableShare,
 ) -> None:
     """PAGE-16."""
     nodes = share.get_folder_nodes(INBOX)
@@ -69,7 +69,7 @@ def test_junk_cleanup_removes_files_whatever_characters_their_names_contain(
 
 @pytest.mark.parametrize("to", [None, "scout"])
 def test_outbox_listing_puts_own_messages_ahead_of_junk_files_and_counts_the_junk(
-    share: MemoryShare, monkeypatch: pytest.MonkeyPatch, to: str | None
+    share: EditableShare, monkeypatch: pytest.MonkeyPatch, to: str | None
 ) -> None:
     """PAGE-16."""
     monkeypatch.setattr(outbox, "MAX_LISTED_PAGES", 3)

@@ -16,12 +16,13 @@ from peer.membership.stewards.delegation import (
     sign_next_root,
 )
 from peer.membership.stewards.key_rotation import rotate_cluster_key
-from peer.membership.stewards.signing import get_roster_and_draft, load_current_roster
+from peer.membership.stewards.signing import get_roster_and_draft
 from peer.membership.stewards.tickets import cancel_ticket, issue_ticket
 from peer.trust.governance.remote_members import find_encryption_key
 from soma_protocol import DAY_MS
 from soma_protocol.governance.documents import ClusterKey, Roster
 from soma_protocol.records import replace
+from tests.support.governance.rosters import load_current_roster
 from tests.support.governance.stewards import Stewards
 from tests.support.network import CLUSTER, Network, get_document_path
 

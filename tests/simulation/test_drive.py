@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from peer.simulation.rng import SeededRng
 from soma_protocol.errors import MissingError, ShareUnavailableError
 from tests.simulation.simulator.drive import Drive, DriveView, Lag
+from tests.simulation.simulator.rng import SeededRng
 
 OLD = b"old"
 NEW = b"new"

@@ -10,7 +10,6 @@ from dataclasses import replace
 import pytest
 
 from peer.home.storage import state_keys
-from peer.simulation.rng import SeededRng
 from soma_protocol.errors import (
     MissingError,
     ShareDeniedError,
@@ -24,6 +23,7 @@ from tests.simulation.simulator.drive import Killed, walk_files
 from tests.simulation.simulator.faults import files, membership
 from tests.simulation.simulator.instance import Instance
 from tests.simulation.simulator.plan import BATCH_FAULTS, Plan, Scenario
+from tests.simulation.simulator.rng import SeededRng
 from tests.simulation.simulator.scenario import parse_scenario
 from tests.simulation.simulator.world import World
 from tests.simulation.tools.output import describe

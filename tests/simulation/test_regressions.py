@@ -17,8 +17,8 @@ from soma_protocol.messages import Announcement, Insight, Question
 from soma_registry import layout
 from soma_registry.interface import Share
 from soma_registry.layout import PageName
-from soma_registry.memory import MemoryShare
 from tests.support import homes
+from tests.support.editable_share import EditableShare
 from tests.support.network import Network, fail_always, make_insight, make_network
 
 CLONE_MESSAGE = "core: two of its twin"
@@ -448,7 +448,7 @@ class VanishingShare:
         self.inner = inner
         self.at = at
         self.calls = 0
-        self.cached = MemoryShare()
+        self.cached = EditableShare()
         for folder in (layout.inbox_folder("core"), layout.feed_folder("core")):
             self.cached.make_folder(folder)
 

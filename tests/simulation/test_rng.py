@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.simulation.rng import BLOCK_BYTES, SeededRng
+from tests.simulation.simulator.rng import BLOCK_BYTES, SeededRng
 
 LABELS = st.lists(st.text() | st.integers(), max_size=4)
 

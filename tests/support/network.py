@@ -1,6 +1,6 @@
 """Test networks, either in memory with a fake clock and seeded randomness, or in a real folder.
 
-`Network` has admitted peers with in-memory homes, one `MemoryShare` and a steward. `FolderNetwork`
+`Network` has admitted peers with in-memory homes, one `EditableShare` and a steward. `FolderNetwork`
 uses real homes and a real folder, created by the production code. Faults can be injected into a
 single tick or send. Nothing here asserts on behaviour; the tests do that.
 """
@@ -76,9 +76,9 @@ from soma_registry import layout, peer_folder, steward_documents
 from soma_registry.encrypted import EncryptedShare
 from soma_registry.interface import Share
 from soma_registry.layout import PageName
-from soma_registry.memory import MemoryShare
 from tests.simulation.simulator.drive import Killed
 from tests.support import heartbeats, homes
+from tests.support.editable_share import EditableShare
 from tests.support.faulty_share import Fault, FaultyShare
 from tests.support.plaintext import AllKeys
 
@@ -166,7 +166,7 @@ class MemorySigning(SigningSession):
 
     def load_catalog(self) -> DocumentCatalog:
         """Load the catalog from the archive alone, because tests tamper with the shared folder."""
-        empty_share = MemoryShare()
+        empty_share = EditableShare()
         steward_documents.create_network_folders(empty_share)
         _, first_root = verify_network_marker(
             steward_documents.fetch_marker(self.share), self.identity.network
@@ -205,7 +205,7 @@ class Network:
         self.seed = seed
         self.encrypted = encrypted
         self.cluster = cluster
-        self.memory = MemoryShare()
+        self.memory = EditableShare()
         self.clock = FakeClock()
         self.entropy = SeededEntropy("network", seed)
         self.steward = Signer(self.entropy.random_bytes(32))

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from functools import partial
 
-from peer.simulation.rng import SeededRng
 from soma_protocol.errors import ShareUnavailableError
 from tests.simulation.simulator.batching import BatchingView
 from tests.simulation.simulator.drive import Drive
+from tests.simulation.simulator.rng import SeededRng
 from tests.support.network import Network
 
 

@@ -4,7 +4,7 @@ There is one self-contained schema for each file, or part of a file, that anothe
 writes. The schemas describe valid output. Parsers also accept unknown fields, kinds and bodies
 (ITEM-4, ITEM-5). Rules that involve several fields (PAGE-3) or a key are not expressed.
 
-Generation needs pydantic, which `wire` imports on demand.
+Generation needs pydantic.
 `tests/support/write_schemas.py` writes the files.
 """
 
@@ -13,13 +13,14 @@ from __future__ import annotations
 from typing import Any
 
 import orjson
+from pydantic import TypeAdapter
 
 from peer.bus.delivery.heartbeat_sections import (
     load_sections,
 )
 from peer.extensions.collective.wire.summary import Summary
 from peer.home.item_kinds import find_body_type, list_item_kinds
-from soma_protocol import limits, page, wire
+from soma_protocol import limits, page
 from soma_protocol.governance.documents import (
     Charter,
     Decision,
@@ -231,7 +232,7 @@ def _rewrite_refs(value: Any, renamed: dict[str, str]) -> Any:
 
 def _record_schema(record_type: type[Any]) -> Schema:
     """Return a wire type's schema, without descriptions and with its published names."""
-    schema: Schema = _strip_descriptions(wire.json_schema(record_type))
+    schema: Schema = _strip_descriptions(TypeAdapter(record_type).json_schema())
     if "$defs" not in schema:
         return schema
     names = {name: _PUBLISHED_NAMES.get(name, name) for name in schema["$defs"]}

@@ -77,7 +77,6 @@ def create_network(
     secret: keys.KeySecret,
     clock: Clock,
     entropy: Entropy,
-    seed: bytes | None = None,
     *,
     mailbox_seed: bytes | None = None,
     encrypted: bool = True,
@@ -92,7 +91,6 @@ def create_network(
         secret: The keychain secret or passphrase that encrypts the steward's key, if any.
         clock: The source of time.
         entropy: The source of randomness.
-        seed: The seed of the steward's key, or None for a random one.
         mailbox_seed: The key seed for a mailbox peer with the steward's name. The first roster
             admits it, but it still has to join (see `peer.membership.join`).
         encrypted: Whether the network encrypts its files. This cannot be changed later.
@@ -103,7 +101,7 @@ def create_network(
     """
     _check_names(cluster, steward)
     path, share = _create_empty_share(home, share_path, steward, entropy)
-    seed = seed or entropy.random_bytes(limits.seed_bytes)
+    seed = entropy.random_bytes(limits.seed_bytes)
     signer = Signer(seed)
     now = clock.wall_ms()
     root = build_first_root(steward, signer, now, encrypted=encrypted)

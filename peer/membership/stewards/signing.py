@@ -569,15 +569,6 @@ def _describe_for_signing(body: StewardBody, catalog: DocumentCatalog) -> list[s
     return [*describe_document(after, before), *describe_admissions(previous.body, before)]
 
 
-def load_current_roster(signing: SigningSession) -> StewardDocument:
-    """Load the effective roster of the steward's cluster.
-
-    Raises:
-        NotFoundError: The cluster has no roster.
-    """
-    return _get_current_roster(signing, signing.load_catalog())
-
-
 def load_admitted_roster(signing: SigningSession) -> Roster:
     """Load the members of the steward's cluster, including those who joined by invitation."""
     catalog = signing.load_catalog()

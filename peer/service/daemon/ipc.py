@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import os
 import threading
-from collections.abc import Callable
 from typing import BinaryIO
 
 import orjson
@@ -79,23 +78,16 @@ class SupervisorPipe:
     def _run_watchdog(self, share: WatchdogShare) -> None:
         pause = threading.Event()
         while not self._stop.is_set():
-            if not self.check_progress(share):
-                return
+            self.check_progress(share)
             pause.wait(KEEPALIVE_INTERVAL_S)
         pause.wait(SHUTDOWN_GRACE_S)
         os._exit(0)  # The grace period has passed. All important state is already committed.
 
-    def check_progress(
-        self, share: WatchdogShare, exit_process: Callable[[int], object] = os._exit
-    ) -> bool:
+    def check_progress(self, share: WatchdogShare) -> None:
         """Send a keepalive if the daemon is making progress, or exit if the shared folder hangs.
 
         Args:
             share: The shared folder, which tracks how long its current operation has taken.
-            exit_process: Called with the exit code if the shared folder hangs.
-
-        Returns:
-            False if the shared folder hangs.
         """
         if share.stalled_ms() >= shared_folder.MAX_STALL_MS:
             seconds = shared_folder.MAX_STALL_MS // 1000
@@ -103,14 +95,12 @@ class SupervisorPipe:
             share.on_fatal_stall(
                 f"the shared folder has not responded for {seconds} s ({share.current_operation})"
             )
-            exit_process(EXIT_SHARE_HUNG)
-            return False
+            os._exit(EXIT_SHARE_HUNG)
         if share.completed_operations != self._completed_calls:
             self._completed_calls = share.completed_operations
             self._last_progress_ms = self._clock.monotonic_ms()
         if self._clock.monotonic_ms() - self._last_progress_ms < MAX_NO_PROGRESS_MS:
             self.emit("keepalive")
-        return True
 
 
 def open_pipes() -> tuple[BinaryIO, BinaryIO]:

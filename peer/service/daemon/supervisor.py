@@ -129,13 +129,11 @@ class Supervisor:
         on_event: Callable[[DaemonSpec, EventFields], None],
         clock: Clock,
         *,
-        command: Sequence[str] = DAEMON_COMMAND,
         timeouts: SupervisorTimeouts | None = None,
     ) -> None:
         self._daemons = [_DaemonState(spec) for spec in specs]
         self._on_event = on_event
         self._clock = clock
-        self._command = list(command)
         self._timeouts = timeouts or SupervisorTimeouts()
         self._events: SimpleQueue[PipeEvent] = SimpleQueue()
         self._stop_requests = 0
@@ -265,7 +263,7 @@ class Supervisor:
         )
         daemon.kill_reason = None
         process = subprocess.Popen(
-            [*self._command, spec_json],
+            [*DAEMON_COMMAND, spec_json],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             # Start in the installation directory, so that nothing is imported from the user's

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from peer.bus.mail.attachments import AttachmentSource
-from peer.simulation.rng import SeededRng
 from soma_protocol.errors import ShareUnavailableError
 from tests.simulation.simulator.batching import BatchingView
 from tests.simulation.simulator.drive import Drive
+from tests.simulation.simulator.rng import SeededRng
 from tests.support import homes
 from tests.support.network import Network, fail_always, make_network
 

@@ -27,8 +27,8 @@ from soma_protocol.errors import (
     WrongShareError,
 )
 from soma_protocol.messages import Note, Question
-from soma_registry.memory import MemoryShare
 from tests.support import homes
+from tests.support.editable_share import EditableShare
 from tests.support.faulty_share import Fault, FaultyShare
 from tests.support.network import (
     FIVE_PEERS,
@@ -172,7 +172,7 @@ def test_empty_mount_point_is_unavailable_and_unrelated_folder_is_wrong_share() 
 def test_send_writes_nothing_to_a_mount_point_that_just_became_empty() -> None:
     """ROOT-5, SEND-1."""
     network = make_network()
-    empty = MemoryShare()
+    empty = EditableShare()
     core = network.peers["core"]
     network.send("core", "scout", "one")
     core.raw_share = empty

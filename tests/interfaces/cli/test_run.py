@@ -212,7 +212,9 @@ def test_daemon_supervisor_imports_no_slow_or_blocking_modules(
 class SupervisorThread:
     """A supervisor that runs in a thread of the test, with faulty daemons."""
 
-    def __init__(self, cli: PeerCli, name: str, mode: str, **timeouts: int) -> None:
+    def __init__(
+        self, cli: PeerCli, monkeypatch: pytest.MonkeyPatch, name: str, mode: str, **timeouts: int
+    ) -> None:
         folder, identity = select_identity(str(cli.home), "peers", name, None)
         self.events: list[dict[str, Any]] = []
         self.codes: list[int] = []
@@ -220,11 +222,11 @@ class SupervisorThread:
         if mode:
             command = [sys.executable, "-m", "tests.support.faulty_daemon", mode, str(cli.base)]
         command = ["env", *(f"{key}={value}" for key, value in cli.env.items()), *command]
+        monkeypatch.setattr("peer.service.daemon.supervisor.DAEMON_COMMAND", command)
         self.supervisor = Supervisor(
             [DaemonSpec(name, folder, identity.share)],
             lambda spec, fields: self.events.append(fields),
             SystemClock(),
-            command=command,
             timeouts=SupervisorTimeouts(**timeouts),
         )
         self.thread = threading.Thread(
@@ -242,11 +244,13 @@ class SupervisorThread:
         return self.codes[0]
 
 
-def test_hung_shared_folder_is_reported_once_and_daemon_recovers(cli: PeerCli) -> None:
+def test_hung_shared_folder_is_reported_once_and_daemon_recovers(
+    cli: PeerCli, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """RUN-4, TICK-5."""
     cli.env["PEER_SCHEDULE_CRON"] = "0 0 29 2 *"  # No scheduled tick is due during the test.
     cli("send", "--as", "core", "librarian", "hello")
-    supervised = SupervisorThread(cli, "librarian", "frozen")
+    supervised = SupervisorThread(cli, monkeypatch, "librarian", "frozen")
     wait_until(lambda: supervised.count("ready") and supervised.count("frozen"))
     started = time.monotonic()
     wait_until(lambda: time.monotonic() - started > 3)
@@ -264,10 +268,12 @@ def test_hung_shared_folder_is_reported_once_and_daemon_recovers(cli: PeerCli) -
     assert supervised.stop() == 0
 
 
-def test_unresponsive_daemon_is_killed_and_replaced(cli: PeerCli) -> None:
+def test_unresponsive_daemon_is_killed_and_replaced(
+    cli: PeerCli, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """RUN-4."""
     cli("send", "--as", "core", "librarian", "hello")
-    supervised = SupervisorThread(cli, "librarian", "slow", keepalive_ms=3_000)
+    supervised = SupervisorThread(cli, monkeypatch, "librarian", "slow", keepalive_ms=3_000)
     wait_until(lambda: read_processed_texts(cli, "librarian") == ["core: hello"])
     process = supervised.supervisor._daemons[0].process
     assert process is not None
@@ -279,21 +285,25 @@ def test_unresponsive_daemon_is_killed_and_replaced(cli: PeerCli) -> None:
     assert supervised.stop() == 0
 
 
-def test_stop_kills_hung_daemon_after_timeout_or_second_request(cli: PeerCli) -> None:
-    supervised = SupervisorThread(cli, "librarian", "held", stop_ms=1_000)
+def test_stop_kills_hung_daemon_after_timeout_or_second_request(
+    cli: PeerCli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    supervised = SupervisorThread(cli, monkeypatch, "librarian", "held", stop_ms=1_000)
     wait_until(lambda: supervised.count("ready"))
     assert supervised.stop() == 0
-    supervised = SupervisorThread(cli, "librarian", "held", stop_ms=1_000_000)
+    supervised = SupervisorThread(cli, monkeypatch, "librarian", "held", stop_ms=1_000_000)
     wait_until(lambda: supervised.count("ready"))
     assert supervised.stop(times=2) == 0
 
 
-def test_stop_during_long_tick_processes_no_message_twice(cli: PeerCli) -> None:
+def test_stop_during_long_tick_processes_no_message_twice(
+    cli: PeerCli, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """TICK-2."""
     core = open_peer(*select_identity(str(cli.home), "peers", "core", None))
     send_items(core, ["librarian"], [Note(text=f"{index:04}") for index in range(1_000)])
     core.home.close()
-    supervised = SupervisorThread(cli, "librarian", "slow", stop_ms=1_000_000)
+    supervised = SupervisorThread(cli, monkeypatch, "librarian", "slow", stop_ms=1_000_000)
     handled = cli.base / "handled"
     wait_until(handled.exists)
     assert supervised.stop() == 0

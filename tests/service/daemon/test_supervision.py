@@ -6,6 +6,7 @@ import errno
 import io
 import json
 import subprocess
+import sys
 import threading
 from pathlib import Path
 from typing import Any, cast
@@ -59,31 +60,36 @@ def test_keepalives_are_sent_only_while_daemon_makes_progress() -> None:
     out = io.BytesIO()
     pipe = SupervisorPipe(out, EventWaiter(), clock)
     share = WatchdogShare(MemoryShare(), clock)
-    assert pipe.check_progress(share)
+    pipe.check_progress(share)
     clock.advance(MAX_NO_PROGRESS_MS)
-    assert pipe.check_progress(share)
+    pipe.check_progress(share)
     assert read_events(out) == [{"event": "keepalive"}]
     share.list_names("", 9)
-    assert pipe.check_progress(share)
+    pipe.check_progress(share)
     clock.advance(MAX_NO_PROGRESS_MS)
     assert not pipe.should_stop()
-    assert pipe.check_progress(share)
+    pipe.check_progress(share)
     assert read_events(out) == [{"event": "keepalive"}] * 3
 
 
-def test_daemon_exits_and_reports_the_blocked_operation_when_the_shared_folder_hangs() -> None:
+def test_daemon_exits_and_reports_the_blocked_operation_when_the_shared_folder_hangs(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """RUN-4, TICK-5."""
     clock = FakeClock()
     out = io.BytesIO()
-    exit_codes = list[int]()
+    exit_codes = list[object]()
+    monkeypatch.setattr("os._exit", sys.exit)
     pipe = SupervisorPipe(out, EventWaiter(), clock)
     share = WatchdogShare(MemoryShare(), clock)
 
     def hang() -> None:
         clock.advance(MAX_STALL_MS - 1)
-        assert pipe.check_progress(share, exit_codes.append)
+        pipe.check_progress(share)
         clock.advance(1)
-        assert not pipe.check_progress(share, exit_codes.append)
+        with pytest.raises(SystemExit) as exited:
+            pipe.check_progress(share)
+        exit_codes.append(exited.value.code)
 
     share.run_operation("list", "orders", hang)
     assert exit_codes == [EXIT_SHARE_HUNG]
@@ -149,13 +155,14 @@ def test_daemon_that_fails_at_startup_is_not_restarted_unless_killed() -> None:
     assert daemon.exit_code == 2
 
 
-def test_unkillable_daemon_is_reported_once_and_not_replaced() -> None:
+def test_unkillable_daemon_is_reported_once_and_not_replaced(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """RUN-4."""
+    monkeypatch.setattr("peer.service.daemon.supervisor.DAEMON_COMMAND", ["/nowhere"])
     clock = FakeClock()
     events = list[str]()
-    supervisor = Supervisor(
-        [SPEC], lambda spec, fields: events.append(fields["event"]), clock, command=["/nowhere"]
-    )
+    supervisor = Supervisor([SPEC], lambda spec, fields: events.append(fields["event"]), clock)
     [daemon] = supervisor._daemons
     process = ExitedProcess(0)
     daemon.process = cast("subprocess.Popen[bytes]", process)

@@ -16,8 +16,8 @@ from typing import NamedTuple, TypeVar
 
 from soma_protocol.errors import MissingError, ShareError
 from soma_registry.interface import Entry, Rank, Share, read_sequentially
-from soma_registry.memory import MemoryShare
 from tests.simulation.simulator.drive import DriveView, Killed, copy_tree, peek_node
+from tests.support.editable_share import EditableShare
 
 T = TypeVar("T")
 
@@ -26,9 +26,9 @@ class _Edit(NamedTuple):
     op: str
     path: str
     data: bytes
-    apply: Callable[[MemoryShare], object]
+    apply: Callable[[EditableShare], object]
 
-    def replay(self, store: MemoryShare) -> None:
+    def replay(self, store: EditableShare) -> None:
         """Apply the edit to a newer state, from which another peer may have removed its path."""
         with suppress(MissingError) if self.op == "remove" else nullcontext():
             self.apply(store)
@@ -42,8 +42,8 @@ class BatchingView:
     def __init__(self, view: DriveView) -> None:
         self.batching = self
         self._view = view
-        self._base = MemoryShare()
-        self._edited = MemoryShare()
+        self._base = EditableShare()
+        self._edited = EditableShare()
         self._edits: list[_Edit] = []
         self._callbacks: list[Callable[[bool], None]] = []
         self._depth = 0
@@ -136,7 +136,9 @@ class BatchingView:
         self._view.begin_call(op, path)
         return self._edited
 
-    def _edit(self, op: str, path: str, apply: Callable[[MemoryShare], T], data: bytes = b"") -> T:
+    def _edit(
+        self, op: str, path: str, apply: Callable[[EditableShare], T], data: bytes = b""
+    ) -> T:
         with nullcontext() if self._depth else self.batch():
             self._view.begin_call("defer", path, data)
             if not self._edits:
@@ -152,7 +154,7 @@ class BatchingView:
         view.pass_request("flush", "")
         for edit in self._edits:
             view.interceptors.intercept(view, edit.op, edit.path)
-        trial = MemoryShare()
+        trial = EditableShare()
         copy_tree(view.store, trial)
         for edit in self._edits:
             edit.replay(trial)

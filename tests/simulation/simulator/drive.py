@@ -1,6 +1,6 @@
 """The simulated shared drive and each machine's view of it.
 
-`Drive` holds the true contents in a `MemoryShare`. A `DriveView` is the shared folder as one
+`Drive` holds the true contents in a `EditableShare`. A `DriveView` is the shared folder as one
 machine has it mounted. A view can show changes late, cache replaced files and missing names, fail
 through interceptors, or be partitioned onto a separate copy of the drive. Every call on a view is a
 step at which the process can be killed or another action can be interleaved.
@@ -15,11 +15,12 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from peer.simulation.rng import SeededRng
 from soma_protocol.errors import MissingError, OversizedError, ShareError, SpecialFileError
 from soma_protocol.records import record
 from soma_registry.interface import Entry, Rank, is_listed, read_sequentially, select_names
-from soma_registry.memory import MemoryShare, Node
+from soma_registry.memory import Node
+from tests.simulation.simulator.rng import SeededRng
+from tests.support.editable_share import EditableShare
 
 MAX_HISTORY = 400
 HEARTBEAT = "heartbeat.json"
@@ -88,14 +89,14 @@ class Drive:
     """
 
     def __init__(self, now: Callable[[], int], advance_time: Callable[[int], None]) -> None:
-        self.store = MemoryShare()
+        self.store = EditableShare()
         self.now = now
         self.advance_time = advance_time
         self.defers_writes = False
         self.changes = 0
         self.views: dict[str, DriveView] = {}
         self.history: list[tuple[str, bytes]] = []
-        self.partitions: list[MemoryShare] = []
+        self.partitions: list[EditableShare] = []
         self._files_at_split: dict[str, bytes] = {}
 
     def mount(self, owner: str, rng: SeededRng) -> DriveView:
@@ -116,7 +117,7 @@ class Drive:
         return view
 
     def record_change(
-        self, view: DriveView | None, store: MemoryShare, path: str, before: Node
+        self, view: DriveView | None, store: EditableShare, path: str, before: Node
     ) -> None:
         """Record a change to a path, so that lagging views keep showing the old content.
 
@@ -135,7 +136,7 @@ class Drive:
             if other.lags and other is not view and other.store is store:
                 other.delay_change(path, before)
 
-    def write_node(self, store: MemoryShare, path: str, node: Node) -> bool:
+    def write_node(self, store: EditableShare, path: str, node: Node) -> bool:
         """Put a file, folder or special file at a path as an external actor (not a peer).
 
         Args:
@@ -156,7 +157,7 @@ class Drive:
         self.record_change(None, store, path, before)
         return True
 
-    def remove_node(self, store: MemoryShare, path: str) -> bool:
+    def remove_node(self, store: EditableShare, path: str) -> bool:
         """Remove a path and everything under it as an external actor (not a peer).
 
         Args:
@@ -190,7 +191,7 @@ class Drive:
         """Partition the drive: move the named views to a separate copy that only they share."""
         if self.partitions:
             return
-        side = MemoryShare()
+        side = EditableShare()
         copy_tree(self.store, side)
         self._files_at_split = self.list_files()
         self.partitions = [side]
@@ -205,7 +206,7 @@ class Drive:
         for view in self.views.values():
             view.store = self.store
 
-    def _merge(self, side: MemoryShare, rng: SeededRng) -> None:
+    def _merge(self, side: EditableShare, rng: SeededRng) -> None:
         """Merge one copy three ways, keeping the loser of each conflict as a conflict copy."""
         side_files = dict(walk_files(side, ""))
         main_files = self.list_files()
@@ -437,7 +438,7 @@ class DriveView:
             self.on_write(path, data)
 
 
-def peek_node(store: MemoryShare, path: str) -> Node:
+def peek_node(store: EditableShare, path: str) -> Node:
     """Return the file content or folder at a path, or None if it is missing or special."""
     folder, _, name = path.rpartition("/")
     try:
@@ -446,7 +447,7 @@ def peek_node(store: MemoryShare, path: str) -> Node:
         return None
 
 
-def walk_files(store: MemoryShare, below: str) -> Iterator[tuple[str, bytes]]:
+def walk_files(store: EditableShare, below: str) -> Iterator[tuple[str, bytes]]:
     """Yield (path, content) for every regular file under a folder, breadth first."""
     try:
         pending = [(below, store.get_folder_nodes(below))]
@@ -461,12 +462,12 @@ def walk_files(store: MemoryShare, below: str) -> Iterator[tuple[str, bytes]]:
                 yield path, node
 
 
-def count_files(store: MemoryShare) -> int:
+def count_files(store: EditableShare) -> int:
     """Count the regular files in an in-memory shared folder."""
     return sum(1 for _ in walk_files(store, ""))
 
 
-def ensure_folder(store: MemoryShare, folder: str) -> dict[str, Node]:
+def ensure_folder(store: EditableShare, folder: str) -> dict[str, Node]:
     """Return a folder's nodes, creating it if needed, even with names that `Share` rejects.
 
     Raises:
@@ -481,7 +482,7 @@ def ensure_folder(store: MemoryShare, folder: str) -> dict[str, Node]:
     return nodes
 
 
-def copy_tree(source: MemoryShare, target: MemoryShare) -> None:
+def copy_tree(source: EditableShare, target: EditableShare) -> None:
     """Replace the contents of `target` with a copy of the folder tree in `source`."""
 
     def copy_nodes(nodes: dict[str, Node]) -> dict[str, Node]:
@@ -494,7 +495,7 @@ def copy_tree(source: MemoryShare, target: MemoryShare) -> None:
     target.get_folder_nodes("").update(copy_nodes(source.get_folder_nodes("")))
 
 
-def copy_folders(source: MemoryShare, target: MemoryShare) -> None:
+def copy_folders(source: EditableShare, target: EditableShare) -> None:
     """Create every folder of `source` in `target`, unless a file is in the way."""
     pending = [("", source.get_folder_nodes(""))]
     for folder, nodes in pending:

@@ -24,7 +24,6 @@ from peer.home.storage.mail.blobs import MemoryBlobStore
 from peer.home.storage.paths import Identity
 from peer.home.tick_report import TickReport
 from peer.service.tick.routing import HANDLERS, Handler, HandlerView, Received, combine_handlers
-from peer.simulation.rng import SeededRng
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol.effect import Effect
 from soma_protocol.messages import Item
@@ -33,6 +32,7 @@ from tests.simulation.simulator.batching import BatchingView
 from tests.simulation.simulator.drive import DriveView
 from tests.simulation.simulator.machine import ObservedDatabase, VirtualClock, restore_home
 from tests.simulation.simulator.parsing import HeartbeatLog, HeartbeatRecord
+from tests.simulation.simulator.rng import SeededRng
 
 T = TypeVar("T")
 StepAction = Callable[[str, str, str, bytes], None]

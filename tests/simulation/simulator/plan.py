@@ -11,8 +11,8 @@ from collections.abc import Iterable
 from typing import Any, Literal
 
 from peer.platform.shell import quote_argument
-from peer.simulation.rng import SeededRng
 from soma_protocol.records import record
+from tests.simulation.simulator.rng import SeededRng
 
 # These faults occur only if a scenario names them; they are never drawn from the seed.
 BRIDGE_FAULTS = ("false-relay", "receipt-from-abroad", "withheld-mail", "doubled-mail")

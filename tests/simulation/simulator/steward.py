@@ -14,9 +14,8 @@ from peer.membership.stewards.charters import get_base_charter, sign_draft
 from peer.membership.stewards.delegation import revoke_key
 from peer.membership.stewards.halts import sign_halt, sign_resume
 from peer.membership.stewards.key_rotation import rotate_cluster_key
-from peer.membership.stewards.signing import SigningSession, load_current_roster
+from peer.membership.stewards.signing import SigningSession
 from peer.membership.stewards.tickets import issue_ticket
-from peer.simulation.rng import SeededRng
 from peer.trust.governance.ticket_codes import TicketCode
 from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError, UsageError
@@ -35,6 +34,8 @@ from soma_registry import layout
 from tests.simulation.simulator.drive import DriveView, Killed, StepHook
 from tests.simulation.simulator.ledger import PRIVATE_TEXT, Ledger
 from tests.simulation.simulator.machine import VirtualClock
+from tests.simulation.simulator.rng import SeededRng
+from tests.support.governance.rosters import load_current_roster
 
 STEWARD_NAME = "kay"
 APPROVAL_TTL_MS = 7 * 24 * 3_600_000

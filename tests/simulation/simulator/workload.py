@@ -14,7 +14,6 @@ from functools import partial
 
 from peer.home.encryption.keyring import get_hold_reason
 from peer.home.storage import state_keys
-from peer.simulation.rng import SeededRng
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Alert, Announcement, Body, Insight, Note, Question
 from soma_protocol.records import replace
@@ -22,6 +21,7 @@ from tests.simulation.simulator.extensions import TimedAction, list_workloads
 from tests.simulation.simulator.instance import Instance
 from tests.simulation.simulator.ledger import ALL
 from tests.simulation.simulator.plan import TRAFFIC_KINDS
+from tests.simulation.simulator.rng import SeededRng
 from tests.simulation.simulator.world import World
 
 TOPICS = ("copper", "tin", "iron", "salt")

@@ -11,6 +11,7 @@ import heapq
 import traceback
 from collections import Counter
 from collections.abc import Callable, Sequence
+from copy import deepcopy
 from functools import partial
 from hashlib import blake2b
 from typing import Any, TypeVar
@@ -26,7 +27,6 @@ from peer.home.storage import Home
 from peer.home.storage.paths import Identity
 from peer.membership import join
 from peer.service.tick.phases import run_tick
-from peer.simulation.rng import SeededRng
 from soma_protocol.errors import HumanNeededError, NotFoundError, ShareError
 from soma_protocol.messages import Body, Item
 from tests.simulation.simulator.drive import Drive, Killed
@@ -38,6 +38,7 @@ from tests.simulation.simulator.observer import Observer
 from tests.simulation.simulator.parsing import ADMISSION, HeartbeatLog, parse_signed_message
 from tests.simulation.simulator.plan import Plan
 from tests.simulation.simulator.results import InjectedFault, Violation
+from tests.simulation.simulator.rng import SeededRng
 from tests.simulation.simulator.steward import SimulatedSteward
 
 SEED_RANGE = 2**53
@@ -254,7 +255,7 @@ class World:
             has_custom_handlers=original.has_custom_handlers,  # The home holds their replies.
             processed=original.processed.copy(),
             cloned_epochs=original.cloned_epochs,
-            blobs=original.blobs.copy(),
+            blobs=deepcopy(original.blobs),
         )
         clone.last_own_row_id = original.last_own_row_id
         clone.last_received_row_id = original.last_received_row_id

@@ -13,6 +13,8 @@ from hashlib import sha256
 from itertools import count
 from typing import Any, NamedTuple
 
+from pydantic import TypeAdapter
+
 from peer.bus.delivery.heartbeat_sections import load_sections
 from peer.bus.delivery.pool_heartbeats import encrypt_for_readers
 from peer.bus.mail.attachments import AttachmentSource, register_attachments, store_attachments
@@ -90,7 +92,7 @@ class Planter:
             is_full: Whether optional fields with a restrictive pattern get a marker too. Without
                 these, which often refer to something, a document is more likely to take effect.
         """
-        schema = wire.json_schema(wire_type)
+        schema = TypeAdapter(wire_type).json_schema()
 
         def fill(schema: Schema, path: str, is_required: bool) -> Any:
             if ends := [end for end in given if f".{path}".endswith(f".{end}")]:

@@ -61,6 +61,20 @@ class OffsetClock:
         return self._base.boot_id()
 
 
+class KeyEntropy:
+    """A random source whose first draw of a key's size is a given seed, if there is one."""
+
+    def __init__(self, base: Entropy, seed: bytes | None) -> None:
+        self._base = base
+        self._seed = seed
+
+    def random_bytes(self, size: int) -> bytes:
+        if self._seed is None or size != len(self._seed):
+            return self._base.random_bytes(size)
+        seed, self._seed = self._seed, None
+        return seed
+
+
 class DemoNetwork:
     """A newly created network with a steward and demo peers, open until `close` is called."""
 
@@ -100,8 +114,7 @@ class DemoNetwork:
             STEWARD,
             None,
             clock,
-            self._entropies[STEWARD],
-            make_seed(STEWARD),
+            KeyEntropy(self._entropies[STEWARD], make_seed(STEWARD)),
             encrypted=encrypted,
         )
         self.network = created.network
@@ -116,10 +129,10 @@ class DemoNetwork:
 
     def add_peer(self, name: str, *, steward: bool = False) -> None:
         """Create and admit a demo peer; with `steward`, it is the steward's personal peer."""
-        entropy = self._entropies[name]
+        entropy = KeyEntropy(self._entropies[name], self._make_seed(name))
         # On separate machines, the owner would read this fingerprint out to the steward.
         fingerprint = join_network(
-            self.home, self.share, name, self.root, self.clock, entropy, self._make_seed(name)
+            self.home, self.share, name, self.root, self.clock, entropy
         ).fingerprint
         admit_peer(
             self.signing,

@@ -32,8 +32,8 @@ from soma_protocol.governance.verify import StewardDocument
 from soma_protocol.messages import Insight
 from soma_protocol.signing import pre_auth_encode, sign_envelope
 from soma_registry import layout, steward_documents
-from soma_registry.memory import MemoryShare
 from tests.support import homes
+from tests.support.editable_share import EditableShare
 from tests.support.governance.stewards import Stewards
 from tests.support.network import make_network
 
@@ -190,12 +190,12 @@ def test_catalog_of_large_documents_loads_in_bounded_memory(
     delegated: Stewards, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The 64 documents of nearly 1 MiB each exceed the memory limit together (HALT-9)."""
-    real = MemoryShare.read
+    real = EditableShare.read
 
-    def read(self: MemoryShare, path: str, bytes_max: int) -> bytes:
+    def read(self: EditableShare, path: str, bytes_max: int) -> bytes:
         return bytes(bytearray(real(self, path, bytes_max)))  # Allocate, like a real drive.
 
-    monkeypatch.setattr(MemoryShare, "read", read)
+    monkeypatch.setattr(EditableShare, "read", read)
     for _ in range(64):
         delegated.publish(sign_padded(delegated, delegated.order("halt", CORE), "eve", 1_000_000))
     kay = delegated.signing("kay")

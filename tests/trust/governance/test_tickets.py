@@ -16,7 +16,6 @@ from peer.membership.admitter import admit_joiners
 from peer.membership.stewards.admission import absorb_admissions, link_cluster
 from peer.membership.stewards.delegation import revoke_key
 from peer.membership.stewards.key_rotation import rotate_cluster_key
-from peer.membership.stewards.signing import load_current_roster
 from peer.membership.stewards.squads import update_squad
 from peer.membership.stewards.tickets import cancel_ticket, issue_ticket
 from peer.membership.tickets import build_request, get_ticket_status, publish_request
@@ -36,6 +35,7 @@ from soma_protocol.governance.verify_tickets import sign_admission
 from soma_protocol.records import replace
 from soma_protocol.signing import Signer, root_fingerprint, sign_envelope
 from soma_registry import layout, peer_folder, ticket_files
+from tests.support.governance.rosters import load_current_roster
 from tests.support.governance.stewards import reset_stewards
 from tests.support.network import Network, fail_always, get_document_path
 

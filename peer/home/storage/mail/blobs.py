@@ -223,16 +223,10 @@ class _PartialFile:
 
 
 class MemoryBlobStore:
-    """An in-memory `BlobStore`, for tests and the simulator."""
+    """An in-memory `BlobStore`, for a peer without a directory, as in `peer simulate`."""
 
     def __init__(self) -> None:
         self.files: dict[str, bytes] = {}
-
-    def copy(self) -> MemoryBlobStore:
-        """Return an independent store with the same files."""
-        other = MemoryBlobStore()
-        other.files = self.files.copy()
-        return other
 
     def put(self, chunks: Iterable[bytes]) -> BlobInfo:
         """Store a file and return its hash and size."""

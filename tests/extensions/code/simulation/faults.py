@@ -7,13 +7,13 @@ from peer.extensions.tasks.replication.standby import combine_messages
 from peer.extensions.tasks.storage.standby import StandbyEntry, StandbyStore
 from peer.extensions.tasks.wire.task_messages import Assigner, TaskEvent, TaskState
 from peer.home.local_peer import LocalPeer
-from peer.simulation.rng import SeededRng
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Body
 from soma_protocol.records import replace
 from tests.extensions.code.simulation.state import TaskLedger
 from tests.simulation.simulator.faults import register_fault
 from tests.simulation.simulator.instance import Instance
+from tests.simulation.simulator.rng import SeededRng
 from tests.simulation.simulator.world import World
 
 DOWN_ROUNDS = 6  # Two leases.

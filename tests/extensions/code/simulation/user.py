@@ -30,7 +30,6 @@ from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.wire.task_records import MergeQueueState, RepositoryConfig
 from peer.extensions.tasks.wire.tasks import AGENT
 from peer.home.local_peer import LocalPeer
-from peer.simulation.rng import SeededRng
 from soma_protocol import wire
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import item_id
@@ -40,6 +39,7 @@ from tests.extensions.code.simulation.repository import Edit, RepositoryModel, h
 from tests.extensions.code.simulation.state import TaskLedger
 from tests.extensions.code.simulation.workers import SQUAD
 from tests.simulation.simulator.instance import Instance
+from tests.simulation.simulator.rng import SeededRng
 from tests.simulation.simulator.world import World
 
 EVENING_ROUND = 1  # The first plan is submitted once the peers have seen each other.

@@ -38,12 +38,12 @@ from peer.home import environment as user_environment
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home
 from peer.home.storage.database import Database
-from peer.simulation.rng import SeededRng
 from soma_protocol import DAY_MS, HOUR_MS
 from soma_protocol.errors import SomaError
 from soma_protocol.records import replace
 from tests.simulation.simulator.drive import Killed
 from tests.simulation.simulator.machine import VirtualClock
+from tests.simulation.simulator.rng import SeededRng
 from tests.support.homes import tasks as homes
 from tests.support.network import Network
 from tests.support.tasks import commands

@@ -23,9 +23,9 @@ from collections.abc import Callable
 from functools import cache
 from importlib import import_module
 
-from peer.simulation.rng import SeededRng
 from tests.simulation.simulator.extensions import list_workloads
 from tests.simulation.simulator.instance import Instance
+from tests.simulation.simulator.rng import SeededRng
 from tests.simulation.simulator.world import World
 
 FaultInjector = Callable[[World, Instance, SeededRng], str | None]

@@ -13,7 +13,6 @@ from peer.bus.delivery.write_receipts import build_receipt
 from peer.home.encryption.keyring import get_writing_key
 from peer.home.item_kinds import load_stored_item
 from peer.home.storage import state_keys
-from peer.simulation.rng import SeededRng
 from soma_protocol import canonical, peer_documents, wire
 from soma_protocol.encrypted_fields import encrypt_heartbeat
 from soma_protocol.file_encryption import derive_decryption_key
@@ -37,6 +36,7 @@ from tests.simulation.simulator.faults.files import get_visible_store, write_as_
 from tests.simulation.simulator.faults.forgeries import forge_item, forge_page
 from tests.simulation.simulator.faults.membership import is_admitted
 from tests.simulation.simulator.instance import Instance
+from tests.simulation.simulator.rng import SeededRng
 from tests.simulation.simulator.world import World
 
 

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from peer.home.shared_folder import MAX_STALL_MS
-from peer.simulation.rng import SeededRng
 from soma_protocol.errors import ShareDeniedError, ShareError, ShareFullError, ShareUnavailableError
 from soma_registry import layout
-from soma_registry.memory import MemoryShare, Node
+from soma_registry.memory import Node
 from tests.simulation.simulator.drive import CALL_MS, Killed, Lag, peek_node
 from tests.simulation.simulator.faults import register_fault
 from tests.simulation.simulator.faults.files import (
@@ -17,7 +16,9 @@ from tests.simulation.simulator.faults.files import (
     draw_duration_ms,
 )
 from tests.simulation.simulator.instance import Instance
+from tests.simulation.simulator.rng import SeededRng
 from tests.simulation.simulator.world import World
+from tests.support.editable_share import EditableShare
 
 WRITE_OPERATIONS = ("place", "remove", "make_folder")
 
@@ -166,7 +167,7 @@ def _inject_empty_mount(world: World, instance: Instance, rng: SeededRng) -> str
     store = instance.view.store
     if store is not world.drive.store:  # The machine is already partitioned or unmounted.
         return None
-    empty_store = MemoryShare()
+    empty_store = EditableShare()
 
     def unmount(*_: object) -> None:
         if view.store is store:

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from functools import partial
 
 from peer.membership.tickets import build_request
-from peer.simulation.rng import SeededRng
 from tests.simulation.simulator import joiners
 from tests.simulation.simulator.drive import DRIVE_LAGS
 from tests.simulation.simulator.faults import register_fault
@@ -20,6 +19,7 @@ from tests.simulation.simulator.faults.machines import make_kill_action
 from tests.simulation.simulator.faults.membership import can_leave, is_admitted
 from tests.simulation.simulator.faults.stewards import run_with_crash
 from tests.simulation.simulator.instance import Instance
+from tests.simulation.simulator.rng import SeededRng
 from tests.simulation.simulator.world import World
 
 PRIVATE_KINDS = ("message", "feed", "mail", "receipt")

@@ -6,26 +6,27 @@ While the drive is partitioned, a fault acts on the side that its machine sees.
 from __future__ import annotations
 
 from peer.membership.stewards import create_network
-from peer.simulation.rng import SeededRng
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError
 from soma_protocol.governance import verify
 from soma_protocol.signing import Signer
 from soma_registry import layout
 from soma_registry.layout import PageName
-from soma_registry.memory import MemoryShare, Node
+from soma_registry.memory import Node
 from tests.simulation.simulator.drive import peek_node, walk_files
 from tests.simulation.simulator.faults import register_fault
 from tests.simulation.simulator.faults.forgeries import get_document_path
 from tests.simulation.simulator.instance import Instance
+from tests.simulation.simulator.rng import SeededRng
 from tests.simulation.simulator.steward import STEWARD_NAME
 from tests.simulation.simulator.world import World
+from tests.support.editable_share import EditableShare
 
 FILE_KINDS = ("message", "feed", "mail", "receipt", "heartbeat", "card", "document")
 TOP_FOLDERS = (layout.CHARTER, layout.ORDERS, layout.PEERS)
 
 
-def get_visible_store(world: World, instance: Instance) -> MemoryShare:
+def get_visible_store(world: World, instance: Instance) -> EditableShare:
     """Return the partition of the drive that a machine is on, or else the main store."""
     sides = [store for store in world.drive.partitions if store is instance.view.store]
     return sides[0] if sides else world.drive.store
@@ -141,7 +142,7 @@ def choose_affected_views(
 
 
 def restore_old_content(
-    world: World, store: MemoryShare, rng: SeededRng, path: str, data: bytes
+    world: World, store: EditableShare, rng: SeededRng, path: str, data: bytes
 ) -> bool:
     """Write earlier content back to its path, as a replay or a sync conflict would.
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from peer.simulation.rng import SeededRng
 from soma_protocol import canonical
 from soma_protocol.errors import RuleError
 from soma_protocol.governance import verify
@@ -28,6 +27,7 @@ from soma_protocol.page import PageHeader, build_page
 from soma_protocol.signing import Signer, pre_auth_encode
 from soma_registry import layout
 from tests.simulation.simulator.instance import Instance
+from tests.simulation.simulator.rng import SeededRng
 from tests.simulation.simulator.world import World
 
 

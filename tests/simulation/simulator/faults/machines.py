@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 
 from peer.home.storage import Home, state_keys
-from peer.simulation.rng import SeededRng
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import RuleError
 from soma_protocol.health_issues import HealthIssue
@@ -17,6 +16,7 @@ from tests.simulation.simulator.faults import MIN_HONEST_PEERS, register_fault
 from tests.simulation.simulator.faults.files import draw_duration_ms, get_visible_store
 from tests.simulation.simulator.instance import Backup, Instance, StepAction
 from tests.simulation.simulator.machine import ObservedDatabase
+from tests.simulation.simulator.rng import SeededRng
 from tests.simulation.simulator.world import World
 
 

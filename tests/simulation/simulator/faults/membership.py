@@ -7,7 +7,6 @@ from contextlib import contextmanager
 
 from peer.home.storage import state_keys
 from peer.membership import join
-from peer.simulation.rng import SeededRng
 from soma_protocol import canonical, wire
 from soma_protocol.effect import Effect, Publish, Send
 from soma_protocol.governance.documents import ORDER, Order, find_active_halts, scope_contains
@@ -22,6 +21,7 @@ from tests.simulation.simulator.faults.machines import (
     run_during_send,
 )
 from tests.simulation.simulator.instance import Instance, StepAction
+from tests.simulation.simulator.rng import SeededRng
 from tests.simulation.simulator.world import World
 
 

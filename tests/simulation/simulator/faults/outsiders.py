@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from functools import partial
 
-from peer.simulation.rng import SeededRng
 from soma_protocol import canonical
 from soma_protocol.errors import ShareError
 from soma_protocol.messages import Body, Insight, Note, Question
@@ -38,6 +37,7 @@ from tests.simulation.simulator.faults.forgeries import (
     tamper_with_steward_document,
 )
 from tests.simulation.simulator.instance import Instance
+from tests.simulation.simulator.rng import SeededRng
 from tests.simulation.simulator.world import World
 
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from peer.simulation.rng import SeededRng
 from soma_protocol.governance.documents import Rule
 from tests.simulation.simulator.faults import register_fault
 from tests.simulation.simulator.faults.files import draw_duration_ms
 from tests.simulation.simulator.faults.machines import make_kill_action
 from tests.simulation.simulator.faults.membership import is_admitted, lift_halts
 from tests.simulation.simulator.instance import Instance
+from tests.simulation.simulator.rng import SeededRng
 from tests.simulation.simulator.world import World
 
 
