@@ -343,7 +343,7 @@ class TestWindows:
         subprocess.run(command, cwd=root, check=True, timeout=60)
 
     @pytest.fixture
-    def pauses(self, monkeypatch: pytest.MonkeyPatch) -> list[float]:
+    def pauses(self, rig: FolderRig, monkeypatch: pytest.MonkeyPatch) -> list[float]:
         rig.folder.by_descriptor = False
         pauses: list[float] = []
         monkeypatch.setattr("soma_registry.folder.sleep", pauses.append)

@@ -10,7 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.simulation.simulator.rng import BLOCK_BYTES, SeededRng
+from peer.simulation.rng import BLOCK_BYTES
+from tests.simulation.simulator.rng import SeededRng
 
 LABELS = st.lists(st.text() | st.integers(), max_size=4)
 

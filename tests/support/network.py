@@ -1,7 +1,7 @@
 """Test networks, either in memory with a fake clock and seeded randomness, or in a real folder.
 
-`Network` has admitted peers with in-memory homes, one `EditableShare` and a steward. `FolderNetwork`
-uses real homes and a real folder, created by the production code. Faults can be injected into a
+`Network` has admitted peers with in-memory homes, one `EditableShare` and a steward.
+`FolderNetwork` uses real homes and a real folder, made by the product. Faults can be put into a
 single tick or send. Nothing here asserts on behaviour; the tests do that.
 """
 
