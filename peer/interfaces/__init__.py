@@ -1,1 +1,13 @@
-"""The Python API, the command line, the MCP server and the dashboard, and their views."""
+"""The operations, and the interfaces through which people and agents use them.
+
+operation, parameters  The declaration of an operation, from which its interfaces are derived.
+operations             The operations of the core; `reading` and `sending` serve those of mail.
+locator, handle        Selecting a peer of the home, and opening it.
+api                    The Python API.
+cli                    The command line.
+mcp                    The server that gives agents their tools.
+web                    The dashboard.
+installation           `peer setup` and `peer uninstall`.
+demo                   `peer demo`.
+views, formatting      The summaries that several interfaces show, and their text.
+"""

@@ -1,1 +1,9 @@
-"""Running without a user: the `tick`, the scheduled job (`scheduling`) and the `daemon`."""
+"""The tick, the scheduled job and the service: everything that runs without a user.
+
+tick        One round of receiving, processing and sending, for a peer and those that it hosts.
+scheduling  The scheduled job, on cron, systemd, launchd or Windows, and the service's start.
+daemon      The service, which ticks as soon as something changes.
+doctor      The checks of `peer doctor`.
+migration   The conversion of a home from version 0.4.
+hooks       The places at which these, setup and removal call extensions.
+"""

@@ -6,7 +6,7 @@ import pytest
 
 from peer import Peer
 from peer.home.local_peer import LocalPeer
-from peer.interfaces.views.reputation import describe_reputation, list_reputations
+from peer.interfaces.operations.member.reputation import describe_reputation, list_reputations
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.feedback import record_feedback
 from peer.knowledge.insights.trust import filter_for_agent, filter_trustworthy

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from peer.home.encryption.keyring import find_cluster_key, get_hold_reason, get_writing_key
-from peer.interfaces.views.cluster_key import list_key_items
-from peer.interfaces.views.revocation import list_names_to_review
+from peer.interfaces.operations.member.revoke import list_names_to_review
+from peer.interfaces.views.action_items import list_key_items
 from peer.membership.stewards import known_admissions
 from peer.membership.stewards.admission import admit_peer, sign_member_changes
 from peer.membership.stewards.delegation import (

@@ -17,6 +17,12 @@ from typing import TYPE_CHECKING
 from peer.bus.delivery import key_state
 from peer.bus.mail.mailbox import POLL_TIMEOUT_S
 from peer.home import marks
+from peer.home.encryption.keyring import (
+    HoldReason,
+    get_hold_reason,
+    get_revived_keys,
+    list_own_keys,
+)
 from peer.home.extension_points import list_hooks
 from peer.home.item_kinds import load_stored_item
 from peer.home.local_peer import LocalPeer
@@ -26,7 +32,6 @@ from peer.home.storage.paths import diagnose_unwritable_disk
 from peer.home.storage.problems import OUTAGE_REMEDY, Problem
 from peer.home.text import format_count, format_timestamp, one_line
 from peer.interfaces.views.approvals import list_approval_items
-from peer.interfaces.views.cluster_key import list_key_items
 from peer.interfaces.views.hooks import (
     ViewHooks,
 )
@@ -39,10 +44,13 @@ from peer.trust.governance.refresh import read_local_documents, verify_marker
 from peer.trust.policy import WITHHELD_TEXT, is_hidden_from_caller, show
 from soma_protocol.errors import ShareError
 from soma_protocol.messages import Escalation
+from soma_protocol.names import get_worker_pool
 from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.membership.stewards.applicants import Applicant
+_ROTATE = "a steward must run `peer steward rotate --cluster-key`"
+_RENEW = "a steward must renew the delegation (`peer steward delegate --help`)"
 
 
 def list_action_items(
@@ -255,3 +263,45 @@ def _make_applicant_item(peer: LocalPeer, applicant: Applicant) -> ActionItem:
     elif not applicant.member:
         text = f"{applicant.name} is waiting to be admitted with the key {applicant.fingerprint}"
     return make_action_item(peer, "admission", applicant.name, text, remedy, applicant.at)
+
+
+_HOLDS: dict[HoldReason, tuple[str, str]] = {
+    "no_box": (
+        "this peer has not been given the cluster key",
+        f"{_ROTATE}; if that does not help, run `peer join --rekey`",
+    ),
+    "removed_holder": ("a removed member or steward has the cluster key", _ROTATE),
+    "expired_delegate": (
+        "a delegation has expired, which undid its key changes",
+        f"{_RENEW}, or revoke any replaced keys and run `peer steward rotate --cluster-key`",
+    ),
+    "withheld_document": (
+        "a missing steward document may replace the cluster key",
+        "run `peer tick` on a machine that has the document",
+    ),
+}
+
+
+def list_key_items(peer: LocalPeer) -> Iterator[ActionItem]:
+    """Yield the reason why the peer cannot publish, and for a steward the members that left."""
+    auth = get_authorization(peer)
+    if not peer.is_encrypted or auth.member is None or auth.member.pool:
+        return
+    # An agent's sandbox hides the private keys, which says nothing about the peer.
+    if (reason := get_hold_reason(peer)) and list_own_keys(peer):
+        cause, remedy = _HOLDS[reason]
+        text = f"no items or status updates are published, because {cause}"
+        yield make_action_item(peer, "cluster_key", reason, text, remedy)
+    for key, name in get_revived_keys(peer).items():
+        text = f"a replaced key of {name} is valid again, so mail to {name} is held back"
+        remedy = f"{_RENEW}, or run `peer member revoke -- {key}` and admit {name} again"
+        yield make_action_item(peer, "cluster_key", key, text, remedy)
+    for name, neighbour in peer.home.neighbours.all().items() if auth.is_mailbox else ():
+        if (
+            neighbour.lifecycle == "left"
+            and name in auth.active_members
+            and not get_worker_pool(name)
+        ):
+            text = f"{name} has left, but can still read newly published items and return"
+            remedy = f"end its access with `peer member revoke {peer.full_address(name)}`"
+            yield make_action_item(peer, "departed_member", name, text, remedy, severity="warn")

@@ -7,10 +7,12 @@ safe; see `peer.home.findings`.
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 from collections.abc import Iterable, Sequence
 from contextlib import closing
+from http.client import HTTPConnection, HTTPException
 
 from peer.bus.delivery.key_state import CLONE_FIX
 from peer.bus.delivery.read_heartbeats import OTHER_VERSION
@@ -27,7 +29,7 @@ from peer.home.findings import (
     finding_warn,
 )
 from peer.home.git_remote.access import DEPLOY_KEY_ADVICE, check_push, is_public
-from peer.home.shared_folder import open_share, start_watchdog
+from peer.home.shared_folder import get_stream_info, open_share, start_watchdog
 from peer.home.storage import Home, open_home_in, state_keys
 from peer.home.storage.join_files import is_joining
 from peer.home.storage.location import (
@@ -44,9 +46,12 @@ from peer.home.storage.paths import (
     list_identities,
 )
 from peer.platform.files import HAS_PERMISSION_BITS
-from peer.service.doctor import fixes, nats
+from peer.service.doctor.permissions import (
+    check_home_permissions,
+    check_identity_permissions,
+    check_share_permissions,
+)
 from peer.service.doctor.schedule import check_schedule
-from peer.service.doctor.share_permissions import check_share_permissions
 from peer.trust.governance.home_peers import inspect_reach
 from peer.trust.governance.verify_documents import verify_network_marker
 from soma_protocol.errors import (
@@ -63,6 +68,7 @@ from soma_registry.interface import Share
 
 MAX_CLOCK_ROLLBACK_MS = 60_000
 MIN_FREE_BYTES = 64 * 1024 * 1024
+MONITOR_PORT_OFFSET = 4_000  # By convention, a server on port 4222 is monitored on port 8222.
 
 
 def run_diagnostics(
@@ -89,7 +95,7 @@ def run_diagnostics(
     for folder, identity in local_peers:
         findings += _check_key(folder, identity)
         findings += _check_settings(folder, identity)
-        findings += fixes.check_identity_permissions(identity.name, folder)
+        findings += check_identity_permissions(identity.name, folder)
         findings += _check_database(folder, identity, clock)
         findings += _check_home_drive(home, identity)
         findings += _check_share(identity, clock, folder)
@@ -104,7 +110,7 @@ def _check_home_folder(home: str) -> Findings:
         advice = "run `peer setup`, or the command that `peer member invite` printed elsewhere"
         yield finding_warn("home", f"no peer is set up yet: {home} does not exist", advice)
         return
-    if permission_findings := [*fixes.check_home_permissions(home)]:
+    if permission_findings := [*check_home_permissions(home)]:
         yield from permission_findings
     elif (remedy := diagnose_unwritable_disk(home)) is not None:
         yield finding_critical("home", f"the disk that holds {home} is not writable", remedy)
@@ -142,7 +148,7 @@ def _check_steward_keys(home: str, clock: Clock) -> Findings:
         except HomeError as error:
             yield finding_from_error("signing key", error)
             continue
-        yield from fixes.check_identity_permissions(steward.name, folder)
+        yield from check_identity_permissions(steward.name, folder)
         trust, is_shared = inspect_reach(home, steward)
         if is_shared and not keys.has_backup(folder, steward.key):
             yield finding_warn(
@@ -250,7 +256,7 @@ def _check_share(identity: Identity, clock: Clock, folder: str | None = None) ->
         if is_git_url(identity.share):
             yield from _check_git_remote(identity, folder and get_home_root(folder))
         elif is_url(identity.share):
-            yield from nats.check_nats_stream(identity)
+            yield from _check_nats_stream(identity)
         else:
             yield from _check_free_space(check, identity.share)
     except (ShareError, UsageError) as error:
@@ -331,3 +337,89 @@ def _check_git_remote(identity: Identity, home: str | None) -> Findings:
         yield finding_warn(check, text, DEPLOY_KEY_ADVICE)
     else:
         yield finding_ok(check, "pushing needs no SSH agent and no prompt")
+
+
+def _check_nats_stream(identity: Identity) -> Findings:
+    """Check that the NATS stream that serves as the shared folder is set up not to lose data.
+
+    This covers its size limits, and its retention, replication and sync settings.
+    """
+    check = f"{identity.name}: stream"
+    info = get_stream_info(identity.share)
+    config = info["config"]
+    servers = info["servers"]
+    name = config["name"]
+    replicas = config["num_replicas"]
+    yield from _check_record_limits(check, name, info["small_limits"])
+    may_lose_data = (
+        config["retention"] != "limits" or config["storage"] != "file" or config["max_age"] > 0
+    )
+    if may_lose_data or (config["discard"] != "new" and config["max_bytes"] > 0):
+        yield finding_warn(
+            check,
+            f"the NATS stream {name} is configured to discard stored data",
+            f"run `nats stream edit {name}` and set file storage, no maximum age and the discard "
+            "policy `new`",
+        )
+    if config["max_msgs_per_subject"] != 1:
+        yield finding_warn(
+            check,
+            f"the NATS stream {name} keeps old versions of files and grows without limit",
+            f"`nats stream edit {name} --max-msgs-per-subject 1`",
+        )
+    if replicas == 1 < len(servers):
+        yield finding_warn(
+            check,
+            f"the NATS stream {name} is stored on only one server",
+            f"`nats stream edit {name} --replicas 3`",
+        )
+    if replicas > len(servers):
+        yield finding_warn(
+            check,
+            f"the NATS stream {name} has {replicas} replicas, but only the servers in its URL are "
+            "used and checked",
+            "ask a steward to list all servers with `peer network move "
+            f"nats://HOST1,HOST2,HOST3:PORT/{name}`",
+        )
+    for host, port in servers:
+        syncs = _query_sync_always(host, port)
+        remedy = "add `jetstream { sync_interval: always }` to the server's configuration"
+        if syncs:
+            yield finding_ok(check, f"{host}:{port} syncs every write")
+        elif syncs is None:
+            text = f"{host}:{port} does not report whether it syncs every write"
+            yield finding_warn(
+                check,
+                text,
+                f"{remedy}, and `http: {port + MONITOR_PORT_OFFSET}` to enable monitoring",
+            )
+        else:
+            text = (
+                f"{host}:{port} does not sync every write, so a power failure can lose recent "
+                "writes"
+            )
+            yield finding_warn(check, text, remedy)
+
+
+def _check_record_limits(check: str, stream: str, small_limits: dict[str, int]) -> Findings:
+    remedies = {
+        "max_payload": "set `max_payload: 1MB` in the configuration of every server",
+        "max_msg_size": f"`nats stream edit {stream} --max-msg-size=-1`",
+    }
+    for setting, limit_bytes in small_limits.items():
+        yield finding_critical(
+            check,
+            f"the NATS setting {setting} is {limit_bytes} bytes, which is too small for large "
+            "messages and attachments",
+            remedies[setting],
+        )
+
+
+def _query_sync_always(host: str, port: int) -> bool | None:
+    """Ask a server's monitoring port whether it syncs every write; return None if unknown."""
+    try:
+        with closing(HTTPConnection(host, port + MONITOR_PORT_OFFSET, timeout=3)) as http:
+            http.request("GET", "/jsz")
+            return bool(json.loads(http.getresponse().read(1 << 20))["config"].get("sync_always"))
+    except (OSError, HTTPException, OverflowError, ValueError, LookupError, TypeError):
+        return None

@@ -4,6 +4,10 @@
 2. Back up and convert each database, and commit only after all conversions have succeeded.
 3. Convert each peer's files. Its `identity.json` is last, because that marks the peer as migrated.
 
+`from_0_4.sql` rewrites the rows whose meaning has changed. The current schema is then created, and
+gets every column that an old table has under the same name. A migrated database therefore has the
+schema of a new one, whichever extensions are installed.
+
 After a kill, the next command skips the committed databases, and repeats everything else. Keys and
 the shared folder are never touched. The jobs of version 0.4 stay until `peer setup` replaces them,
 because removing a job can end its process, which may be this one.
@@ -21,11 +25,18 @@ from peer.home import lock, marks
 from peer.home.clock import SystemClock
 from peer.home.config.settings import SETTINGS_FILE
 from peer.home.environment import RECORD_FILE
+from peer.home.item_kinds import list_item_kinds
 from peer.home.storage import open_home_in, paths
-from peer.home.storage.database import BUSY_TIMEOUT_S, SCHEMA_VERSION, classify_error
+from peer.home.storage.database import (
+    BUSY_TIMEOUT_S,
+    SCHEMA_VERSION,
+    classify_error,
+    create_schema,
+    make_placeholders,
+    run_script,
+)
 from peer.service.migration.obstacles import list_obstacles
 from peer.service.migration.settings import convert_settings
-from peer.service.migration.tables import convert_tables, list_changes
 from peer.service.scheduling.install import list_jobs
 from peer.service.scheduling.service import wait_until
 from soma_protocol.errors import DamagedHomeError, HomeError, HumanNeededError
@@ -44,6 +55,25 @@ Erasures do not reach the backup, so delete it when you no longer need it.
 To go back, run `peer uninstall`, and copy the backup's files into its parent directory, for each
 peer. Delete any home.db-wal there. Install 0.4.0, and run `peer member repair` and `peer setup`.
 """
+_SCRIPT_PATH = os.path.join(os.path.dirname(__file__), "from_0_4.sql")
+# The user is told each sentence if the old database has such rows.
+_CHANGES = {
+    "key_value WHERE name GLOB 'access_approval:*' OR name GLOB 'tool_approval:*'": (
+        "Approvals of hosts, ports and MCP servers were left out; `peer approve` will ask again."
+    ),
+    "key_value WHERE name GLOB 'autonomy_*'": "Autonomy has ended; see `peer agent add`.",
+    "document WHERE json_extract(CAST(data AS TEXT), '$.signed.linked[0]') IS NOT NULL": (
+        "Insights now cross links without a review period, and agents that you add may read a "
+        "linked cluster's without an endorsement."
+    ),
+    "imported_path WHERE is_followed": (
+        "Files are no longer followed; repeat `peer knowledge import` after a change."
+    ),
+    "proposal": "Votes and their results were left out.",
+    "task": "Finished tasks were left out, except for their costs and their files in `tasks`.",
+    "lesson WHERE insight_id IS NULL": "The unpublished lessons of tasks were left out.",
+    "forge_repository WHERE daily_budget": "The budgets of watched repositories start again today.",
+}
 
 
 def migrate_home(home: str) -> list[str]:
@@ -179,3 +209,44 @@ def _mark_background_work(folder: str, identity: paths.Identity) -> None:
         marks.set_mark(folder, marks.SCHEDULED)
     if has_service:
         marks.set_mark(folder, marks.ENABLED)
+
+
+def list_changes(db: sqlite3.Connection) -> list[str]:
+    """Return a sentence on each changed feature that an unconverted database has used."""
+    return [
+        text for rows, text in _CHANGES.items() if db.execute(f"SELECT 1 FROM {rows}").fetchone()
+    ]
+
+
+def convert_tables(db: sqlite3.Connection) -> list[str]:
+    """Give a database the current schema, and return a sentence on any tables that it loses."""
+    for kind in ("trigger", "index"):
+        for name in _list_names(db, kind):
+            db.execute(f"DROP {kind} {name}")
+    run_script(db, _SCRIPT_PATH)
+    kinds = list_item_kinds()
+    db.execute(
+        f"UPDATE item SET understood = 0 WHERE kind NOT IN ({make_placeholders(kinds)})", kinds
+    )
+    tables = _list_names(db, "table")
+    for table in tables:
+        db.execute(f"ALTER TABLE {table} RENAME TO old_{table}")
+    create_schema(db)
+    db.execute("UPDATE sqlite_sequence SET name = substr(name, 5)")  # No row id may be used again.
+    lost = []
+    for table in tables:
+        if columns := ", ".join(_list_columns(db, table) & _list_columns(db, f"old_{table}")):
+            db.execute(f"INSERT INTO {table} ({columns}) SELECT {columns} FROM old_{table}")
+        elif db.execute(f"SELECT 1 FROM old_{table}").fetchall():
+            lost.append(table)
+        db.execute(f"DROP TABLE old_{table}")
+    return [f"The records of removed features were left out: {', '.join(lost)}."] if lost else []
+
+
+def _list_names(db: sqlite3.Connection, kind: str) -> list[str]:
+    sql = "SELECT name FROM sqlite_master WHERE type = ? AND name NOT GLOB 'sqlite_*'"
+    return [name for (name,) in db.execute(sql, (kind,))]
+
+
+def _list_columns(db: sqlite3.Connection, table: str) -> set[str]:
+    return {name for (name,) in db.execute("SELECT name FROM pragma_table_info(?)", (table,))}

@@ -1,5 +1,12 @@
 """The tick: one round of receiving, processing and sending.
 
-`phases` defines its order. `runner` monitors a tick, and ticks the agents and bridges that the peer
-hosts.
+phases                         The order of a tick; `jobs` adds the steps of extensions.
+receiving                      Reading heartbeats and pages, also between two ticks.
+process                        Running the handlers in `routing`, in the order of `fair_queue`.
+effects                        Applying the handlers' results.
+questions, question_schedule   Following up on questions, and deciding when.
+retention                      Deleting old records.
+runner                         A tick with monitoring and a record of its failure.
+hosts, agents, hosted_bridges  The ticks of a peer together with those that it hosts.
+scheduled, request, joins      Ticks for the job, for a waiting command and during a join.
 """

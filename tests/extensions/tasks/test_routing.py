@@ -16,7 +16,7 @@ from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.home.local_peer import LocalPeer
-from peer.interfaces.views.reputation import describe_reputation
+from peer.interfaces.operations.member.reputation import describe_reputation
 from peer.knowledge.questions.track_record import compute_records, rank_by_record
 from tests.support.homes import tasks as homes
 from tests.support.network import Network

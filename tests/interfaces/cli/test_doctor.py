@@ -13,8 +13,8 @@ from peer.home.clock import SystemClock
 from peer.home.findings import Finding, FixResult, apply_fixes, finding_ok, finding_warn
 from peer.home.storage.paths import Identity, select_identity
 from peer.platform.shell import split_command
-from peer.service.doctor import checks, fixes
-from peer.service.doctor.fixes import check_home_permissions
+from peer.service.doctor import checks, permissions
+from peer.service.doctor.permissions import check_home_permissions
 from soma_registry import peer_folder
 from tests.support.peer_cli import NAMES, ROOT, PeerCli, make_network
 
@@ -187,9 +187,9 @@ def test_doctor_does_not_chmod_a_home_that_holds_other_files(cli: PeerCli) -> No
 def test_permission_check_is_skipped_on_non_posix_systems(
     cli: PeerCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(fixes, "HAS_PERMISSION_BITS", False)
+    monkeypatch.setattr(permissions, "HAS_PERMISSION_BITS", False)
     (cli.get_peer_dir("core") / "key").chmod(0o644)
-    (finding,) = fixes.check_identity_permissions("core", str(cli.get_peer_dir("core")))
+    (finding,) = permissions.check_identity_permissions("core", str(cli.get_peer_dir("core")))
     assert (finding.severity, finding.fix) == ("ok", None)
     assert "not checked" in finding.text
 

@@ -8,7 +8,7 @@ import pytest
 
 from peer.bus.mail.replies import resolve_opinion_target, send_reply
 from peer.home.item_kinds import load_stored_item
-from peer.interfaces.views.reputation import (
+from peer.interfaces.operations.member.reputation import (
     describe_reputation,
     list_reputations,
 )

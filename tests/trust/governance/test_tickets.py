@@ -11,7 +11,7 @@ import pytest
 from peer.home.effective_documents import load_admissions
 from peer.home.encryption.keyring import find_cluster_key, get_writing_key
 from peer.home.local_peer import LocalPeer
-from peer.interfaces.views.revocation import list_names_to_review
+from peer.interfaces.operations.member.revoke import list_names_to_review
 from peer.membership.admitter import admit_joiners
 from peer.membership.stewards.admission import absorb_admissions, link_cluster
 from peer.membership.stewards.delegation import revoke_key

@@ -11,10 +11,10 @@ import click
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import open_peer
 from peer.home.text import format_count, format_minute
-from peer.interfaces.api.links import list_links_with_agents
 from peer.interfaces.cli.arguments import parse_shared_folder
 from peer.interfaces.cli.commands.network import group
 from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.links import format_links, format_unused_bridges, list_links_with_agents
 from peer.interfaces.cli.networks import (
     NO_ENCRYPTION_OPTION,
     create_and_describe_network,
@@ -30,8 +30,6 @@ from peer.interfaces.cli.signing import (
 )
 from peer.interfaces.cli.visitors import open_as_visitor
 from peer.interfaces.formatting import output
-from peer.interfaces.formatting.links import format_links, format_unused_bridges
-from peer.interfaces.formatting.stewards import format_stewards
 from peer.interfaces.views.hooks import ViewHooks
 from peer.interfaces.views.network import (
     describe_network_for_peer,
@@ -202,7 +200,7 @@ def _format_network(summary: dict[str, Any], *, has_links: bool) -> Iterator[str
     machines = [row for row in (*summary["members"], *summary["mailboxes"]) if not row["host"]]
     has_delegates = any(grant["delegated"] for grant in summary["grants"])
     if has_links or has_delegates or max(len(machines), len(summary["stewards"])) > 1:
-        yield from format_stewards(summary)
+        yield from _format_stewards(summary)
     for halt in summary["halts"]:
         reason = f": {output.sanitize_line(halt['reason'])}" if halt["reason"] else ""
         yield output.style_error(
@@ -279,3 +277,23 @@ def _format_confirmations(row: dict[str, Any]) -> str:
     return describe_confirmations(
         ConfirmationStatus(tuple(row["confirmed"]), tuple(row["missing"]))
     )
+
+
+def _format_stewards(summary: dict[str, Any]) -> Iterator[str]:
+    """Yield the stewards and signing rights from a network summary."""
+    for steward in summary["stewards"]:
+        yield f"  steward  {steward['name']}  {steward['fingerprint']}"
+    roles_by_rule: dict[tuple[str, ...], list[str]] = {}
+    for row in summary["grants"]:
+        if row["delegated"]:
+            signers = _format_signers(row["stewards"])
+            scope = "" if row["scope"] == "*" else f" for {row['scope']}"
+            expiry = f", until {row['until'][:10]}" if row["until"] else ""
+            roles_by_rule.setdefault((signers, scope, expiry), []).append(row["role"])
+    for (signers, scope, expiry), roles in roles_by_rule.items():
+        yield f"  rights   {signers}{scope}: {', '.join(roles)}{expiry}"
+
+
+def _format_signers(names: list[str]) -> str:
+    """Name the stewards who may sign; there are none if all were revoked."""
+    return f"{' or '.join(names) or 'no steward'} signs"

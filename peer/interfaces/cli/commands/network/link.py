@@ -10,11 +10,11 @@ import click
 
 from peer.home.local_peer import open_peer
 from peer.home.marks import is_served
-from peer.interfaces.api.links import list_links_with_agents
 from peer.interfaces.cli.arguments import parse_shared_folder
 from peer.interfaces.cli.commands.network import group
 from peer.interfaces.cli.invitation_code import read_code
 from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.links import format_links, format_unused_bridges, list_links_with_agents
 from peer.interfaces.cli.networks import print_git_notes
 from peer.interfaces.cli.scheduling import schedule_new_peer
 from peer.interfaces.cli.signing import (
@@ -24,7 +24,6 @@ from peer.interfaces.cli.signing import (
     passphrase_option,
 )
 from peer.interfaces.formatting import output
-from peer.interfaces.formatting.links import format_links, format_unused_bridges
 from peer.knowledge.gossip.bridges import OpenSteward, create_link
 from peer.knowledge.gossip.status import (
     list_unused_bridges,

@@ -1,7 +1,9 @@
-"""Check that a home is private, and offer to fix its permissions.
+"""Check that a home is private, and that other accounts can use the shared folder.
 
 Each function yields findings and changes nothing. A finding's `fix` touches only this user's files
-in the home.
+in the home. Anyone can change the shared folder, so nothing is repaired there. LAYOUT-5 gives its
+modes. Only the network's own directories are walked, because a user may keep private files beside
+them.
 """
 
 from __future__ import annotations
@@ -9,19 +11,29 @@ from __future__ import annotations
 import os
 import stat
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import partial
+from itertools import islice
 
 from peer.home import keys
 from peer.home.agent_access import HOME_ENTRIES
 from peer.home.extension_points import list_hooks
 from peer.home.findings import Findings, finding_critical, finding_ok, finding_warn
+from peer.home.storage.paths import Identity
+from peer.home.text import format_count
 from peer.platform.files import HAS_PERMISSION_BITS
 from peer.platform.shell import quote_argument
 from peer.platform.system import get_user_id
 from peer.service.hooks import ServiceHooks
+from soma_registry import layout
+from soma_registry.interface import is_listed
 
 MAX_SCANNED_PATHS = 20_000
 _ROLE_FOLDERS = ("peers", "stewards")
+_SHARE_CHECK = "shared folder"
+_MAX_SHARED_PATHS = 20_000
+_MAX_PATHS_SHOWN = 5
+_OPEN_FOLDERS = (layout.CHARTER, layout.ORDERS, layout.PEERS)
 
 
 def check_home_permissions(home: str) -> Findings:
@@ -118,3 +130,45 @@ def _get_mode(path: str) -> int:
 
 def _format_chown_command(path: str) -> str:
     return f"`sudo chown -R {get_user_id()} {quote_argument(path)}`"
+
+
+def check_share_permissions(identity: Identity) -> Findings:
+    """Warn of the paths in an identity's shared folder that other accounts cannot use."""
+    root = identity.share
+    if not HAS_PERMISSION_BITS or not os.path.exists(os.path.join(root, layout.MARKER)):
+        return
+    mode = os.stat(root).st_mode
+    if not mode & (stat.S_IXGRP | stat.S_IXOTH):
+        yield finding_warn(
+            _SHARE_CHECK,
+            f"only the owner can access the shared folder {root}",
+            f"if members use other accounts, its owner runs `chmod go+rx {quote_argument(root)}`",
+        )
+    if mode & stat.S_IWOTH and not mode & stat.S_ISVTX:
+        text = f"any user can move or delete whole folders in {root}"
+        yield finding_warn(_SHARE_CHECK, text, f"its owner runs `chmod +t {quote_argument(root)}`")
+    if commands := list(_list_repairs(root)):
+        yield finding_warn(
+            _SHARE_CHECK,
+            f"other accounts cannot use {format_count(len(commands), 'path')} in {root}",
+            "if members use other accounts, the owners run "
+            f"`{' && '.join(commands[:_MAX_PATHS_SHOWN])}`; then check again",
+        )
+
+
+def _list_repairs(root: str) -> Iterator[str]:
+    """Yield a `chmod` for each wrong mode, breadth first so that a flood hides no directory."""
+    names = [layout.MARKER, *_OPEN_FOLDERS]
+    for name in islice(names, _MAX_SHARED_PATHS):  # The list grows as directories are found.
+        path = os.path.join(root, name)
+        with suppress(OSError):
+            status = os.lstat(path)
+            if is_folder := stat.S_ISDIR(status.st_mode):
+                is_open = name in _OPEN_FOLDERS or name.split("/")[2:] == ["inbox"]
+                required = 0o1777 if is_open else 0o755
+            else:  # Another account may have linked a private file here.
+                required = 0o644 if stat.S_ISREG(status.st_mode) and status.st_nlink == 1 else 0
+            if required & ~status.st_mode:
+                yield f"chmod {stat.S_IMODE(status.st_mode) | required:o} {quote_argument(path)}"
+            if is_folder and len(names) < _MAX_SHARED_PATHS:
+                names += [f"{name}/{entry}" for entry in os.listdir(path) if is_listed(entry)]
