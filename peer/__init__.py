@@ -14,10 +14,24 @@ if TYPE_CHECKING:
     from typing import Any
 
     from peer.agents import turn
-    from peer.agents.briefing.builder import TurnBriefing as TurnBriefing
-    from peer.agents.briefing.builder import TurnMessage as TurnMessage
+    from peer.agents.briefing.models import JournalTurn as JournalTurn
+    from peer.agents.briefing.models import RecentTurn as RecentTurn
+    from peer.agents.briefing.models import SentItem as SentItem
+    from peer.agents.briefing.models import Teammate as Teammate
+    from peer.agents.briefing.models import TopicRecord as TopicRecord
+    from peer.agents.briefing.models import TurnBriefing as TurnBriefing
+    from peer.agents.briefing.models import TurnBudget as TurnBudget
+    from peer.agents.briefing.models import TurnCause as TurnCause
+    from peer.agents.briefing.models import TurnGoal as TurnGoal
+    from peer.agents.briefing.models import TurnInsight as TurnInsight
+    from peer.agents.briefing.models import TurnMessage as TurnMessage
+    from peer.agents.briefing.team import Announced as Announced
+    from peer.agents.briefing.team import Overlap as Overlap
+    from peer.agents.journal.actions import JournalAction as JournalAction
+    from peer.agents.journal.actions import QuotedMessage as QuotedMessage
     from peer.agents.routines.status import RoutineStatus as RoutineStatus
     from peer.agents.status import AgentSummary as AgentSummary
+    from peer.agents.turn import SearchResult as SearchResult
     from peer.bus.mail.cancel import Cancelled as Cancelled
     from peer.bus.mail.erase import Erased as Erased
     from peer.bus.mail.message import Message as Message
@@ -32,6 +46,9 @@ if TYPE_CHECKING:
     from peer.interfaces.views.models import Goal as Goal
     from peer.interfaces.views.models import Neighbour as Neighbour
     from peer.interfaces.views.models import Status as Status
+    from peer.knowledge.insights.models import ItemReference as ItemReference
+    from peer.knowledge.insights.recall import RecallHit as RecallHit
+    from peer.knowledge.insights.recall import RecallResult as RecallResult
     from peer.simulation.results import SimulationResult as SimulationResult
     from peer.simulation.scenario import AgentGroup as AgentGroup
     from peer.simulation.scenario import Cluster as Cluster
@@ -52,9 +69,25 @@ if TYPE_CHECKING:
 
 _MODULES = {
     "peer.interfaces.api.peer": ("Peer",),
+    "peer.agents.briefing.team": ("Announced", "Overlap"),
+    "peer.agents.journal.actions": ("JournalAction", "QuotedMessage"),
+    "peer.knowledge.insights.models": ("ItemReference",),
+    "peer.knowledge.insights.recall": ("RecallHit", "RecallResult"),
     "peer.agents.status": ("AgentSummary",),
-    "peer.agents.turn": ("Turn",),
-    "peer.agents.briefing.builder": ("TurnBriefing", "TurnMessage"),
+    "peer.agents.turn": ("SearchResult", "Turn"),
+    "peer.agents.briefing.models": (
+        "JournalTurn",
+        "RecentTurn",
+        "SentItem",
+        "Teammate",
+        "TopicRecord",
+        "TurnBriefing",
+        "TurnBudget",
+        "TurnCause",
+        "TurnGoal",
+        "TurnInsight",
+        "TurnMessage",
+    ),
     "peer.agents.routines.status": ("RoutineStatus",),
     "peer.bus.mail.cancel": ("Cancelled",),
     "peer.bus.mail.erase": ("Erased",),

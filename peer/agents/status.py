@@ -14,7 +14,7 @@ from peer.agents.definition.config import dump_agent_config, load_agent_config
 from peer.agents.definition.description import describe_grants, list_risks
 from peer.agents.definition.directory import find_pending_edit
 from peer.agents.definition.hooks import DefinitionHooks
-from peer.agents.journal.actions import describe_actions
+from peer.agents.journal.actions import JournalAction, describe_actions
 from peer.agents.journal.store import JournalStore
 from peer.agents.peers import open_hosted_agent
 from peer.agents.routines.status import list_routines
@@ -95,7 +95,7 @@ class TurnSummary(JsonModel):
         cost: In dollars.
         first_turn: The first turn that served its causes, which it repeats or continues.
         is_continuation: Whether it got the outcomes that an earlier turn has waited for.
-        actions: The entries of the journal that it performed or replayed; see `describe_actions`.
+        actions: The entries of the journal that it performed or replayed.
     """
 
     id: int
@@ -110,7 +110,7 @@ class TurnSummary(JsonModel):
     cost: float
     first_turn: int
     is_continuation: bool
-    actions: Sequence[Row]
+    actions: Sequence[JournalAction]
 
 
 def list_agents(peer: LocalPeer, *, of_all_users: bool = False) -> list[AgentSummary]:

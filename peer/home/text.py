@@ -1,11 +1,13 @@
-"""Text formatting helpers and the base class of JSON results.
+"""Text formatting helpers and the base classes of JSON results.
 
 Every command that prints something imports this module, so it must stay cheap to import.
 """
 
 from __future__ import annotations
 
-from typing import Any, ClassVar, Self
+from collections.abc import Iterable
+from functools import cache, partial
+from typing import Any, ClassVar, Self, dataclass_transform, get_args, get_type_hints
 
 from peer.platform.dates import format_utc
 from soma_protocol import DAY_MS, HOUR_MS
@@ -116,3 +118,73 @@ def _to_json_value(value: Any) -> Any:
     if isinstance(value, JsonModel):
         return value.to_json()
     return [_to_json_value(element) for element in value] if isinstance(value, tuple) else value
+
+
+@dataclass_transform(kw_only_default=True, frozen_default=True)
+class TypedRow(dict[str, Any]):
+    """Base class of a JSON object whose keys are also typed, read-only attributes.
+
+    It is a real dictionary, so indexing, `in`, `dict` and `json.dumps` work. The attribute `sender`
+    is the key `from`, as in `JsonModel`. A field with a default is optional: unless it is given a
+    value other than None, its key is absent and its attribute has the default.
+    """
+
+    _optional_names: ClassVar[frozenset[str]] = frozenset()
+
+    def __init_subclass__(cls) -> None:
+        names = vars(cls).get("__annotations__", {})
+        cls._optional_names |= {name for name in names if name in vars(cls)}
+        for name in names:
+            read = partial(_read_field, _to_key(name), vars(cls).get(name))
+            setattr(cls, name, property(read))
+
+    def __init__(self, items: Iterable[tuple[str, Any]] = (), /, **fields: Any) -> None:
+        super().__init__(items)
+        for name, value in fields.items():
+            if value is not None or name not in self._optional_names:
+                self[_to_key(name)] = value
+
+    @classmethod
+    def from_row(cls, row: Row) -> Self:
+        """Build an instance from a JSON object, and the rows in it likewise."""
+        typed = cls()
+        typed.update(convert_nested_rows(cls, row))
+        return typed
+
+    def to_json(self) -> Row:
+        """Return a plain dictionary with the same items."""
+        return dict(self)
+
+
+def _to_key(name: str) -> str:
+    return "from" if name == "sender" else name
+
+
+def _read_field(key: str, default: object, row: Row) -> Any:
+    return row.get(key, default)
+
+
+def convert_nested_rows(cls: type, row: Row) -> Row:
+    """Return a JSON object in which each field that `cls` declares as typed rows has that type."""
+    converted = dict(row)
+    for name, value in row.items():
+        if value and isinstance(value, dict | list) and (row_type := _get_row_types(cls).get(name)):
+            converted[name] = convert_rows(row_type, value)
+    return converted
+
+
+def convert_rows(row_type: type[TypedRow], value: Row | list[Row]) -> Any:
+    """Return a JSON object as a typed row, or a list of objects as a list of such rows."""
+    if isinstance(value, dict):
+        return row_type.from_row(value)
+    return list(map(row_type.from_row, value))
+
+
+@cache
+def _get_row_types(cls: type) -> dict[str, type[TypedRow]]:
+    return {
+        name: part
+        for name, hint in get_type_hints(cls).items()
+        for part in (hint, *get_args(hint))
+        if isinstance(part, type) and issubclass(part, TypedRow)
+    }

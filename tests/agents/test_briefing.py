@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from peer import Turn
-from peer.agents.briefing.builder import decode_briefing
+from peer.agents.briefing.models import decode_briefing
 from peer.membership.stewards.charters import add_goal
 
 

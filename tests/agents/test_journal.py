@@ -13,8 +13,12 @@ from peer.agents.runner import lifecycle
 from peer.agents.status import list_agent_turns, list_agents
 from peer.agents.turns.limits import pause_agent, resume_agent
 from peer.agents.turns.store import TurnResult
+from peer.bus.mail.send import send_items
+from peer.home.caller import TURN_PROGRAM, Caller
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import NotFoundError
+from soma_protocol.messages import Note
+from soma_protocol.records import replace
 from tests.support import homes
 
 ACTIONS: dict[str, Callable[[Turn], object]] = {
@@ -249,3 +253,13 @@ def test_status_counts_waiting_mail_and_open_questions(make_team) -> None:
     resume_agent(team["orders"])
     team.run(3)
     assert count() == [(0, 1)]
+
+
+@pytest.mark.costly
+def test_turn_cannot_send_through_an_agent_without_its_journal(make_team) -> None:
+    team = make_team(orders=lambda turn: None)
+    agent = replace(team["orders"], caller=Caller(program=TURN_PROGRAM), turn_journal=None)
+    with pytest.raises(ValueError):
+        send_items(agent, ["core"], [Note(text="Hello.")])
+    team.run()
+    assert team.read_inbox() == []

@@ -10,15 +10,26 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Sequence
-from typing import Any, TypeVar
+from typing import TypeVar
 
+from peer.agents.briefing.models import (
+    JournalTurn,
+    PastTurn,
+    RecentTurn,
+    SentItem,
+    TurnBriefing,
+    TurnBudget,
+    TurnCause,
+    TurnGoal,
+    TurnMessage,
+)
 from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.directory import read_checklist
 from peer.agents.final_text import find_reader
-from peer.agents.journal.actions import describe_actions
+from peer.agents.journal.actions import JournalAction, QuotedMessage, describe_actions
 from peer.agents.journal.store import CANCELLATION, JournalEntry, JournalStore
 from peer.agents.routines.runs import HEARTBEAT, unpack_event
-from peer.agents.routines.status import list_routines
+from peer.agents.routines.status import RoutineStatus, list_routines
 from peer.agents.routines.store import RoutineStore
 from peer.agents.turns import causes
 from peer.agents.turns.hooks import list_sections
@@ -27,13 +38,13 @@ from peer.agents.turns.store import Cause, TurnRecord, TurnStore
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
-from peer.home.text import JsonModel, Row, format_timestamp, one_line
+from peer.home.text import Row, format_timestamp, one_line
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.policy import Action, find_allowed_ids
 from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, RuleError, ShareError, UsageError
 from soma_protocol.page import ALL
-from soma_protocol.records import field_names, record, replace
+from soma_protocol.records import replace
 
 T = TypeVar("T")
 MAX_ENTRIES = 5  # For limited sections, and the earlier messages of a thread.
@@ -46,119 +57,6 @@ _THREAD_CHARS = 1_500
 _ACTION_CHARS = 2_000
 _SCANNED_ITEMS = 200
 _NO_FILES = "\n[Its attachments cannot be read. If you need them, ask the sender for them again.]"
-
-
-@record
-class TurnMessage(JsonModel):
-    """A message for an agent.
-
-    Attributes:
-        id: Its id, for `Turn.reply`.
-        sender: The sender's name.
-        to: The agent's name, or `all` if the message went to the whole team.
-        kind: `note`, `question`, `answer` or `alert`, or `event` for the data and the files of a
-            routine's run. An event has the routine as its sender, and takes no reply.
-        text: Its complete text.
-        thread: The id of the first message of its conversation.
-        authority: `owner` for the agent's user in person, `teammate` for another trusted person or
-            an agent, or `automatic` for a notice that a program generated.
-        re: The id of the message that it replies to, if any.
-        history: The latest earlier messages of the conversation, each with `id`, `from` and `text`.
-        omitted_history: The number of messages that it leaves out after its first.
-        attachments: The paths of its files.
-    """
-
-    id: str
-    sender: str
-    to: str
-    kind: str
-    text: str
-    thread: str
-    authority: str
-    re: str | None = None
-    history: Sequence[Row] = ()
-    omitted_history: int = 0
-    attachments: Sequence[str] = ()
-
-
-@record
-class TurnBriefing(JsonModel):
-    """The data of a turn, which is also the content of the file `$PEER_TURN`.
-
-    Attributes:
-        agent: The agent's name.
-        role: Its role.
-        now: The time at which the turn began, in UTC, such as `2026-11-21T09:00:00Z`.
-        causes: The reasons for the turn, each with `kind`, `id` and `text`. In a continuation, the
-            original message has its complete `text`, and its `TurnMessage` in `message`.
-            A routine's run has its complete `text`, its name in `routine`, `set_by` as in
-            `RoutineStatus`, `due_at`, `is_continued`, and its `trigger`: `slot`, `when`, `watch` or
-            `manual`.
-        messages: The new messages: any question, then the others, oldest first. In a continuation,
-            these are the answers.
-        open_questions: In a continuation, the original question.
-        reader: The name of the peer that gets the final text, or "" if that is only logged.
-        journal: The earlier turns that served the same causes, oldest first, each with `id`,
-            `started_at`, `outcome`, `error`, `summary` and `actions`. An action has the fields of
-            `peer.agents.journal.actions.describe_actions`, and a question also its read `replies`.
-        checklist: In a turn of the routine `heartbeat`, the content of `HEARTBEAT.md`.
-        routines: The next routines and reminders, each with the fields of a `RoutineStatus`.
-        goals: The signed goals, each with `id` and `text`.
-        values: The signed values.
-        team: The trusted peers, each with `name`, `is_agent`, `role`, `state`, current `work`,
-            `reputation` from 0 to 1, and `record`. That has its main topics, each with `topic`, its
-            numbers of `insights` and `answers`, and how often they `helped` or were `wrong`.
-        insights: The relevant and the new insights, each with `id`, `from` and `text`. One
-            from a linked cluster also has `score`, its author's reputation from 0 to 1.
-        recent_turns: The last turns, oldest first, each with `id`, `started_at`, `outcome`,
-            `summary`, `received`, `sent` and `is_continued`, which is true if this turn continues
-            it. A received note or alert has `id`, `from` and `text`. A sent item has `id`, `to`,
-            `kind`, `text` and `replies`. `routine` is the name of its routine, or "". `cancelled`
-            is None, or if the owner has cancelled it, the texts of its last other actions.
-        budget: The `dollars` and the `turns` that are left for today.
-        omitted: The number of entries that did not fit, by the name of their list.
-        sections: The data that extensions add, by the name of each section.
-    """
-
-    agent: str
-    role: str
-    now: str
-    causes: Sequence[Row]
-    messages: Sequence[TurnMessage]
-    open_questions: Sequence[TurnMessage]
-    reader: str
-    journal: Sequence[Row]
-    checklist: str
-    routines: Sequence[Row]
-    goals: Sequence[Row]
-    values: Sequence[str]
-    team: Sequence[Row]
-    insights: Sequence[Row]
-    recent_turns: Sequence[Row]
-    budget: Row
-    omitted: dict[str, int]
-    sections: dict[str, Any]
-
-    def to_json(self) -> Row:
-        """Return the content of `$PEER_TURN`, where each of the `sections` is a field."""
-        fields = JsonModel.to_json(self)
-        del fields["sections"]
-        return fields | self.sections
-
-    def encode(self) -> bytes:
-        """Return the briefing as JSON."""
-        return json.dumps(self.to_json(), indent=1).encode()
-
-
-def decode_briefing(data: bytes) -> TurnBriefing:
-    """Invert `TurnBriefing.encode`."""
-    fields = json.loads(data)
-    for name in ("messages", "open_questions"):
-        fields[name] = tuple(map(TurnMessage.from_row, fields[name]))
-    sections = {
-        name: fields.pop(name) for name in sorted(fields.keys() - field_names(TurnBriefing))
-    }
-    return TurnBriefing.from_row(fields | {"sections": sections})
 
 
 def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None) -> TurnBriefing:
@@ -208,7 +106,9 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
         role=config.role,
         now=format_timestamp(turn.started_at),
         causes=[
-            _add_request(row, requests.get(row["id"])) | _describe_run(peer, row)
+            TurnCause.from_row(
+                row | _describe_request(requests.get(row["id"])) | _describe_run(peer, row)
+            )
             for row in json.loads(turn.causes)
         ],
         messages=messages,
@@ -217,22 +117,22 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
         journal=journal,
         checklist=checklist,
         routines=keep_first("routines", _list_coming_routines(peer), MAX_ROUTINES),
-        goals=[{"id": goal.id, "text": goal.text} for goal in policy.goals],
+        goals=[TurnGoal(id=goal.id, text=goal.text) for goal in policy.goals],
         values=policy.values,
         team=team,
         insights=insights,
         recent_turns=_list_recent_turns(peer, turn),
-        budget={
-            "dollars": compute_remaining_budget(peer) / 1e6,
-            "turns": count_remaining_turns(peer),
-        },
+        budget=TurnBudget(
+            dollars=compute_remaining_budget(peer) / 1e6, turns=count_remaining_turns(peer)
+        ),
         omitted={name: count for name, count in omitted.items() if count},
         sections=sections,
     )
 
 
-def _add_request(cause: Row, request: TurnMessage | None) -> Row:
-    return cause | {"text": request.text, "message": request.to_json()} if request else cause
+def _describe_request(request: TurnMessage | None) -> Row:
+    """Return the further fields of a cause that is a continued message, or else none."""
+    return {"text": request.text, "message": request.to_json()} if request else {}
 
 
 def _describe_run(peer: LocalPeer, row: Row) -> Row:
@@ -250,14 +150,14 @@ def _describe_run(peer: LocalPeer, row: Row) -> Row:
     }
 
 
-def _list_coming_routines(peer: LocalPeer) -> list[Row]:
+def _list_coming_routines(peer: LocalPeer) -> list[RoutineStatus]:
     routines = [
-        routine.to_json() | {"text": one_line(routine.text, _LINE_CHARS)}
+        RoutineStatus.from_row(routine | {"text": one_line(routine.text, _LINE_CHARS)})
         for routine in list_routines(peer)
         if routine.set_by != "default"
         if routine.next_at or routine.every or routine.set_by == "owner"
     ]
-    return sorted(routines, key=lambda row: (row["next_at"] is None, row["next_at"] or ""))
+    return sorted(routines, key=lambda row: (row.next_at is None, row.next_at or ""))
 
 
 def _load_events(peer: LocalPeer, given: Sequence[Cause], inputs: str | None) -> list[TurnMessage]:
@@ -272,7 +172,9 @@ def _load_events(peer: LocalPeer, given: Sequence[Cause], inputs: str | None) ->
     return events
 
 
-def list_journal(peer: LocalPeer, turn: TurnRecord, *, before_id: int) -> tuple[list[Row], int]:
+def list_journal(
+    peer: LocalPeer, turn: TurnRecord, *, before_id: int
+) -> tuple[list[JournalTurn], int]:
     """Return `TurnBriefing.journal`, and the number of actions that did not fit.
 
     Args:
@@ -290,19 +192,19 @@ def list_journal(peer: LocalPeer, turn: TurnRecord, *, before_id: int) -> tuple[
     kept = _fit_actions(actions)
     rows = []
     for earlier in peer.home[TurnStore].list_journal_turns(turn.journal_id):
-        own = [row for row in kept if row["turn"] == earlier.id]
+        own = [row for row in kept if row.turn == earlier.id]
         if earlier.id < before_id and (own or earlier.id >= before_id - MAX_RECENT_TURNS):
-            rows.append(_describe_turn(earlier) | {"error": earlier.error, "actions": own})
+            rows.append(JournalTurn(**_describe_turn(earlier), error=earlier.error, actions=own))
     return rows, len(actions) - len(kept)
 
 
-def _fit_actions(actions: Sequence[Row]) -> list[Row]:
+def _fit_actions(actions: Sequence[JournalAction]) -> list[JournalAction]:
     """Return the actions that fit. The oldest calls of an engine's tools are the first to go."""
-    sizes = [len(row["text"]) + len(row["result"] or "") + _LINE_CHARS for row in actions]
+    sizes = [len(row.text) + len(row.result or "") + _LINE_CHARS for row in actions]
     excess_chars = sum(sizes) - MAX_JOURNAL_CHARS
     dropped = set()
     for index in sorted(range(len(actions)), key=lambda at: actions[at]["kind"] != "tool_call"):
-        if excess_chars > 0 and not actions[index].get("replies"):
+        if excess_chars > 0 and not actions[index].replies:
             excess_chars -= sizes[index]
             dropped.add(index)
     return [row for index, row in enumerate(actions) if index not in dropped]
@@ -331,7 +233,7 @@ def _load_messages(
             for entry in earlier
             if entry in kept or entry.id == fields.get("re")
         ]
-        shown_ids.update(row["id"] for row in history)
+        shown_ids.update(row.id for row in history)
         paths = _save_files(peer, message, inputs) if inputs and fields.get("attachments") else ()
         messages.append(
             TurnMessage(
@@ -365,10 +267,12 @@ def _keep_trusted(peer: LocalPeer, messages: Sequence[StoredMessage]) -> list[St
     ]
 
 
-def _quote_message(peer: LocalPeer, message: StoredMessage, max_chars: int | None = None) -> Row:
+def _quote_message(
+    peer: LocalPeer, message: StoredMessage, max_chars: int | None = None
+) -> QuotedMessage:
     text = causes.get_text(message)
     text = text if max_chars is None else one_line(text, max_chars)
-    return {"id": message.id, "from": peer.short_name(message.author), "text": text}
+    return QuotedMessage(id=message.id, sender=peer.short_name(message.author), text=text)
 
 
 def _save_files(peer: LocalPeer, message: StoredMessage, inputs: str) -> list[str] | None:
@@ -385,16 +289,16 @@ def _save_files(peer: LocalPeer, message: StoredMessage, inputs: str) -> list[st
         return None
 
 
-def _describe_turn(turn: TurnRecord) -> Row:
-    return {
-        "id": turn.id,
-        "started_at": format_timestamp(turn.started_at),
-        "outcome": turn.outcome,
-        "summary": one_line(turn.summary, _PARAGRAPH_CHARS),
-    }
+def _describe_turn(turn: TurnRecord) -> PastTurn:
+    return PastTurn(
+        id=turn.id,
+        started_at=format_timestamp(turn.started_at),
+        outcome=turn.outcome,
+        summary=one_line(turn.summary, _PARAGRAPH_CHARS),
+    )
 
 
-def _list_recent_turns(peer: LocalPeer, current: TurnRecord) -> list[Row]:
+def _list_recent_turns(peer: LocalPeer, current: TurnRecord) -> list[RecentTurn]:
     """Describe the last turns, and the earlier ones that the current one continues."""
     turns = [
         turn
@@ -407,14 +311,14 @@ def _list_recent_turns(peer: LocalPeer, current: TurnRecord) -> list[Row]:
     ]
     shown = sorted({*turns[:MAX_RECENT_TURNS], *continued[:MAX_ENTRIES]})
     return [
-        _describe_turn(turn._replace(summary=f"{turn.error} {turn.summary}".strip()))
-        | {
-            "received": _list_received(peer, turn),
-            "sent": _list_sent(peer, turn, _PARAGRAPH_CHARS if turn in continued else _LINE_CHARS),
-            "is_continued": turn in continued,
-            "routine": json.loads(turn.causes)[0].get("routine", ""),
-            "cancelled": _list_cancelled_actions(peer, turn),
-        }
+        RecentTurn(
+            **_describe_turn(turn._replace(summary=f"{turn.error} {turn.summary}".strip())),
+            received=_list_received(peer, turn),
+            sent=_list_sent(peer, turn, _PARAGRAPH_CHARS if turn in continued else _LINE_CHARS),
+            is_continued=turn in continued,
+            routine=json.loads(turn.causes)[0].get("routine", ""),
+            cancelled=_list_cancelled_actions(peer, turn),
+        )
         for turn in shown
     ]
 
@@ -433,7 +337,7 @@ def _list_cancelled_actions(peer: LocalPeer, turn: TurnRecord) -> list[str] | No
     return [one_line(text, _PARAGRAPH_CHARS) for text in texts[-MAX_ENTRIES:]]
 
 
-def _list_received(peer: LocalPeer, turn: TurnRecord) -> list[Row]:
+def _list_received(peer: LocalPeer, turn: TurnRecord) -> list[QuotedMessage]:
     """Return a successful turn's notes and alerts, which no other part of a briefing repeats."""
     messages = [
         message
@@ -446,19 +350,19 @@ def _list_received(peer: LocalPeer, turn: TurnRecord) -> list[Row]:
     return [_quote_message(peer, message, _LINE_CHARS) for message in trusted[-MAX_ENTRIES:]]
 
 
-def _list_sent(peer: LocalPeer, turn: TurnRecord, reply_chars: int) -> list[Row]:
+def _list_sent(peer: LocalPeer, turn: TurnRecord, reply_chars: int) -> list[SentItem]:
     rows = []
     row_ids = peer.home[TurnStore].list_sent_row_ids(turn)[-MAX_ENTRIES:]
     for message in peer.home.messages.get_by_row_ids(row_ids):
         is_question = message.kind == "question"
         replies = _keep_trusted(peer, causes.list_replies(peer, message)) if is_question else []
         rows.append(
-            {
-                "id": message.id,
-                "to": ALL if message.audience == ALL else peer.short_name(message.audience),
-                "kind": message.kind,
-                "text": one_line(causes.get_text(message), _LINE_CHARS),
-                "replies": [_quote_message(peer, reply, reply_chars) for reply in replies[-2:]],
-            }
+            SentItem(
+                id=message.id,
+                to=ALL if message.audience == ALL else peer.short_name(message.audience),
+                kind=message.kind,
+                text=one_line(causes.get_text(message), _LINE_CHARS),
+                replies=[_quote_message(peer, reply, reply_chars) for reply in replies[-2:]],
+            )
         )
     return rows

@@ -9,11 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from peer.agents.briefing.models import TurnInsight
 from peer.agents.turns.hooks import are_insights_shown
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
 from peer.home.storage.nodes import KnowledgeNode
-from peer.home.text import Row, one_line
+from peer.home.text import one_line
 from peer.knowledge.insights import relevance
 from peer.knowledge.insights.relevance import build_scope
 from peer.knowledge.insights.trust import LinkedFilter, filter_trustworthy, record_linked_input
@@ -30,7 +31,7 @@ _ORIGIN_BYTES = 40  # The share of the id and the author in an insight's line.
 _SCANNED_INSIGHTS = 200
 
 
-def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Row], int]:
+def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[TurnInsight], int]:
     """Return the rows of `TurnBriefing.insights`, and the number of insights that did not fit.
 
     Args:
@@ -50,10 +51,10 @@ def select_insights(peer: LocalPeer, subjects: Sequence[str]) -> tuple[list[Row]
         if len(text.encode()) <= free_bytes:
             free_bytes -= len(text.encode()) + _ORIGIN_BYTES
             author = node.format_author(peer.short_name(node.author))
-            row: Row = {"id": node.id, "from": author, "text": text}
+            score = None
             if is_external(peer, node.author):
-                row["score"] = round(finder.linked.authors.get_score(node.author), 2)
-            rows.append(row)
+                score = round(finder.linked.authors.get_score(node.author), 2)
+            rows.append(TurnInsight(id=node.id, sender=author, text=text, score=score))
     with peer.home.transaction(durable=False):
         record_linked_input(peer, nodes)
         if is_enabled:

@@ -8,13 +8,23 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
+from typing import Any
 
-from peer.agents.briefing.builder import TurnBriefing, TurnMessage, list_journal
+from peer.agents.briefing.builder import list_journal
+from peer.agents.briefing.models import (
+    JournalTurn,
+    RecentTurn,
+    Teammate,
+    TopicRecord,
+    TurnBriefing,
+    TurnInsight,
+    TurnMessage,
+)
 from peer.agents.definition.config import load_agent_config
 from peer.agents.final_text import NO_REPLY, UNKNOWN
 from peer.agents.journal.actions import format_action
 from peer.agents.routines.runs import HEARTBEAT
-from peer.agents.routines.status import format_local_time, format_routine
+from peer.agents.routines.status import RoutineStatus, format_local_time, format_routine
 from peer.agents.turns.hooks import TurnHooks, list_sections
 from peer.agents.turns.store import TurnRecord
 from peer.home.extension_points import list_hooks
@@ -79,9 +89,12 @@ def fit_briefing(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing:
     The longest list repeatedly loses its least important entry, and `omitted` counts those. The
     goals, the values, the insights, the last turn and everything that caused the turn remain.
     """
-    cause_ids = {cause["id"] for cause in briefing.causes}
-    optional = {"team": list(briefing.team), "routines": list(briefing.routines)}
-    formatters: dict[str, Callable[[Row], str]] = {
+    cause_ids = {cause.id for cause in briefing.causes}
+    optional: dict[str, list[Row]] = {
+        "team": list(briefing.team),
+        "routines": list(briefing.routines),
+    }
+    formatters: dict[str, Callable[[Any], str]] = {
         "team": _format_teammate,
         "routines": partial(_format_routine, peer),
         "recent_turns": partial(_format_turn, peer),
@@ -91,7 +104,7 @@ def fit_briefing(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing:
             rows = briefing.sections[section.name]
             optional[section.name] = [row for row in rows if row["id"] not in cause_ids]
             formatters[section.name] = section.format_row
-    optional["recent_turns"] = _list_other_turns(briefing)[-2::-1]
+    optional["recent_turns"] = list(_list_other_turns(briefing)[-2::-1])
     sizes = {
         name: [len(formatters[name](row).encode()) + 1 for row in rows]
         for name, rows in optional.items()
@@ -120,7 +133,7 @@ def format_briefing(peer: LocalPeer, briefing: TurnBriefing) -> str:
     now = format_local_time(peer, briefing.now)
     config = load_agent_config(peer.home)
     role = f" Your role: {briefing.role}" if briefing.role else ""
-    budget = f"{format_usd(briefing.budget['dollars'])} and {briefing.budget['turns']} turns"
+    budget = f"{format_usd(briefing.budget.dollars)} and {briefing.budget.turns} turns"
     opening = [
         f"You are {briefing.agent}, an agent in a team.{role}",
         _RULES,
@@ -162,7 +175,7 @@ def format_briefing(peer: LocalPeer, briefing: TurnBriefing) -> str:
 def format_journal(peer: LocalPeer, turn: TurnRecord) -> str:
     """Return the actions of a running turn as a section for a runner that takes it over, or ""."""
     rows, omitted = list_journal(peer, turn, before_id=turn.id + 1)
-    lines = [line for row in rows if row["id"] == turn.id for line in _format_actions(row)]
+    lines = [line for row in rows if row.id == turn.id for line in _format_actions(row)]
     title = "# This turn has already begun. These actions have happened; do not repeat them"
     remark = [f"({omitted} more are not shown)"] if omitted else []
     return "\n".join([title, *lines, *remark]) if lines else ""
@@ -184,17 +197,17 @@ def _describe_reader(briefing: TurnBriefing) -> str:
     )
 
 
-def _list_other_turns(briefing: TurnBriefing) -> list[Row]:
-    journal_ids = {row["id"] for row in briefing.journal}
-    return [row for row in briefing.recent_turns if row["id"] not in journal_ids]
+def _list_other_turns(briefing: TurnBriefing) -> list[RecentTurn]:
+    journal_ids = {row.id for row in briefing.journal}
+    return [row for row in briefing.recent_turns if row.id not in journal_ids]
 
 
 def _list_requests(briefing: TurnBriefing) -> list[TurnMessage]:
-    return [TurnMessage.from_row(row["message"]) for row in briefing.causes if "message" in row]
+    return [message for cause in briefing.causes if (message := cause.message)]
 
 
 def _is_continued(briefing: TurnBriefing) -> bool:
-    return any(row.get("is_continued") for row in briefing.causes)
+    return any(cause.is_continued for cause in briefing.causes)
 
 
 def _format_requests(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[str]:
@@ -203,50 +216,50 @@ def _format_requests(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[str]:
     yield from map(_format_message, _list_requests(briefing))
 
 
-def _format_routine(peer: LocalPeer, row: Row) -> str:
+def _format_routine(peer: LocalPeer, row: RoutineStatus) -> str:
     return quote_untrusted(format_routine(peer, row))
 
 
 def _format_standing_work(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[str]:
     """Yield the request of a routine or of a changed charter, if that has caused the turn."""
-    run = next((cause for cause in briefing.causes if "set_by" in cause), None)
-    is_heartbeat = run is not None and run["routine"] == HEARTBEAT
+    run = next((cause for cause in briefing.causes if cause.set_by), None)
+    is_heartbeat = run is not None and run.routine == HEARTBEAT
     if run is not None:
         occasion = f"{_TRIGGERS[run['trigger']]} on {format_local_time(peer, run['due_at'])}"
-        if run["set_by"] == "agent":
-            yield f"Your own {run['routine']} {occasion}. {_OWN_ROUTINE_NOTICE}"
-            yield quote_untrusted(run["text"])
+        if run.set_by == "agent":
+            yield f"Your own {run.routine} {occasion}. {_OWN_ROUTINE_NOTICE}"
+            yield quote_untrusted(run.text)
         else:
-            yield f"The routine {run['routine']} {occasion}."
-            yield from () if is_heartbeat else ("Your owner's request:", quote_request(run["text"]))
+            yield f"The routine {run.routine} {occasion}."
+            yield from () if is_heartbeat else ("Your owner's request:", quote_request(run.text))
     if briefing.checklist:
         yield "Go through your checklist, HEARTBEAT.md:"
         yield quote_request(briefing.checklist)
     elif is_heartbeat and not briefing.goals:
         yield "Do the regular work of your role."
-    elif is_heartbeat or any(cause["kind"] == "charter" for cause in briefing.causes):
+    elif is_heartbeat or any(cause.kind == "charter" for cause in briefing.causes):
         yield "If your role allows a useful step towards a goal that nobody has taken, take it."
 
 
-def _format_journal_turn(peer: LocalPeer, row: Row) -> str:
-    lines = [f"Turn {row['id']}, on {format_local_time(peer, row['started_at'])}:"]
+def _format_journal_turn(peer: LocalPeer, row: JournalTurn) -> str:
+    lines = [f"Turn {row.id}, on {format_local_time(peer, row.started_at)}:"]
     lines += _format_actions(row)
-    if row["summary"] and all(action["text"] != row["summary"] for action in row["actions"]):
-        lines += ["- its summary:", quote_untrusted(row["summary"])]
-    if row["error"]:
-        lines += ["- after that, the turn was cut off:", quote_untrusted(row["error"])]
+    if row.summary and all(action.text != row.summary for action in row.actions):
+        lines += ["- its summary:", quote_untrusted(row.summary)]
+    if row.error:
+        lines += ["- after that, the turn was cut off:", quote_untrusted(row.error)]
     return "\n".join(lines)
 
 
-def _format_actions(turn: Row) -> Iterator[str]:
-    for action in turn["actions"]:
-        has_result = "id" not in action and action["result"]
+def _format_actions(turn: JournalTurn) -> Iterator[str]:
+    for action in turn.actions:
+        has_result = action.id is None and action.result
         yield f"- {format_action(action)}:"
-        yield quote_untrusted(action["text"])
-        yield from [quote_untrusted(f"Result: {action['result']}")] if has_result else ()
-        for reply in action.get("replies", ()):
-            yield f"  Reply {reply['id'][:8]} from {reply['from']}:"
-            yield quote_untrusted(reply["text"])
+        yield quote_untrusted(action.text)
+        yield from [quote_untrusted(f"Result: {action.result}")] if has_result else ()
+        for reply in action.replies:
+            yield f"  Reply {reply.id[:8]} from {reply.sender}:"
+            yield quote_untrusted(reply.text)
 
 
 def _format_sections(
@@ -260,19 +273,19 @@ def _format_sections(
 
 
 def _format_goals(briefing: TurnBriefing) -> Iterator[str]:
-    return (quote_request(f"{goal['id']}: {goal['text']}") for goal in briefing.goals)
+    return (quote_request(f"{goal.id}: {goal.text}") for goal in briefing.goals)
 
 
-def _format_teammate(row: Row) -> str:
-    description = f"agent, {row['state']}" if row["is_agent"] else "a person"
-    description += f", reputation {row['reputation']:.2f}"
+def _format_teammate(row: Teammate) -> str:
+    description = f"agent, {row.state}" if row.is_agent else "a person"
+    description += f", reputation {row.reputation:.2f}"
     details = [
-        row["role"].rstrip("."),
-        row["work"] and f"Current work: {row['work']}",
-        row["record"] and f"Record: {', '.join(map(_format_record, row['record']))}",
+        row.role.rstrip("."),
+        row.work and f"Current work: {row.work}",
+        f"Record: {', '.join(map(_format_record, row.record))}" if row.record else "",
     ]
     text = ". ".join(filter(None, details))
-    return quote_untrusted(f"{row['name']} ({description}){text and ': '}{text}")
+    return quote_untrusted(f"{row.name} ({description}){text and ': '}{text}")
 
 
 def _format_insights(briefing: TurnBriefing) -> Iterator[str]:
@@ -283,44 +296,42 @@ def _format_insights(briefing: TurnBriefing) -> Iterator[str]:
         for row in data["insights"]
     }
     for row in briefing.insights:
-        if "score" not in row and row["id"] not in shown_ids:
+        if row.score is None and row.id not in shown_ids:
             yield _format_insight(row)
-    if linked := [row for row in briefing.insights if "score" in row]:
+    if linked := [row for row in briefing.insights if row.score is not None]:
         yield _LINKED_NOTICE
         yield from map(_format_insight, linked)
 
 
-def _format_record(row: Row) -> str:
+def _format_record(row: TopicRecord) -> str:
     counts = [
         format_count(row[f"{noun}s"], noun) for noun in ("insight", "answer") if row[f"{noun}s"]
     ]
     counts += [f"{row[verdict]} rated {word}" for verdict, word in _VERDICTS if row[verdict]]
-    return f"{row['topic']} ({', '.join(counts)})"
+    return f"{row.topic} ({', '.join(counts)})"
 
 
-def _format_insight(row: Row) -> str:
-    score = f" (score {row['score']:.2f})" if "score" in row else ""
-    return quote_untrusted(f"{row['id'][:8]} from {row['from']}{score}: {row['text']}")
+def _format_insight(row: TurnInsight) -> str:
+    score = f" (score {row.score:.2f})" if row.score is not None else ""
+    return quote_untrusted(f"{row.id[:8]} from {row.sender}{score}: {row.text}")
 
 
-def _format_turn(peer: LocalPeer, row: Row) -> str:
-    summary = row["summary"] or "(no summary)"
-    lines = [] if any(sent["text"] == summary for sent in row["sent"]) else [summary]
-    for sent in row["sent"]:
-        lines.append(f"Sent {sent['kind']} {sent['id'][:8]} to {sent['to']}: {sent['text']}")
+def _format_turn(peer: LocalPeer, row: RecentTurn) -> str:
+    summary = row.summary or "(no summary)"
+    lines = [] if any(sent.text == summary for sent in row.sent) else [summary]
+    for sent in row.sent:
+        lines.append(f"Sent {sent.kind} {sent.id[:8]} to {sent.to}: {sent.text}")
         lines += [
-            f"  Reply {reply['id'][:8]} from {reply['from']}: {reply['text']}"
-            for reply in sent["replies"]
+            f"  Reply {reply.id[:8]} from {reply.sender}: {reply.text}" for reply in sent.replies
         ]
-    state = row["outcome"]
-    if row["cancelled"] is not None:
+    state = row.outcome
+    if row.cancelled is not None:
         state = "cancelled by your owner, so do not carry on with it; its actions stand"
-        lines += [f"Done: {text}" for text in row["cancelled"]]
-    routine = f"routine {row['routine']}, " if row["routine"] else ""
-    heading = f"{format_local_time(peer, row['started_at'])}, {routine}{state}:"
+        lines += [f"Done: {text}" for text in row.cancelled]
+    routine = f"routine {row.routine}, " if row.routine else ""
+    heading = f"{format_local_time(peer, row.started_at)}, {routine}{state}:"
     received = [
-        f"Message {entry['id'][:8]} from {entry['from']}: {entry['text']}"
-        for entry in row["received"]
+        f"Message {entry.id[:8]} from {entry.sender}: {entry.text}" for entry in row.received
     ]
     return "\n".join([heading, *map(quote_untrusted, [*received, *lines])])
 
@@ -328,8 +339,8 @@ def _format_turn(peer: LocalPeer, row: Row) -> str:
 def _format_causes(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[str]:
     message_ids = {message.id for message in (*briefing.messages, *_list_requests(briefing))}
     for cause in briefing.causes:
-        if cause["id"] not in message_ids and "routine" not in cause:
-            yield cause["text"]
+        if cause.id not in message_ids and cause.routine is None:
+            yield cause.text
     if not _is_continued(briefing):
         yield from _format_standing_work(peer, briefing)
     yield from map(_format_message, briefing.messages)
@@ -341,7 +352,7 @@ def _format_message(message: TurnMessage) -> str:
         gap = f" ({message.omitted_history} after the first are not shown)"
         lines.append(f"Earlier in this conversation{gap if message.omitted_history else ''}:")
         lines += [
-            quote_untrusted(f"{entry['id'][:8]} from {entry['from']}: {entry['text']}")
+            quote_untrusted(f"{entry.id[:8]} from {entry.sender}: {entry.text}")
             for entry in message.history
         ]
     reply = f", in reply to {message.re[:8]}" if message.re else ""

@@ -10,11 +10,12 @@ import json
 from collections import Counter, defaultdict
 from typing import TYPE_CHECKING, NamedTuple
 
+from peer.agents.briefing.models import Teammate, TopicRecord
 from peer.agents.turns.hooks import TurnHooks
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.nodes import KnowledgeNode
-from peer.home.text import Row, one_line
+from peer.home.text import TypedRow, one_line
 from peer.knowledge.insights.beliefs import Beliefs
 from peer.knowledge.insights.team_work import AnnouncedWork, list_announced_items
 from peer.knowledge.insights.visibility import build_owner_beliefs
@@ -38,6 +39,20 @@ _SCANNED_ITEMS = 200
 _COUNTS = ("insights", "answers", "helped", "wrong")
 
 
+class Overlap(TypedRow):
+    """A teammate's work that resembles announced work.
+
+    Attributes:
+        id: The id of its announcement or task.
+        sender: The teammate's name.
+        text: Its description.
+    """
+
+    id: str
+    sender: str
+    text: str
+
+
 class Announced(NamedTuple):
     """The outcome of announcing work.
 
@@ -45,15 +60,15 @@ class Announced(NamedTuple):
         sent: The item and its delivery state.
         goal_warning: "no-goal" if goals exist and the work serves none of them, or "unknown-goal"
             if a given goal is not in effect. The item is published in both cases.
-        overlaps: Up to three similar pieces of teammates' work, with `id`, `from` and `text`.
+        overlaps: Up to three similar pieces of teammates' work.
     """
 
     sent: Sent
     goal_warning: GoalWarning | None
-    overlaps: list[Row]
+    overlaps: list[Overlap]
 
 
-def list_team(peer: LocalPeer) -> tuple[list[Row], int]:
+def list_team(peer: LocalPeer) -> tuple[list[Teammate], int]:
     """Return the rows of `TurnBriefing.team`, the agents first, and the number left out."""
     neighbours = peer.home.neighbours.all()
     authorization = get_authorization(peer)
@@ -83,15 +98,15 @@ def list_team(peer: LocalPeer) -> tuple[list[Row], int]:
             work += [titles.get(status.get("task", ""), ""), status.get("work", "")]
         role = "your owner" if classify(peer, name) in OWNERS else ""
         rows.append(
-            {
-                "name": name,
-                "is_agent": bool(status),
-                "role": one_line(status.get("role", role), _LINE_CHARS),
-                "state": status.get("state", state) if is_alive else state,
-                "work": "; ".join(one_line(text, _LINE_CHARS) for text in work if text),
-                "reputation": round(scorer.get_reputation(address).expectation, 2),
-                "record": _build_record(peer, beliefs, scorer, address),
-            }
+            Teammate(
+                name=name,
+                is_agent=bool(status),
+                role=one_line(status.get("role", role), _LINE_CHARS),
+                state=status.get("state", state) if is_alive else state,
+                work="; ".join(one_line(text, _LINE_CHARS) for text in work if text),
+                reputation=round(scorer.get_reputation(address).expectation, 2),
+                record=_build_record(peer, beliefs, scorer, address),
+            )
         )
     return rows, len(names) - len(rows)
 
@@ -104,7 +119,7 @@ def list_team_work(peer: LocalPeer) -> list[AnnouncedWork]:
 
 def _build_record(
     peer: LocalPeer, beliefs: Beliefs, scorer: ReputationScorer, address: str
-) -> list[Row]:
+) -> list[TopicRecord]:
     """Count a teammate's insights, answers and their ratings on its strongest topics."""
     knowledge = peer.home[KnowledgeStore]
     nodes = beliefs.select_visible(
@@ -122,7 +137,10 @@ def _build_record(
         for topic in topics_by_id[opinion.target]:
             counts[topic]["helped" if opinion.is_positive else "wrong"] += 1
     topics = sorted(counts, key=lambda topic: (-counts[topic].total(), topic))[:MAX_TOPICS]
-    return [{"topic": topic} | {name: counts[topic][name] for name in _COUNTS} for topic in topics]
+    return [
+        TopicRecord(topic=topic, **{name: counts[topic][name] for name in _COUNTS})
+        for topic in topics
+    ]
 
 
 def _list_topics(peer: LocalPeer, node: KnowledgeNode) -> list[str]:

@@ -2,56 +2,92 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from functools import partial
 
 from peer.agents.journal.store import CANCELLATION, ITEM, NOTICE, JournalEntry
 from peer.agents.turns import causes
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
-from peer.home.text import Row
+from peer.home.text import TypedRow
 from soma_protocol.messages import Completion
 from soma_protocol.page import ALL
 
 
-def describe_actions(peer: LocalPeer, entries: Iterable[JournalEntry]) -> Iterator[Row]:
-    """Yield a row for each action, or for each item of one that sent several.
+class QuotedMessage(TypedRow):
+    """A message or a reply as a briefing quotes it.
 
-    A row has `turn`, `kind`, `text` and `result`, which is None if the outcome is unknown.
-    `replayed_in` is the latest turn that used the entry instead of acting again, or None. An item
-    has its own kind, and also `id` and `to`.
+    Attributes:
+        id: Its id, for `Turn.read`.
+        sender: The sender's name.
+        text: Its text, which may be cut.
     """
+
+    id: str
+    sender: str
+    text: str
+
+
+class JournalAction(TypedRow):
+    """An action of a turn, or one of the items that an action has sent.
+
+    Attributes:
+        turn: The id of the turn that performed it.
+        kind: The kind of the item, or of the entry, such as `tool_call` or `task`.
+        text: The item's text, or a description.
+        result: The result, or None if the outcome is unknown. An item is `sent`, `held`, `dropped`
+            or `erased`.
+        replayed_in: The latest turn that used the entry instead of acting again, or None.
+        id: Only for an item: its id.
+        to: Only for an item: its recipient's name, `all`, or "" if it is erased.
+        replies: Only for a question in a briefing: the replies that have been read.
+    """
+
+    turn: int
+    kind: str
+    text: str
+    result: str | None
+    replayed_in: int | None
+    id: str | None = None
+    to: str | None = None
+    replies: Sequence[QuotedMessage] = ()
+
+
+def describe_actions(peer: LocalPeer, entries: Iterable[JournalEntry]) -> Iterator[JournalAction]:
+    """Yield a row for each action, or for each item of one that sent several."""
     for entry in entries:
-        row: Row = {
-            "turn": entry.turn_id,
-            "kind": entry.kind,
-            "text": entry.text,
-            "result": entry.result,
-            "replayed_in": None if entry.last_turn_id == entry.turn_id else entry.last_turn_id,
-        }
+        describe = partial(
+            JournalAction,
+            turn=entry.turn_id,
+            kind=entry.kind,
+            text=entry.text,
+            result=entry.result,
+            replayed_in=None if entry.last_turn_id == entry.turn_id else entry.last_turn_id,
+        )
         if entry.kind not in (ITEM, NOTICE):
-            yield row
+            yield describe()
             continue
         for item_id in (entry.result or "").split():
             message = find_message(peer, item_id)
             if message is None:
-                yield row | {"id": item_id, "to": "", "result": "erased"}
+                yield describe(id=item_id, to="", result="erased")
             elif message.kind != Completion.kind:
-                yield row | {
-                    "id": item_id,
-                    "to": ALL if message.audience == ALL else peer.short_name(message.audience),
-                    "kind": NOTICE if message.auto and message.kind == "note" else message.kind,
-                    "text": causes.get_text(message),
-                    "result": message.state if message.state in ("held", "dropped") else "sent",
-                }
+                yield describe(
+                    id=item_id,
+                    to=ALL if message.audience == ALL else peer.short_name(message.audience),
+                    kind=NOTICE if message.auto and message.kind == "note" else message.kind,
+                    text=causes.get_text(message),
+                    result=message.state if message.state in ("held", "dropped") else "sent",
+                )
 
 
-def format_action(row: Row) -> str:
-    """Return the heading of a row of `describe_actions`, which quotes no text."""
-    if row["kind"] == CANCELLATION:
+def format_action(row: JournalAction) -> str:
+    """Return the heading of an action, which quotes no text."""
+    if row.kind == CANCELLATION:
         return "cancelled by the owner"
-    if "id" not in row:
-        suffix = ", which started and whose outcome is unknown" if row["result"] is None else ""
-        return f"{row['kind'].replace('_', ' ')}{suffix}"
-    recipient = f" to {row['to']}" if row["to"] else ""
+    if row.id is None:
+        suffix = ", which started and whose outcome is unknown" if row.result is None else ""
+        return f"{row.kind.replace('_', ' ')}{suffix}"
+    recipient = f" to {row.to}" if row.to else ""
     states = {"held": ", held for approval", "dropped": ", refused", "erased": ", erased"}
-    return f"{row['kind']} {row['id'][:8]}{recipient}{states.get(row['result'], '')}"
+    return f"{row.kind} {row.id[:8]}{recipient}{states.get(row.result or '', '')}"

@@ -13,10 +13,9 @@ from peer.home import marks
 from peer.home.agent_facts import find_host_folder
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import describe_schedule, load_zone
-from peer.home.text import JsonModel, Row, format_timestamp, one_line
+from peer.home.text import TypedRow, format_timestamp, one_line
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import limits
-from soma_protocol.records import record
 
 MAX_LATENESS_MS = 3 * marks.JOB_INTERVAL_MS
 _LINE_CHARS = 120
@@ -24,8 +23,7 @@ _UNAPPROVED = "it waits for the owner's approval; see `peer approve`"
 _SET_ASIDE = "a run has been set aside"
 
 
-@record
-class RoutineStatus(JsonModel):
+class RoutineStatus(TypedRow):
     """A routine or a reminder of an agent. Times are in UTC, such as `2026-11-21T09:00:00Z`.
 
     Attributes:
@@ -147,13 +145,13 @@ def format_local_time(agent: LocalPeer, timestamp: str | int) -> str:
     return f"{moment.astimezone(load_zone(agent.settings.schedule.zone)):%A, %Y-%m-%d %H:%M %Z}"
 
 
-def format_routine(agent: LocalPeer, row: Row) -> str:
-    """Return one line for a model, given the JSON of a `RoutineStatus`. It must be quoted."""
+def format_routine(agent: LocalPeer, row: RoutineStatus) -> str:
+    """Return one line about a routine for a model. It must be quoted."""
     details = [
-        "yours" if row["set_by"] == "agent" else "your owner's",
-        row["every"] and describe_schedule(row["every"]),
-        row["next_at"] and f"next on {format_local_time(agent, row['next_at'])}",
-        row["problem"],
+        "yours" if row.set_by == "agent" else "your owner's",
+        row.every and describe_schedule(row.every),
+        row.next_at and f"next on {format_local_time(agent, row.next_at)}",
+        row.problem,
     ]
-    text = one_line(row["text"], _LINE_CHARS)
-    return f"{row['name']} ({', '.join(filter(None, details))}): {text}"
+    text = one_line(row.text, _LINE_CHARS)
+    return f"{row.name} ({', '.join(filter(None, details))}): {text}"

@@ -13,7 +13,7 @@ from peer.agents.turns.store import Cause
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
-from peer.home.text import Row
+from peer.home.text import TypedRow
 
 if TYPE_CHECKING:
     from peer.knowledge.insights.team_work import AnnouncedWork
@@ -28,6 +28,7 @@ class BriefingSection(NamedTuple):
     Attributes:
         name: The key of its data in `TurnBriefing.sections` and in `$PEER_TURN`.
         title: Its heading in the text.
+        row_type: The type of its rows.
         build: Returns the data, given the agent and the causes of its turn.
         format_row: Returns the text of one row, in which other peers' words are quoted.
         is_introduction: Whether it precedes the insights, which then do not repeat its own.
@@ -36,8 +37,9 @@ class BriefingSection(NamedTuple):
 
     name: str
     title: str
+    row_type: type[TypedRow]
     build: Callable[[LocalPeer, Sequence[Cause]], Any]
-    format_row: Callable[[Row], str]
+    format_row: Callable[[Any], str]
     is_introduction: bool = False
     is_limited: bool = False
 

@@ -10,7 +10,7 @@ from peer.agents.turns.store import Cause, TurnStore
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
-from peer.home.text import Row, one_line
+from peer.home.text import TypedRow, one_line
 from peer.home.untrusted import quote_untrusted
 
 _SCANNED_TURNS = 200
@@ -22,6 +22,40 @@ _VOTE_RESULTS = {
     "rejected": "Rejected",
     "lapsed": "Lapsed without a majority",
 }
+
+
+class DigestInsight(TypedRow):
+    """One of a mentor's insights. Its text may be cut."""
+
+    id: str
+    text: str
+
+
+class Digest(TypedRow):
+    """The section `digest`: the name of a new agent's `mentor`, and its best `insights`."""
+
+    mentor: str
+    insights: Sequence[DigestInsight]
+
+
+class VoteRow(TypedRow):
+    """A proposal in the section `votes`.
+
+    Attributes:
+        sender: The proposer's name.
+        key: The subject of the decision.
+        value: The proposed value.
+        state: Such as `open`, `agreed`, `vetoed`, `rejected` or `lapsed`.
+        needs_vote: Whether it waits for the agent's vote.
+    """
+
+    id: str
+    sender: str
+    key: str
+    value: str
+    reason: str
+    state: str
+    needs_vote: bool
 
 
 class CollectiveTurnHooks(TurnHooks):
@@ -48,10 +82,15 @@ class CollectiveTurnHooks(TurnHooks):
     def list_sections(self) -> Iterator[BriefingSection]:
         """Yield the digest for a new agent, and the team's votes."""
         yield BriefingSection(
-            "digest", "Insights for a newcomer", _build_digest, _format_digest, is_introduction=True
+            "digest",
+            "Insights for a newcomer",
+            Digest,
+            _build_digest,
+            _format_digest,
+            is_introduction=True,
         )
         title = "The team's votes. A decision ranks below the goals and values"
-        yield BriefingSection("votes", title, _list_votes, _format_vote)
+        yield BriefingSection("votes", title, VoteRow, _list_votes, _format_vote)
 
 
 def _describe_result(peer: LocalPeer, proposal_id: str) -> str:
@@ -67,45 +106,46 @@ def _describe_result(peer: LocalPeer, proposal_id: str) -> str:
     return ""
 
 
-def _build_digest(peer: LocalPeer, given: Sequence[Cause]) -> Row | None:
+def _build_digest(peer: LocalPeer, given: Sequence[Cause]) -> Digest | None:
     """Return the digest until the agent's first successful turn."""
     is_new = all(turn.outcome != "done" for turn in peer.home[TurnStore].list_turns(_SCANNED_TURNS))
     if not (is_new and are_insights_shown(peer)):
         return None
     from peer.extensions.collective.mentor import build_digest
 
-    return build_digest(peer)
+    digest = build_digest(peer)
+    return Digest.from_row(digest) if digest else None
 
 
-def _format_digest(digest: Row) -> str:
-    lines = [quote_untrusted(f"{row['id'][:8]}: {row['text']}") for row in digest["insights"]]
-    heading = f"You are new here. Your teammate {digest['mentor']} has shared:"
+def _format_digest(digest: Digest) -> str:
+    lines = [quote_untrusted(f"{row.id[:8]}: {row.text}") for row in digest.insights]
+    heading = f"You are new here. Your teammate {digest.mentor} has shared:"
     return "\n".join([heading, *lines])
 
 
-def _list_votes(peer: LocalPeer, given: Sequence[Cause]) -> list[Row]:
+def _list_votes(peer: LocalPeer, given: Sequence[Cause]) -> list[VoteRow]:
     """Return the team's proposals: the open, the vetoed, the agreed and then the failed ones."""
     from peer.extensions.collective.voting.proposals import list_proposals
 
     proposals = [entry for entry in list_proposals(peer) if entry.state != "untrusted"]
     proposals.sort(key=lambda entry: _VOTE_RANKS.get(entry.state, len(_VOTE_RANKS)))
     return [
-        {
-            "id": proposal.id,
-            "from": proposal.sender,
-            "key": proposal.key,
-            "value": proposal.value,
-            "reason": one_line(proposal.reason, _REASON_CHARS),
-            "state": proposal.state,
-            "needs_vote": proposal.state == "open" and peer.name in proposal.missing,
-        }
+        VoteRow(
+            id=proposal.id,
+            sender=proposal.sender,
+            key=proposal.key,
+            value=proposal.value,
+            reason=one_line(proposal.reason, _REASON_CHARS),
+            state=proposal.state,
+            needs_vote=proposal.state == "open" and peer.name in proposal.missing,
+        )
         for proposal in proposals
     ]
 
 
-def _format_vote(row: Row) -> str:
-    if result := _VOTE_RESULTS.get(row["state"]):
-        return quote_untrusted(f"{result} ({row['id'][:8]}): {row['key']} = {row['value']}")
-    state = "waits for your vote" if row["needs_vote"] else f"is {row['state']}"
-    text = quote_untrusted(f"{row['key']} = {row['value']}\n{row['reason']}".rstrip())
-    return f"Proposal {row['id'][:8]} from {row['from']} {state}:\n{text}"
+def _format_vote(row: VoteRow) -> str:
+    if result := _VOTE_RESULTS.get(row.state):
+        return quote_untrusted(f"{result} ({row.id[:8]}): {row.key} = {row.value}")
+    state = "waits for your vote" if row.needs_vote else f"is {row.state}"
+    text = quote_untrusted(f"{row.key} = {row.value}\n{row.reason}".rstrip())
+    return f"Proposal {row.id[:8]} from {row.sender} {state}:\n{text}"

@@ -11,11 +11,27 @@ from peer.agents.turns.hooks import BriefingSection, TurnHooks
 from peer.agents.turns.store import Cause, TurnStore
 from peer.extensions.tasks.turns.task_records import compute_task_cost, list_ended_tasks
 from peer.home.local_peer import LocalPeer
-from peer.home.text import Row
+from peer.home.text import TypedRow
 from peer.home.untrusted import quote_untrusted
 
 if TYPE_CHECKING:
     from peer.knowledge.insights.team_work import AnnouncedWork
+
+
+class TaskRow(TypedRow):
+    """A task in the section `tasks`.
+
+    Attributes:
+        id: Its id, or "" if it was refused.
+        state: Its state, or `refused`.
+        text: The start of its text.
+        result: Its result, or the reason for its state.
+    """
+
+    id: str
+    state: str
+    text: str
+    result: str
 
 
 class TaskTurnHooks(TurnHooks):
@@ -30,7 +46,9 @@ class TaskTurnHooks(TurnHooks):
 
     def list_sections(self) -> Iterator[BriefingSection]:
         """Yield the section with the agent's latest tasks."""
-        yield BriefingSection("tasks", "Your tasks", _list_tasks, _format_task, is_limited=True)
+        yield BriefingSection(
+            "tasks", "Your tasks", TaskRow, _list_tasks, _format_task, is_limited=True
+        )
 
     def list_grants(self, peer: LocalPeer) -> Iterator[str]:
         """Name the repositories that the agent's tasks may change."""
@@ -55,15 +73,15 @@ class TaskTurnHooks(TurnHooks):
             start_worker(host)
 
 
-def _list_tasks(peer: LocalPeer, given: Sequence[Cause]) -> list[Row]:
+def _list_tasks(peer: LocalPeer, given: Sequence[Cause]) -> list[TaskRow]:
     if not peer.home[TurnStore].has_history("task"):
         return []
     from peer.extensions.tasks.turns.tasks import list_task_rows
 
-    return list_task_rows(peer, given)
+    return list(map(TaskRow.from_row, list_task_rows(peer, given)))
 
 
-def _format_task(row: Row) -> str:
-    result = f"\nResult: {row['result']}" if row["result"] else ""
-    name = f"Task {row['id'][:8]}" if row["id"] else "This task"
-    return f"{name} is {row['state']}:\n{quote_untrusted(row['text'] + result)}"
+def _format_task(row: TaskRow) -> str:
+    result = f"\nResult: {row.result}" if row.result else ""
+    name = f"Task {row.id[:8]}" if row.id else "This task"
+    return f"{name} is {row.state}:\n{quote_untrusted(row.text + result)}"

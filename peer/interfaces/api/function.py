@@ -9,7 +9,7 @@ from __future__ import annotations
 import os
 import sys
 
-from peer.agents.briefing.builder import decode_briefing
+from peer.agents.briefing.models import decode_briefing
 from peer.agents.turn import Turn, load_function
 from peer.home.caller import TURN_VARIABLE
 from peer.interfaces.api.peer import Peer

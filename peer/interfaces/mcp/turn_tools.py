@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from datetime import timedelta
 from typing import Literal
 
-from peer.agents.briefing.builder import decode_briefing
+from peer.agents.briefing.models import decode_briefing
 from peer.agents.turn import Turn
 from peer.bus.mail.send import Sent
 from peer.home.caller import TURN_VARIABLE
@@ -74,9 +74,9 @@ def recall(peer: Peer, query: str) -> Iterator[str]:
     hits = open_turn(peer).search(query)
     yield UNTRUSTED_NOTICE if hits else "Nothing matches."
     for hit in hits:
-        score = f" (score {hit['score']:.2f})" if "score" in hit else ""
-        yield f"{hit['kind']} {hit['id'][:ID_CHARS]} from {hit['from']}{score}, {hit['at'][:10]}:"
-        yield quote_untrusted(one_line(hit["text"], _MAX_HIT_CHARS))
+        score = f" (score {hit.score:.2f})" if hit.score is not None else ""
+        yield f"{hit.kind} {hit.id[:ID_CHARS]} from {hit.sender}{score}, {hit.at[:10]}:"
+        yield quote_untrusted(one_line(hit.text, _MAX_HIT_CHARS))
 
 
 def finish(peer: Peer, summary: str, follow_up: str = "") -> Iterator[str]:

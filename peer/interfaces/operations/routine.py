@@ -80,7 +80,7 @@ def list_own_routines(peer: LocalPeer) -> Result[Sequence[RoutineStatus]]:
     if not is_agent_home(peer.home):
         raise UsageError(f"{peer.name} is not an agent", "see `peer agent show NAME`")
     routines = list_routines(peer)
-    lines = [quote_untrusted(format_routine(peer, routine.to_json())) for routine in routines]
+    lines = [quote_untrusted(format_routine(peer, routine)) for routine in routines]
     return Result(routines, lines or ["No routines or reminders"])
 
 

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 
 from peer.home.caller import format_author
 from peer.home.storage.nodes import KnowledgeNode
-from peer.home.text import JsonModel, Row, format_timestamp, one_line
+from peer.home.text import JsonModel, Row, TypedRow, format_timestamp, one_line
 from peer.knowledge.insights.beliefs import RATED_KINDS, Beliefs
 from soma_protocol.knowledge import Belief, IncomingEdge
 from soma_protocol.names import to_short_name
@@ -65,6 +65,15 @@ class KnowledgeItem(JsonModel):
         return format_author(self.sender, None if self.unverified else self.agent)
 
 
+class ItemReference(TypedRow):
+    """An item that another one refers to. Its `text` is the start of the item's, as one line."""
+
+    id: str
+    sender: str
+    kind: str
+    text: str
+
+
 def build_item_fields(
     beliefs: Beliefs, node: KnowledgeNode, belief: Belief, topics: Sequence[str]
 ) -> Row:
@@ -116,10 +125,10 @@ def _list_bridges(beliefs: Beliefs, item_id: str) -> list[str]:
     return beliefs.home.nodes.get_bridges([item_id]).get(item_id, [])
 
 
-def refer_to(beliefs: Beliefs, node: KnowledgeNode) -> Row:
-    """Return an item's `id`, `from` and `kind`, and the start of its `text` as a single line."""
+def refer_to(beliefs: Beliefs, node: KnowledgeNode) -> ItemReference:
+    """Return a short description of an item."""
     text = one_line(node.text, MAX_SUMMARY_CHARS)
-    return {"id": node.id, "from": label_author(beliefs, node), "kind": node.kind, "text": text}
+    return ItemReference(id=node.id, sender=label_author(beliefs, node), kind=node.kind, text=text)
 
 
 def label_author(beliefs: Beliefs, item: KnowledgeNode | IncomingEdge) -> str:

@@ -17,7 +17,7 @@ from itertools import chain
 from peer.home.extension_points import list_hooks
 from peer.home.storage import Home
 from peer.home.storage.nodes import SEARCHABLE_KINDS, KnowledgeNode
-from peer.home.text import JsonModel, Row
+from peer.home.text import JsonModel
 from peer.home.validation import check_utf8, parse_duration_ms
 from peer.knowledge.hooks import (
     KnowledgeHooks,
@@ -61,8 +61,8 @@ class RecallHit(models.KnowledgeItem):
         repository: The repository that it applies to, or None for all.
         squad: The squad that it applies to, or None for all.
         paths: The globs of the files that it applies to, if it is limited to some.
-        replaced_by: The `id`, `from` and `text` of the newest insights that supersede it. Those of
-            other authors are only proposed corrections.
+        replaced_by: The newest insights that supersede it. Those of other authors are only
+            proposed corrections.
         caveats: Warnings about removed paths.
     """
 
@@ -75,7 +75,7 @@ class RecallHit(models.KnowledgeItem):
     repository: str | None = None
     squad: str | None = None
     paths: tuple[str, ...] = ()
-    replaced_by: tuple[Row, ...] = ()
+    replaced_by: tuple[models.ItemReference, ...] = ()
     caveats: tuple[Caveat, ...] = ()
 
 
@@ -296,7 +296,7 @@ class KnowledgeSearch:
             public=self._beliefs.is_restricted,
         )
 
-    def _list_replacements(self, hit: SearchHit) -> tuple[Row, ...]:
+    def _list_replacements(self, hit: SearchHit) -> tuple[models.ItemReference, ...]:
         """Describe a hit's latest version, and then other peers' corrections of it (KNOW-7)."""
         author = hit.node.author
         replacements = self._load_replacements(hit.nodes)

@@ -29,15 +29,15 @@ def turn(turn: Turn) -> str:
     known = parse_facts(NOTES.read_text(encoding="utf-8"))
     heard: dict[str, str] = {}
     for insight in turn.briefing.insights:
-        author = insight["from"]
-        for subject, fact in parse_facts(insight["text"]).items():
+        author = insight.sender
+        for subject, fact in parse_facts(insight.text).items():
             if subject not in known:
                 heard.setdefault(subject, f"{fact} (from {author})")
             elif author != turn.agent:
                 is_right = fact == known[subject]
                 reason = f"My notes say: {known[subject]}"
                 with suppress(UsageError):  # An earlier turn may have rated this insight.
-                    turn.rate(insight["id"], "helped" if is_right else "wrong", reason)
+                    turn.rate(insight.id, "helped" if is_right else "wrong", reason)
                 report.append(f"Rated {author} as {'right' if is_right else 'wrong'}: {subject}.")
 
     for message in turn.messages:

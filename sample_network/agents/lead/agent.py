@@ -10,10 +10,10 @@ def turn(turn: Turn) -> str:
 
     A turn never waits. A later one continues it with all answers, and its text is the answer.
     """
-    names = [row["name"] for row in turn.briefing.team if row["is_agent"]]
+    names = [row.name for row in turn.briefing.team if row.is_agent]
     if turn.open_questions:
         report = [f"{message.sender}: {message.text}" for message in turn.messages]
-        report += [cause["text"] for cause in turn.briefing.causes if cause["kind"] == "silence"]
+        report += [cause.text for cause in turn.briefing.causes if cause.kind == "silence"]
         return "\n".join(sorted(report))
 
     for question in (message for message in turn.messages if message.kind == "question"):

@@ -7,6 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from peer import Turn
+from peer.agents.briefing.models import decode_briefing
 from peer.agents.briefing.prompt import MAX_BRIEFING_BYTES
 from peer.agents.turns.limits import pause_agent
 from peer.extensions.collective.operations import charter as votes
@@ -31,7 +32,7 @@ def propose_each_message(turn: Turn) -> None:
 def make_voter(yes: bool) -> Callable[[Turn], None]:
     def vote(turn: Turn) -> None:
         for proposal in turn.briefing.sections["votes"]:
-            if proposal["needs_vote"]:
+            if proposal.needs_vote:
                 votes.vote(turn.peer.local, proposal["id"], "yes" if yes else "no")
 
     return vote
@@ -73,6 +74,8 @@ def test_digest_has_the_mentors_trustworthy_insights_until_a_turn_succeeds(make_
     assert failed == first
     assert first["mentor"] == "senior"
     assert {row["id"] for row in first["insights"]} == set(ids[:2])
+    decoded = decode_briefing(team.briefings["newcomer"][1].encode()).sections["digest"]
+    assert (decoded.mentor, {row.id for row in decoded.insights}) == ("senior", set(ids[:2]))
     assert later is None
     [line] = [line for line in team.prompts["newcomer"][1].splitlines() if "Logs rotate." in line]
     assert line.startswith("| ")

@@ -228,7 +228,7 @@ def test_repository_must_be_granted(team: Team, tmp_path) -> None:
 def test_invalid_task_is_refused_and_later_turns_see_that(team: Team, options) -> None:
     assert isinstance(add(team, "Count the invoices", **options), UsageError)
     [row] = act(team, lambda turn: turn.briefing.sections["tasks"])
-    assert (row["state"], row["text"]) == ("refused", "Count the invoices")
+    assert (row.state, row["text"]) == ("refused", "Count the invoices")
     assert list_tasks(team) == []
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Annotated
 
-from peer.agents.journal.actions import format_action
+from peer.agents.journal.actions import JournalAction, format_action
 from peer.agents.journal.store import JournalStore
 from peer.agents.routines.reminders import remove_routine
 from peer.agents.routines.runs import MAX_EVENT_BYTES, list_open_runs, run_by_hand
@@ -261,10 +261,10 @@ def _format_turns(name: str, turns: Sequence[TurnSummary]) -> Iterator[str]:
         yield f'No turns yet; start one with `peer send {name} "Hello" --wait answer`'
 
 
-def _format_journal_row(turn: TurnSummary, action: Row) -> str:
-    label = "-" if action["turn"] == turn.id else "- not repeated:"
-    is_summary = action["text"].strip() == turn.summary  # That follows in full.
-    text = "" if is_summary or not action["text"] else f": {action['text']}"
+def _format_journal_row(turn: TurnSummary, action: JournalAction) -> str:
+    label = "-" if action.turn == turn.id else "- not repeated:"
+    is_summary = action.text.strip() == turn.summary  # That follows in full.
+    text = "" if is_summary or not action.text else f": {action.text}"
     return f"  {one_line(output.sanitize_line(f'{label} {format_action(action)}{text}'), _WIDTH)}"
 
 

@@ -50,7 +50,7 @@ def announce(
         topics: A topic of the work.
         goals: A goal that the work serves.
     """
-    from peer.agents.briefing.team import Announced, list_team_work
+    from peer.agents.briefing.team import Announced, Overlap, list_team_work
     from peer.knowledge.insights.team_work import select_overlapping_work
     from peer.trust.governance.authorization import get_authorization
 
@@ -58,7 +58,7 @@ def announce(
     sent = send_items(peer, [ALL], [body])
     warning = get_authorization(peer).policy.check_goals(body.goals)
     works = select_overlapping_work(text, list_team_work(peer))
-    overlaps = [{"id": work.id, "from": work.peer, "text": work.text} for work in works]
+    overlaps = [Overlap(id=work.id, sender=work.peer, text=work.text) for work in works]
     report = report_sent(sent, goal_warning=warning, overlaps=overlaps)
     lines = [*report.lines, *([Note(_GOAL_WARNINGS[warning])] if warning else [])]
     if works:

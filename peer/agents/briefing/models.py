@@ -1,0 +1,290 @@
+"""The types of a turn's briefing, which are also the JSON in the file `$PEER_TURN`.
+
+Each `TypedRow` is a dictionary too, so `row.text` and `row["text"]` are the same. Times are in UTC,
+such as `2026-11-21T09:00:00Z`.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Sequence
+from typing import Any, Self
+
+from peer.agents.journal.actions import JournalAction, QuotedMessage
+from peer.agents.routines.status import RoutineStatus
+from peer.agents.turns.hooks import list_sections
+from peer.home.text import JsonModel, Row, TypedRow, convert_nested_rows, convert_rows
+from soma_protocol.records import field_names, record
+
+
+@record
+class TurnMessage(JsonModel):
+    """A message for an agent.
+
+    Attributes:
+        id: Its id, for `Turn.reply`.
+        sender: The sender's name.
+        to: The agent's name, or `all` if the message went to the whole team.
+        kind: `note`, `question`, `answer` or `alert`, or `event` for the data and the files of a
+            routine's run. An event has the routine as its sender, and takes no reply.
+        text: Its complete text.
+        thread: The id of the first message of its conversation.
+        authority: `owner` for the agent's user in person, `teammate` for another trusted person or
+            an agent, or `automatic` for a notice that a program generated.
+        re: The id of the message that it replies to, if any.
+        history: The latest earlier messages of the conversation.
+        omitted_history: The number of messages that it leaves out after its first.
+        attachments: The paths of its files.
+    """
+
+    id: str
+    sender: str
+    to: str
+    kind: str
+    text: str
+    thread: str
+    authority: str
+    re: str | None = None
+    history: Sequence[QuotedMessage] = ()
+    omitted_history: int = 0
+    attachments: Sequence[str] = ()
+
+    @classmethod
+    def from_row(cls, row: Row) -> Self:
+        """Build a message from its JSON object."""
+        fields = convert_nested_rows(cls, row)
+        return cls(sender=fields.pop("from"), **fields)
+
+
+class TurnCause(TypedRow):
+    """A reason for a turn. The optional fields are those of a routine's run.
+
+    Attributes:
+        kind: Such as `message`, `alert`, `routine`, `charter`, or `silence` for a missing answer.
+        id: The id of its message, or else a text that distinguishes the causes of its kind.
+        text: One line. It is complete for a routine's run, and for the request of a continuation.
+        routine: The routine's name.
+        set_by: The routine's author, as in `RoutineStatus`.
+        trigger: `slot`, `when`, `watch` or `manual`.
+        due_at: The time of the slot or of the event.
+        is_continued: Whether an earlier turn has served the run.
+    """
+
+    kind: str
+    id: str
+    text: str
+    routine: str | None = None
+    set_by: str | None = None
+    trigger: str | None = None
+    due_at: str | None = None
+    is_continued: bool = False
+
+    @property
+    def message(self) -> TurnMessage | None:
+        """In a continuation, the original message, or else None. Its key holds it as JSON."""
+        return TurnMessage.from_row(self["message"]) if "message" in self else None
+
+
+class PastTurn(TypedRow):
+    """An earlier turn of the agent.
+
+    Attributes:
+        id: Its number.
+        started_at: The time at which it began.
+        outcome: `done` or `failed`.
+        summary: Its summary or final text, which may be cut.
+    """
+
+    id: int
+    started_at: str
+    outcome: str
+    summary: str
+
+
+class JournalTurn(PastTurn):
+    """An earlier turn that served the same causes.
+
+    Attributes:
+        error: The reason for its failure, or "".
+        actions: Its actions, which have taken effect.
+    """
+
+    error: str
+    actions: Sequence[JournalAction]
+
+
+class SentItem(TypedRow):
+    """An item that an earlier turn has sent or published.
+
+    Attributes:
+        id: Its id.
+        to: The recipient's name, or `all`.
+        kind: Its kind, such as `question` or `insight`.
+        text: The start of its text.
+        replies: For a question, the latest replies.
+    """
+
+    id: str
+    to: str
+    kind: str
+    text: str
+    replies: Sequence[QuotedMessage]
+
+
+class RecentTurn(PastTurn):
+    """One of the agent's last turns. Its summary begins with any error.
+
+    Attributes:
+        received: The last notes and alerts that it has handled.
+        sent: The last items that it has sent.
+        is_continued: Whether the present turn continues it.
+        routine: The name of its routine, or "".
+        cancelled: None, or if the owner has cancelled it, the texts of its last other actions.
+    """
+
+    received: Sequence[QuotedMessage]
+    sent: Sequence[SentItem]
+    is_continued: bool
+    routine: str
+    cancelled: Sequence[str] | None
+
+
+class TurnGoal(TypedRow):
+    """A signed goal, whose `id` an announcement can name."""
+
+    id: str
+    text: str
+
+
+class TopicRecord(TypedRow):
+    """A teammate's record on one topic.
+
+    Attributes:
+        topic: The topic, or `general`.
+        insights: The number of its insights.
+        answers: The number of its answers.
+        helped: The number of ratings that these have helped.
+        wrong: The number of ratings that they were wrong.
+    """
+
+    topic: str
+    insights: int
+    answers: int
+    helped: int
+    wrong: int
+
+
+class Teammate(TypedRow):
+    """A trusted peer.
+
+    Attributes:
+        name: Its name.
+        is_agent: Whether it is an agent, and not a person.
+        role: Its role, or "".
+        state: An agent's state such as `idle`, or else its liveness such as `dead`.
+        work: Its current work, or "".
+        reputation: From 0 to 1.
+        record: Its main topics.
+    """
+
+    name: str
+    is_agent: bool
+    role: str
+    state: str
+    work: str
+    reputation: float
+    record: Sequence[TopicRecord]
+
+
+class TurnInsight(TypedRow):
+    """An insight in a briefing.
+
+    Attributes:
+        id: Its id, for `Turn.rate`.
+        sender: Its author.
+        text: Its text, which may be cut.
+        score: Only from a linked cluster: its author's reputation, from 0 to 1.
+    """
+
+    id: str
+    sender: str
+    text: str
+    score: float | None = None
+
+
+class TurnBudget(TypedRow):
+    """The `dollars` and the number of `turns` that are left for today."""
+
+    dollars: float
+    turns: int
+
+
+@record
+class TurnBriefing(JsonModel):
+    """The data of a turn, which is also the content of the file `$PEER_TURN`.
+
+    Attributes:
+        agent: The agent's name.
+        role: Its role.
+        now: The time at which the turn began, in UTC, such as `2026-11-21T09:00:00Z`.
+        causes: The reasons for the turn.
+        messages: The new messages: any question, then the others, oldest first. In a continuation,
+            these are the answers.
+        open_questions: In a continuation, the original question.
+        reader: The name of the peer that gets the final text, or "" if that is only logged.
+        journal: The earlier turns that served the same causes, oldest first.
+        checklist: In a turn of the routine `heartbeat`, the content of `HEARTBEAT.md`.
+        routines: The next routines and reminders. Their texts may be cut.
+        goals: The signed goals.
+        values: The signed values.
+        team: The trusted peers, the agents first.
+        insights: The relevant and the new insights.
+        recent_turns: The last turns, oldest first.
+        budget: The rest of today's limits.
+        omitted: The number of entries that did not fit, by the name of their list.
+        sections: The data that extensions add, by the name of each section. It is a list of
+            typed rows, or for an introduction one such row or None.
+    """
+
+    agent: str
+    role: str
+    now: str
+    causes: Sequence[TurnCause]
+    messages: Sequence[TurnMessage]
+    open_questions: Sequence[TurnMessage]
+    reader: str
+    journal: Sequence[JournalTurn]
+    checklist: str
+    routines: Sequence[RoutineStatus]
+    goals: Sequence[TurnGoal]
+    values: Sequence[str]
+    team: Sequence[Teammate]
+    insights: Sequence[TurnInsight]
+    recent_turns: Sequence[RecentTurn]
+    budget: TurnBudget
+    omitted: dict[str, int]
+    sections: dict[str, Any]
+
+    def to_json(self) -> Row:
+        """Return the content of `$PEER_TURN`, where each of the `sections` is a field."""
+        fields = JsonModel.to_json(self)
+        del fields["sections"]
+        return fields | self.sections
+
+    def encode(self) -> bytes:
+        """Return the briefing as JSON."""
+        return json.dumps(self.to_json(), indent=1).encode()
+
+
+def decode_briefing(data: bytes) -> TurnBriefing:
+    """Invert `TurnBriefing.encode`."""
+    fields = json.loads(data)
+    for name in ("messages", "open_questions"):
+        fields[name] = tuple(map(TurnMessage.from_row, fields[name]))
+    sections = {
+        name: fields.pop(name) for name in sorted(fields.keys() - field_names(TurnBriefing))
+    }
+    for section in list_sections() if any(sections.values()) else ():
+        if rows := sections.get(section.name):
+            sections[section.name] = convert_rows(section.row_type, rows)
+    return TurnBriefing.from_row(convert_nested_rows(TurnBriefing, fields) | {"sections": sections})
