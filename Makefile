@@ -9,8 +9,10 @@ SEEDS   ?= 100
 TESTS   ?= tests
 # The extensions that `make test-without` removes: all, leaves or a name.
 REMOVE  ?= all
-# The tests that it runs. `make check` leaves out the unit tests, which `make test` has run.
+# The tests that it and `make test-changed` run. `make check` leaves out the unit tests, which `make test` has run.
 MARKS   ?= not slow
+# The revision that `make test-changed` compares with; by default the upstream branch, or else HEAD.
+BASE    ?=
 HOURS   ?= 1
 VENV    := .venv
 BIN     := $(VENV)/bin
@@ -45,7 +47,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help venv demo test test-integration test-extensions test-without test-slow test-latest coverage coverage-all model static \
+.PHONY: help venv demo test test-changed test-integration test-extensions test-without test-slow test-latest coverage coverage-all model static \
         lint format format-check types layers sample \
         sample-is-current schemas reference docs bench sim years floods git-load bugs fuzz soak drives crash \
         networks sandbox postgres gitea github-api behaviours acceptance agents windows check constraints clean
@@ -61,6 +63,9 @@ demo: $(RUNTIME)  ## Show a team of agents, a linked cluster and a night of codi
 
 test: $(DEV)  ## Run the unit tests and the journeys; needs only Python and git
 	$(PYTEST) -n $(WORKERS) $(FAST) $(TESTS)
+
+test-changed: model  ## Run the tests that your changes can affect, except slow ones; BASE=REV compares with REV
+	$(BIN)/python -m tests.support.harness.changes --base='$(BASE)' --marks='$(MARKS)' --dist worksteal -n $(TESTERS)
 
 test-integration: model  ## Test with real git, workers, daemons and the sandbox; TESTS=tests/extensions/tasks selects
 	$(PYTEST) -n $(TESTERS) -m 'integration and not slow' $(TESTS)
