@@ -39,7 +39,7 @@ class CodeResultHooks(ResultHooks):
 
         check_working_directory(peer, task)
 
-    def publish(self, peer: LocalPeer, tasks: Sequence[Task]) -> None:
+    def offer_results(self, peer: LocalPeer, tasks: Sequence[Task]) -> None:
         """Bring the tasks' commits into the `peer/` branches of the user's repositories."""
         for queue_id in {task.code.queue for task in tasks if task.code.landed}:
             from peer.extensions.code.merging.peer_branch import update_user_branch

@@ -86,7 +86,7 @@ def refresh_results(peer: LocalPeer) -> None:
 def offer_results(peer: LocalPeer, tasks: Sequence[Task]) -> None:
     """Bring the results of tasks into the user's repository now, which a worker does only later."""
     for hooks in list_hooks(ResultHooks):
-        hooks.publish(peer, tasks)
+        hooks.offer_results(peer, tasks)
 
 
 def start_worker_for(peer: LocalPeer, tasks: Sequence[Task]) -> list[TaskSummary]:

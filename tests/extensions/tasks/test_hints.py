@@ -20,7 +20,7 @@ from peer.home.config.settings_editor import extend_setting
 from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
-from tests.support.tasks.checks import serve_tcp
+from tests.support.servers.tcp import serve_tcp
 from tests.support.tasks.network import make_squad_network
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="uses the paths and ports of Linux")

@@ -170,6 +170,7 @@ def test_shell_task_with_attachments_is_refused_instead_of_sent_for_approval() -
 
 @pytest.mark.integration
 @pytest.mark.parametrize("in_task", [False, True])
+@pytest.mark.extensions("delegation")
 def test_agent_can_dispatch_only_to_an_existing_squad(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_task: bool
 ) -> None:

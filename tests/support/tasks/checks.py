@@ -3,11 +3,8 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from pathlib import Path
-from socketserver import StreamRequestHandler, TCPServer
-from threading import Thread
 
 from peer.extensions.code.workspace.checks import CheckResult, run_checks
 from peer.extensions.tasks.git.user_repository import UserRepository
@@ -82,24 +79,3 @@ class CheckedRepository:
             log=self.log.append,
             should_stop=should_stop,
         )
-
-
-class _EchoHandler(StreamRequestHandler):
-    def handle(self) -> None:
-        self.wfile.write(self.rfile.read().upper())
-
-
-@contextmanager
-def serve_tcp() -> Iterator[int]:
-    """Yield the port of a local server that, like a database, does not speak HTTP."""
-    with TCPServer(("127.0.0.1", 0), _EchoHandler) as server:
-        Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
-        try:
-            yield server.server_address[1]
-        finally:
-            server.shutdown()
-
-
-def query_port(port: int) -> str:
-    """Return a shell command that succeeds only if it can talk to the server of `serve_tcp`."""
-    return f"{{ echo ping | socat -t 60 - TCP:localhost:{port} | grep PING; }}"

@@ -27,7 +27,7 @@ class ResultHooks:
         With `may_move`, a repository that is missing may be looked for in the current directory.
         """
 
-    def publish(self, peer: LocalPeer, tasks: Sequence[Task]) -> None:
+    def offer_results(self, peer: LocalPeer, tasks: Sequence[Task]) -> None:
         """Offer the results of some tasks to the user now, which a worker does only later."""
 
     def filter_gated_paths(self, paths: Sequence[str]) -> list[str]:

@@ -16,7 +16,8 @@ from tests.extensions.engines.programs.support import (
 )
 from tests.support.polling import wait_until
 from tests.support.repositories import run_git
-from tests.support.tasks.checks import query_port, serve_tcp, write_config
+from tests.support.servers.tcp import query_port, serve_tcp
+from tests.support.tasks.checks import write_config
 
 
 @for_each_agent

@@ -24,7 +24,8 @@ from tests.extensions.engines.sandbox.support import (
 )
 from tests.support.peer_cli import PeerCli
 from tests.support.repositories import run_git
-from tests.support.tasks.checks import CheckedRepository, query_port, serve_tcp, write_config
+from tests.support.servers.tcp import query_port, serve_tcp
+from tests.support.tasks.checks import CheckedRepository, write_config
 from tests.support.tasks.external_content import READ_ALL_CONTENT, add_external_content, needs_lfs
 
 pytestmark = pytest.mark.integration

@@ -21,7 +21,8 @@ from tests.extensions.engines.sandbox.support import (
 )
 from tests.support.peer_cli import PeerCli
 from tests.support.repositories import run_git
-from tests.support.tasks.checks import serve_tcp, write_config
+from tests.support.servers.tcp import serve_tcp
+from tests.support.tasks.checks import write_config
 from tests.support.web_client import ParsedPage, WebClient
 
 pytestmark = pytest.mark.integration

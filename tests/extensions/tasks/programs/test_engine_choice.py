@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 from peer.extensions.tasks import waiting
 from peer.extensions.tasks.operations.do import do
 from peer.extensions.tasks.storage.options import TaskOptions
@@ -43,6 +45,7 @@ def test_task_names_the_model_that_codex_took_from_its_settings(account: AgentAc
     assert (task.state, task.engine, task.model) == ("done", "codex", "scripted")
 
 
+@pytest.mark.extensions("sessions")
 def test_own_task_for_a_connected_gemini_cli_needs_no_setting(
     account: AgentAccount,
 ) -> None:
