@@ -18,7 +18,6 @@ from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.submission.submit import add_task
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
 from peer.home.config.settings_editor import update_settings
@@ -27,6 +26,7 @@ from peer.service.tick.phases import run_tick
 from soma_protocol.messages import Insight, ItemHead, build_item
 from soma_protocol.page import ALL
 from tests.support.repositories import run_git
+from tests.support.tasks.submit import add_task
 
 ROUNDS = 25
 NAMES = ("core", "librarian", "scout", "smith", "warden")

@@ -95,7 +95,7 @@ class ServiceHooks:
         """Return sentences on what else an invited machine or colleague will be able to do."""
         return ()
 
-    def hand_back_work(self, peer: LocalPeer) -> None:
+    def prepare_departure(self, peer: LocalPeer) -> None:
         """Pass unfinished work to other peers, before this one shuts down, leaves or is removed."""
 
     def list_departure_warnings(self, peer: LocalPeer) -> Iterable[str]:

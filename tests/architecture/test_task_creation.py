@@ -14,8 +14,6 @@ ALLOWED_MODULES = {
         "tasks/lifecycle/reviews",  # The review of a result.
     },
     r"\bPreparedTasks\(": {"tasks/submission/prepare"},
-    # The internal channel gives no warnings.
-    r"submit(\.| import .*)add_task\b": set[str](),
 }
 
 

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 class TaskCommandHooks(CommandHooks):
     """The hooks of this extension."""
 
-    def admits_task_agent(self, peer: Peer, attempt_id: str) -> bool:
+    def admits_caller(self, peer: Peer, attempt_id: str) -> bool:
         """Refuse an isolated agent."""
         from peer.extensions.tasks.policy.permissions import check_calling_task
 

@@ -50,7 +50,7 @@ class TaskServiceHooks(ServiceHooks):
         if is_coordinator:
             yield "It will coordinate those tasks, so it should stay on."
 
-    def hand_back_work(self, peer: LocalPeer) -> None:
+    def prepare_departure(self, peer: LocalPeer) -> None:
         from peer.extensions.tasks.hand_back import hand_back_work
 
         hand_back_work(peer)

@@ -113,7 +113,7 @@ class TaskViewHooks(ViewHooks):
             lines.append(" " * FACT_INDENT + summary)
         return {"work": lines}
 
-    def list_delegated_usage(self, peer: LocalPeer, since_ms: int) -> Iterable[tuple[str, Usage]]:
+    def list_remote_usage(self, peer: LocalPeer, since_ms: int) -> Iterable[tuple[str, Usage]]:
         """Return the usage of the user's tasks on other peers."""
         from peer.extensions.tasks.storage.spending import SpendingStore
 

@@ -1,1 +1,1 @@
-"""The Python API: the classes `Peer` and `Turn`."""
+"""The Python API: `Peer`, `simulate`, and the caller of an agent's `function`."""

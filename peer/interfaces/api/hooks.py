@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 class CommandHooks:
     """An extension's part in the commands of the core."""
 
-    def admits_task_agent(self, peer: Peer, attempt_id: str) -> bool:
+    def admits_caller(self, peer: Peer, attempt_id: str) -> bool:
         """Return whether it runs the attempt in `PEER_TASK`, whose agent may then use commands.
 
         Raises:

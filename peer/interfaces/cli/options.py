@@ -291,7 +291,7 @@ def _check_task_access(attempt_id: str) -> None:
     from peer.interfaces.api.hooks import CommandHooks
 
     with _build_invocation().open_peer() as peer:
-        if not any(hooks.admits_task_agent(peer, attempt_id) for hooks in list_hooks(CommandHooks)):
+        if not any(hooks.admits_caller(peer, attempt_id) for hooks in list_hooks(CommandHooks)):
             raise HumanNeededError("PEER_TASK names a run that nothing here can have started")
 
 

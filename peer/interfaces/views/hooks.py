@@ -60,7 +60,7 @@ class ViewHooks:
         """Return its sections of a session's briefing, with other peers' words quoted."""
         return ()
 
-    def list_delegated_usage(self, peer: LocalPeer, since_ms: int) -> Iterable[tuple[str, Usage]]:
+    def list_remote_usage(self, peer: LocalPeer, since_ms: int) -> Iterable[tuple[str, Usage]]:
         """Return the usage of the work that other peers did for the user, with their addresses."""
         return ()
 

@@ -60,7 +60,7 @@ def collect_usage(peer: LocalPeer, since_ms: int) -> list[MemberUsage]:
     members |= {member.address: member for member in _read_local_peers(peer, since_ms)}
     delegated: dict[str, list[Usage]] = {}
     for hooks in list_hooks(ViewHooks):
-        for worker, usage in hooks.list_delegated_usage(peer, since_ms):
+        for worker, usage in hooks.list_remote_usage(peer, since_ms):
             model = f"unknown, run by {peer.short_name(worker)}"
             delegated.setdefault(worker, []).append(usage._replace(model=model, is_private=False))
     names = {*get_authorization(peer).active_members, *spending.list_reporters(peer)}

@@ -23,7 +23,7 @@ def hand_back_work_in(folder: str) -> None:
         peer = open_peer(folder, read_identity(folder))
         with closing(peer.home):
             for hooks in list_hooks(ServiceHooks):
-                hooks.hand_back_work(peer)
+                hooks.prepare_departure(peer)
 
 
 if __name__ == "__main__":

@@ -10,7 +10,6 @@ from peer.extensions.chat.task_events import list_notifications
 from peer.extensions.sessions.tools import server
 from peer.extensions.tasks import TASK_KINDS
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.view_hooks import TaskViewHooks
 from peer.extensions.tasks.views.report import build_report
 from peer.extensions.tasks.worker.loop import run_slot
@@ -22,6 +21,7 @@ from peer.interfaces.views.models import ActionItem, make_action_item
 from soma_protocol.messages import Severity
 from tests.support import homes
 from tests.support.network import make_network
+from tests.support.tasks import submit
 from tests.support.tasks.network import make_governed_network, start_task
 from tests.support.views import assert_views_agree, read_as_agent
 

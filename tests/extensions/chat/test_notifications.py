@@ -18,7 +18,6 @@ from peer.extensions.engines.selection.rate_limits import start_cooldown
 from peer.extensions.tasks.dispatch import launcher
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.home.config import settings
 from peer.home.local_peer import LocalPeer
@@ -28,7 +27,7 @@ from soma_protocol.messages import Escalation, Question
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network
 from tests.support.servers.json_server import serve_json
-from tests.support.tasks import commands
+from tests.support.tasks import commands, submit
 from tests.support.tasks.cli import open_local_peer
 from tests.support.tasks.network import make_governed_network, make_run_rule, start_task
 

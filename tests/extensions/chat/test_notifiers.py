@@ -11,13 +11,13 @@ from peer.extensions.chat.views import summarize_notifiers
 from peer.extensions.sessions.runtime import registry
 from peer.extensions.tasks.policy import notifiers as policy
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.transfer import submissions
 from peer.home.config import settings
 from peer.interfaces.views.action_items import list_action_items
 from peer.trust import members
 from tests.support.agents.sessions import SessionOpener, open_session
 from tests.support.homes import sessions as homes
+from tests.support.tasks import submit
 from tests.support.tasks.network import (
     run_ready_tasks,
     submit_plan_file,

@@ -10,7 +10,6 @@ import pytest
 
 from peer.extensions.chat import telegram
 from peer.extensions.chat.settings import TELEGRAM
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_worker
 from peer.extensions.tasks.worker.methods import make_task_runner
 from peer.home.config import settings
@@ -19,6 +18,7 @@ from peer.interfaces import operation as operations
 from peer.interfaces.operation import Result, list_operations, operation
 from tests.support.homes import tasks as homes
 from tests.support.servers.json_server import serve_json
+from tests.support.tasks import submit
 from tests.support.tasks.network import make_governed_network, make_run_rule, start_task
 
 

@@ -22,7 +22,6 @@ from peer.extensions.tasks.repository.copies import (
     store_received_copies,
 )
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission.submit import add_task
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner, reload_settings
 from peer.home.config.settings_editor import update_settings
@@ -34,6 +33,7 @@ from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
 from tests.support.processes import ChildProcess
 from tests.support.tasks.checks import CheckedRepository
+from tests.support.tasks.submit import add_task
 
 pytestmark = pytest.mark.integration
 

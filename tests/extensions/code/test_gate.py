@@ -17,7 +17,6 @@ from peer.extensions.code.operations.task import read_diff
 from peer.extensions.code.views.result_items import list_result_items
 from peer.extensions.tasks.storage.options import TaskOrigin
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.accept import accept_results
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.tasks.views.results import needs_acceptance
@@ -28,6 +27,7 @@ from peer.interfaces.api.peer import Peer
 from soma_protocol.errors import HumanNeededError, UsageError
 from tests.support.homes import tasks as homes
 from tests.support.repositories import run_git
+from tests.support.tasks import submit
 from tests.support.tasks.git_repositories import RepositoryPeer
 from tests.support.tasks.merges import add_task, call, land, plain_shop, shop
 

@@ -18,7 +18,6 @@ from peer.extensions.tasks.git.read_only import ChangeRefusedError
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.transfer.artifacts import pack_artifacts, unpack_received
 from peer.extensions.tasks.transfer.commit_transfer import CommitsMissingError
 from peer.extensions.tasks.transfer.result_files import locate_working_directory
@@ -26,6 +25,7 @@ from peer.platform import disks
 from soma_protocol.errors import SomaError
 from tests.support.homes import tasks as homes
 from tests.support.repositories import read_objects, run_git
+from tests.support.tasks import submit
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.transfers import (
     build_bundle,

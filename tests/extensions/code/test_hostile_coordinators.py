@@ -15,7 +15,7 @@ from peer.extensions.tasks.repository import repositories
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import NO_METADATA, Task
-from peer.extensions.tasks.submission import commands, submit
+from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import records
 from peer.extensions.tasks.views.results import list_open_results
 from peer.extensions.tasks.views.tasks import summarize_task
@@ -39,6 +39,7 @@ from soma_protocol.records import replace
 from tests.support.homes import tasks as homes
 from tests.support.links import queue_forged_item
 from tests.support.network import Network
+from tests.support.tasks import submit
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.network import (
     decide_request,

@@ -11,13 +11,13 @@ import pytest
 from peer.extensions.code.queue.merge_queue import run_merge_queues
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata
-from peer.extensions.tasks.submission import submit
 from peer.home.config.settings_editor import update_settings
 from peer.home.http import HttpRequestError, post_json
 from soma_protocol import wire
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network
 from tests.support.servers.json_server import serve_json
+from tests.support.tasks import submit
 from tests.support.tasks.cli import claim_next_task, open_local_peer
 
 

@@ -14,7 +14,6 @@ from peer.extensions.delegation.tools.agent_tools import TaskSearch
 from peer.extensions.engines.interface.transcript import TranscriptEntry, append_transcript
 from peer.extensions.tasks.lifecycle import reviews
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.prompt import build_opening_prompt
@@ -24,6 +23,7 @@ from peer.interfaces.api.peer import Peer
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.records import replace
 from tests.support.homes import tasks as homes
+from tests.support.tasks import submit
 from tests.support.tasks.git_repositories import RepositoryPeer
 from tests.support.tasks.merges import land, plain_shop, shop
 

@@ -7,9 +7,9 @@ from unittest.mock import patch
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.dispatch.eligibility import is_eligible_worker
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission.submit import add_task
 from tests.support.homes import tasks as homes
 from tests.support.tasks.network import make_squad_network
+from tests.support.tasks.submit import add_task
 
 
 def test_full_squad_is_examined_equally_often_for_a_short_and_a_long_queue() -> None:

@@ -11,10 +11,10 @@ from peer.extensions.code.merging import merge, refresh
 from peer.extensions.code.merging.refresh import refresh_queues
 from peer.extensions.code.workspace.runner import CheckBlockedError
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.methods import reload_settings
 from tests.support.homes import tasks as homes
 from tests.support.repositories import run_git
+from tests.support.tasks import submit
 from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks
 from tests.support.tasks.merges import BRANCH, add_task, call, land, plain_shop, shop
 

@@ -19,7 +19,6 @@ from peer.extensions.tasks.repository.copies import load_copies
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.interfaces.api.peer import Peer
@@ -27,6 +26,7 @@ from peer.interfaces.views.action_items import list_action_items
 from soma_protocol.errors import UsageError
 from tests.support.homes import tasks as homes
 from tests.support.repositories import run_git
+from tests.support.tasks import submit
 from tests.support.tasks.git_repositories import RepositoryPeer, accept_done_tasks
 from tests.support.tasks.merges import BRANCH, add_task, call, land, plain_shop, shop
 from tests.support.tasks.transfers import RemoteSquad, squad

@@ -6,11 +6,11 @@ import pytest
 
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.knowledge.insights.recall import KnowledgeSearch, Query, ignore_progress
 from soma_protocol.messages import Question
 from tests.support.network import make_insight, make_network
+from tests.support.tasks import submit
 from tests.support.tasks.lessons import finish_tasks, recall
 from tests.support.tasks.network import dispatch_task, make_squad_network
 

@@ -8,11 +8,12 @@ import pytest
 
 from peer.extensions.tasks.policy import confinement
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import drafts, submit
+from peer.extensions.tasks.submission import drafts
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.extensions.tasks.worker.work import MAX_REFUSALS
 from tests.support.homes import tasks as homes
 from tests.support.polling import wait_until
+from tests.support.tasks import submit
 from tests.support.tasks.drafts import DRAFT, ONE_TASK, accept
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.transfers import RemoteSquad, squad

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from peer.extensions.tasks.submission import submit
 from peer.service.tick.phases import run_tick
 from tests.support.homes import tasks as homes
 from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.repositories import run_git
+from tests.support.tasks import submit
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.lessons import LESSON, finish_tasks, list_lessons, recall
 

@@ -15,7 +15,6 @@ from peer.extensions.tasks.lifecycle.evidence import Evidence, derive_evidence, 
 from peer.extensions.tasks.lifecycle.merge_state import mark_merged
 from peer.extensions.tasks.operations.task import get_task, list_tasks
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.accept import accept_results
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
@@ -26,6 +25,7 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.action_items import list_action_items
 from tests.support.homes import tasks as homes
 from tests.support.repositories import run_git
+from tests.support.tasks import submit
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.lessons import recall
 from tests.support.tasks.network import make_governed_network

@@ -11,7 +11,6 @@ import pytest
 from peer.extensions.code.queue.merge_queue import run_merge_queues
 from peer.extensions.tasks.lifecycle.states import OPEN_STATES
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
@@ -21,6 +20,7 @@ from tests.support.network import (
     FolderNetwork,
 )
 from tests.support.repositories import FINISH
+from tests.support.tasks import submit
 
 _GIT_IDENTITY = ("-c", "user.name=Me", "-c", "user.email=me@example.org")
 

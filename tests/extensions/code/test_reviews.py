@@ -15,7 +15,7 @@ from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.replication import takeover
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
-from peer.extensions.tasks.submission import commands, submit
+from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
 from peer.extensions.tasks.transfer import records
 from peer.extensions.tasks.views.task_items import list_task_items
@@ -35,6 +35,7 @@ from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
 from tests.support.repositories import repo, run_git
 from tests.support.tasks import commands as task_commands
+from tests.support.tasks import submit
 from tests.support.tasks.cli import open_local_peer
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.network import make_squad_network, submit_plan_file

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -24,8 +25,8 @@ from peer.extensions.tasks.lifecycle.evidence import derive_evidence
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata, TaskAttempt
-from peer.extensions.tasks.submission.submit import add_task
 from peer.extensions.tasks.views.questions import list_task_questions
+from peer.extensions.tasks.worker import methods
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.loop import recover_orphaned_tasks
 from peer.extensions.tasks.worker.methods import make_task_runner
@@ -36,6 +37,7 @@ from tests.support.polling import wait_until
 from tests.support.repositories import FINISH, repo
 from tests.support.tasks.cli import claim_next_task
 from tests.support.tasks.git_repositories import RepositoryPeer, run_attempt, shop
+from tests.support.tasks.submit import add_task
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 __all__ = ["repo", "shop", "squad"]
@@ -262,8 +264,8 @@ def test_edits_after_a_reminder_survive_the_death_of_the_worker(shop: Repository
         Path(attempt.workdir, "price.txt").write_text("right\n")
         raise SystemExit
 
-    with pytest.raises(SystemExit):
-        make_task_runner(0, crash_after_reminder)(shop.peer, claim_next_task(shop.peer))
+    with patch.object(methods, "run_agent", crash_after_reminder), pytest.raises(SystemExit):
+        make_task_runner(0)(shop.peer, claim_next_task(shop.peer))
     recover_orphaned_tasks(shop.peer)
     shop.run_agents("echo Done.")
     shop.run_merge_queues()

@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from peer.extensions.tasks.learning.feedback import ClosingReport, parse_closing_report
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.attempt import format_attempt_id
 from peer.extensions.tasks.worker.loop import recover_task, run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
@@ -17,6 +16,7 @@ from tests.support.agents.session_client import connect_session
 from tests.support.homes import tasks as homes
 from tests.support.homes.sessions import set_wake_depth
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.tasks import submit
 from tests.support.tasks.cli import add_script_engine, claim_next_task, open_local_peer
 
 FACT = "The copper furnace preheats for ninety minutes before casting"

@@ -13,7 +13,6 @@ from peer.bus.mail.wake_report import predict_reason
 from peer.extensions.sessions.runtime.registry import update_session
 from peer.extensions.sessions.tools.mail_tools import send_message
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission.submit import add_task
 from peer.home.caller import Caller
 from peer.interfaces.api.peer import Peer
 from soma_protocol.messages import Question
@@ -22,6 +21,7 @@ from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS, Network
 from tests.support.peer_cli import PeerCli
 from tests.support.tasks.network import make_squad_network
+from tests.support.tasks.submit import add_task
 
 __all__ = ["open_session"]
 

@@ -15,7 +15,6 @@ from peer.extensions.sessions.runtime.waking import (
 )
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.session_tasks import mark_tasks_seen, record_submitted_task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.worker.loop import run_slot
 from tests.support import peer_cli
@@ -26,6 +25,7 @@ from tests.support.governance.stewards import reset_stewards
 from tests.support.homes import tasks as homes
 from tests.support.network import Network, make_network
 from tests.support.repositories import repo
+from tests.support.tasks import submit
 from tests.support.tasks.cli import open_local_peer
 from tests.support.tasks.network import (
     dispatch_task,

@@ -12,11 +12,11 @@ from peer.extensions.forge.polling import publication
 from peer.extensions.forge.pull_requests.publish import publish_tasks
 from peer.extensions.forge.views import summarize_forges
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import apply_command, submit_command
 from tests.support.forge.fake import FakeForge
 from tests.support.homes import tasks as homes
 from tests.support.repositories import run_git
+from tests.support.tasks import submit
 from tests.support.tasks.git_repositories import shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 

@@ -22,7 +22,6 @@ from peer.extensions.forge.storage.pull_requests import PullRequestRow
 from peer.extensions.forge.views import summarize_forges
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin
 from peer.extensions.tasks.wire.task_records import TaskCode
@@ -30,6 +29,7 @@ from peer.interfaces.views.action_items import list_action_items
 from tests.support.forge.fake import BOT, STRANGER, FakeForge
 from tests.support.homes import forge as homes
 from tests.support.network import sign_halt
+from tests.support.tasks import submit
 from tests.support.tasks.network import make_squad_network
 
 BRANCH = "peer/fix"

@@ -20,7 +20,6 @@ from peer.extensions.tasks.policy import confinement, permissions
 from peer.extensions.tasks.replication import standby
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin, TaskRecord
 from peer.extensions.tasks.worker.loop import run_slot
@@ -33,6 +32,7 @@ from tests.support import peer_cli
 from tests.support.agents.mcp_client import connect_mcp, list_tool_names, run_async
 from tests.support.homes import forge as homes
 from tests.support.repositories import FINISH, run_git
+from tests.support.tasks import submit
 from tests.support.tasks.git_repositories import RepositoryPeer
 from tests.support.tasks.lessons import recall
 from tests.support.tasks.merges import plain_shop, shop

@@ -12,10 +12,10 @@ from peer.extensions.forge.clients.connection import log_in
 from peer.extensions.forge.clients.locations import locate_forge
 from peer.extensions.forge.polling.poll import poll_now
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import submit
 from tests.support.forge.fake import BOT, STRANGER
 from tests.support.forge.github import TOKENS, GitHubServer, Response, run_github
 from tests.support.repositories import run_git
+from tests.support.tasks import submit
 from tests.support.tasks.git_repositories import RepositoryPeer
 from tests.support.tasks.merges import call, land, plain_shop, shop
 

@@ -25,7 +25,6 @@ from peer.extensions.tasks.dispatch import launcher
 from peer.extensions.tasks.policy.user_review import record_diff
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.accept import accept_results
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.wire.task_messages import ForgeOrigin
@@ -33,6 +32,7 @@ from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from tests.support.forge.fake import BOT, STRANGER, FakeForge
 from tests.support.homes import forge as homes
 from tests.support.repositories import run_git
+from tests.support.tasks import submit
 from tests.support.tasks.git_repositories import RepositoryPeer
 from tests.support.tasks.merges import add_task, call, land, plain_shop, shop
 from tests.support.web_client import WebClient, fill_decision

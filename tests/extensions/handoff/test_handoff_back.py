@@ -36,7 +36,6 @@ from peer.extensions.tasks.storage.options import SourceSession, TaskOptions, Ta
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.session_tasks import record_submitted_task
 from peer.extensions.tasks.storage.worker_files import slot_lock_name
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.extensions.tasks.views.tasks import summarize_task
@@ -49,6 +48,7 @@ from soma_protocol.errors import HumanNeededError, UsageError
 from soma_protocol.records import replace
 from tests.support.homes import tasks as homes
 from tests.support.repositories import FINISH, run_git
+from tests.support.tasks import submit
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.transfers import RemoteSquad, squad
 

@@ -34,7 +34,6 @@ from peer.extensions.tasks.progress.start import assess_start
 from peer.extensions.tasks.replication.takeover import move_tasks
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission.submit import add_task
 from peer.extensions.tasks.task_paths import get_task_dir
 from peer.home.caller import UNREGISTERED, Caller, CallingTask
 from peer.home.config import settings
@@ -50,6 +49,7 @@ from tests.support.network import DAY_MS, Network
 from tests.support.repositories import FINISH
 from tests.support.tasks.git_repositories import RepositoryPeer, shop
 from tests.support.tasks.network import make_squad_network
+from tests.support.tasks.submit import add_task
 from tests.support.tasks.transfers import RemoteSquad, squad
 
 __all__ = ["shop", "squad"]

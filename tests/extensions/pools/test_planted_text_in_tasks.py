@@ -13,7 +13,7 @@ from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.replication.coordinator import WORKER_ACTIONS
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import commands, submit
+from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import live_output
 from peer.extensions.tasks.worker.attempt import Attempt
 from peer.extensions.tasks.worker.loop import run_slot
@@ -27,6 +27,7 @@ from tests.support.planting.documents import STEWARD_TYPES, TOPIC
 from tests.support.planting.trial import Trial
 from tests.support.planting.world import World, open_world
 from tests.support.pools import add_worker, create_test_pool
+from tests.support.tasks import submit
 from tests.support.tasks.network import STUB_ENGINE_SETTINGS
 
 EVENT_ACTIONS = (*commands.ACTIONS, *live_output.ACTIONS, *WORKER_ACTIONS)

@@ -29,7 +29,7 @@ from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
-from peer.extensions.tasks.submission.submit import add_task, submit_tasks
+from peer.extensions.tasks.submission.submit import submit_tasks
 from peer.extensions.tasks.transfer.usage import list_usage_records
 from peer.extensions.tasks.wire.task_messages import Assigner, TaskEvent
 from peer.extensions.tasks.worker.loop import run_slot
@@ -49,6 +49,7 @@ from tests.support.homes import tasks as homes
 from tests.support.pools import add_worker, create_own_pool, create_test_pool, request_lease
 from tests.support.tasks.network import STUB_ENGINE_SETTINGS, make_squad_network, run_ready_tasks
 from tests.support.tasks.squad import STANDBYS, WORKERS, Squad
+from tests.support.tasks.submit import add_task
 
 MEMBERS = ("core", *WORKERS)
 

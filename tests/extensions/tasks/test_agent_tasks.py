@@ -42,6 +42,7 @@ from soma_protocol.governance.documents import Rule
 from tests.agents.conftest import make_team
 from tests.support.homes import tasks as homes
 from tests.support.tasks.network import run_ready_tasks
+from tests.support.tasks.submit import add_task as add_internal_task
 from tests.support.turns import OWNER, Team
 
 __all__ = ["make_team"]
@@ -272,8 +273,8 @@ def test_tasks_and_subtasks_spend_the_daily_budget(team: Team) -> None:
     [task] = list_tasks(team)
     assert task.options.budget == 2_500_000
     charge(host, task, 2_000_000)
-    charge(host, submit.add_task(host, "Sort them first", parent=task), 3_000_000)
-    charge(host, submit.add_task(host, "The user's own task"), 1_000_000)
+    charge(host, add_internal_task(host, "Sort them first", parent=task), 3_000_000)
+    charge(host, add_internal_task(host, "The user's own task"), 1_000_000)
     local_run = homes.start_run(host, task, "api", team.clock.wall_ms())
     homes.set_run_usage(host, local_run, 1, 100_000)  # An estimate.
     homes.mark_run_free(host, local_run)
@@ -301,7 +302,7 @@ def test_open_and_daily_tasks_are_limited(team: Team) -> None:
 @pytest.mark.costly
 def test_work_that_is_under_way_is_refused(make_team) -> None:
     team = make_team(planner=lambda turn: None, writer=lambda turn: None)
-    submit.add_task(team[OWNER], "Count the unpaid invoices of March")
+    add_internal_task(team[OWNER], "Count the unpaid invoices of March")
     team.api("writer").announce("Translate the pricing page into French")
     team.run(2)
     assert isinstance(add(team, "Count March's unpaid invoices"), UsageError)

@@ -7,7 +7,7 @@ import pytest
 from peer.bus.mail.send import build_announcement, send_items
 from peer.extensions.tasks.dispatch.team_work import find_overlapping_work, list_active_work
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import commands, submit
+from peer.extensions.tasks.submission import commands
 from peer.home.config import settings
 from peer.knowledge.insights.team_work import measure_overlap
 from soma_protocol import canonical
@@ -16,6 +16,7 @@ from soma_registry import peer_folder
 from tests.support.heartbeats import read_fields
 from tests.support.homes import tasks as homes
 from tests.support.network import Network
+from tests.support.tasks import submit
 from tests.support.tasks.network import (
     STUB_ENGINE_SETTINGS,
     dispatch_task,

@@ -6,7 +6,6 @@ import pytest
 
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.wire.task_messages import TaskRequest
 from peer.home.item_kinds import find_body_type
 from peer.interfaces.views.action_items import list_action_items
@@ -19,7 +18,7 @@ from soma_protocol.governance.request import parse_request
 from soma_protocol.messages import Note, Request
 from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS
-from tests.support.tasks import commands
+from tests.support.tasks import commands, submit
 from tests.support.tasks.network import (
     decide_request,
     make_governed_network,

@@ -16,7 +16,6 @@ from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.replication import takeover
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import retry_plan
 from peer.extensions.tasks.transfer import records
 from peer.extensions.tasks.wire.task_messages import TaskEvent, TaskState, UsageRecord
@@ -30,7 +29,7 @@ from tests.support.harness.templates import reuse_network
 from tests.support.homes import tasks as homes
 from tests.support.links import queue_forged_item
 from tests.support.network import DAY_MS, Network
-from tests.support.tasks import commands
+from tests.support.tasks import commands, submit
 from tests.support.tasks.network import (
     get_outcome,
     make_squad_network,

@@ -12,7 +12,6 @@ from peer.bus.delivery import spending
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.agent_run import check_budget
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.home.config import settings
@@ -23,6 +22,7 @@ from soma_protocol import DAY_MS, HOUR_MS, canonical, limits
 from soma_protocol.peer_documents import Spending, SpendingGroup
 from tests.support.homes import tasks as homes
 from tests.support.network import Network
+from tests.support.tasks import submit
 from tests.support.tasks.network import (
     STUB_ENGINE_SETTINGS,
     dispatch_task,

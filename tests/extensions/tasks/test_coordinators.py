@@ -9,7 +9,7 @@ from peer.extensions.tasks.replication import takeover
 from peer.extensions.tasks.repository import repositories
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import commands, submit
+from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer import publish
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.extensions.tasks.wire.task_messages import SharedOptions, TaskEvent
@@ -23,6 +23,7 @@ from tests.support.homes import tasks as homes
 from tests.support.links import queue_forged_item
 from tests.support.network import Network
 from tests.support.tasks import commands as task_commands
+from tests.support.tasks import submit
 from tests.support.tasks.network import (
     forge_assignment,
     forge_submission,

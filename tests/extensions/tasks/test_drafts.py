@@ -23,6 +23,7 @@ from soma_protocol.errors import HumanNeededError, UsageError
 from tests.support.homes import tasks as homes
 from tests.support.tasks.cli import claim_next_task
 from tests.support.tasks.drafts import DRAFT, ONE_TASK, accept, add_draft, core, show
+from tests.support.tasks.submit import add_task
 
 __all__ = ["core"]
 
@@ -166,10 +167,10 @@ def test_planner_adds_no_task_and_planned_tasks_cannot_plan(core: LocalPeer) -> 
     """PLAN-3."""
     task = add_draft(core, ONE_TASK)
     with pytest.raises(HumanNeededError):
-        submit.add_task(core, "Start now", parent=task)
+        add_task(core, "Start now", parent=task)
     [planned] = accept(core, task)
     with pytest.raises(HumanNeededError):
-        submit.add_task(core, "More", method=PLAN, parent=planned)
+        add_task(core, "More", method=PLAN, parent=planned)
     with pytest.raises(HumanNeededError):
         prepare_tasks(core, parse_agent_plan(core, ONE_TASK, NewTask("")), "agent", parent=planned)
 

@@ -37,6 +37,7 @@ from tests.support.tasks.network import (
     make_squad_network,
     submit_plan_file,
 )
+from tests.support.tasks.submit import add_task as add_internal_task
 from tests.support.web_client import WebClient
 
 
@@ -238,7 +239,7 @@ def test_squad_task_waits_with_a_reason_until_a_member_offers_its_engine() -> No
 def test_moved_task_keeps_its_engine_and_reports_it_through_the_coordinator() -> None:
     network = make_team(engines_rare="true", work_hard="rare")
     core = network.peers["core"]
-    task = submit.add_task(core, "count", options=TaskOptions(squad="dev", engine="rare"))
+    task = add_internal_task(core, "count", options=TaskOptions(squad="dev", engine="rare"))
     takeover.move_tasks(core, "core", "librarian")
     network.run_rounds(3)
     assert run_selection(network.peers["scout"]) == ["rare"]
@@ -274,7 +275,7 @@ def send_to_gemini(
         for name in ("core", "scout")
     )
     record_connection(scout, "gemini", is_connected=True)
-    task = submit.add_task(sender, "count", options=options, origin=origin)
+    task = add_internal_task(sender, "count", options=options, origin=origin)
     sender.home.close()
     run_tick(scout)
     return scout, homes.get_task(scout, task.id)
@@ -319,7 +320,7 @@ def test_occurrence_of_a_remote_recurring_task_keeps_its_engine_and_model() -> N
     network = make_team()
     core = network.peers["core"]
     options = TaskOptions(on="scout", engine="codex", model="gpt-x", every="* * * * *")
-    submit.add_task(core, "count", options=options)
+    add_internal_task(core, "count", options=options)
     network.clock.advance(60_000)
     submit.enqueue_due_tasks(core)
     network.run_rounds(3)

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import submit
 from peer.interfaces.views.action_items import list_action_items
 from tests.support.homes import tasks as homes
 from tests.support.network import Network, make_network
+from tests.support.tasks import submit
 
 
 def make_network_with_mailboxes(*names: str) -> Network:

@@ -13,12 +13,12 @@ from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.dispatch.select_engine import select_engine
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
 from soma_protocol import HOUR_MS
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network
+from tests.support.tasks import submit
 from tests.support.tasks.cli import add_script_engine, open_local_peer
 from tests.support.tasks.network import dispatch_task, make_squad_network
 

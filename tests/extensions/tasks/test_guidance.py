@@ -9,9 +9,9 @@ import pytest
 
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import submit
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.tasks import submit
 from tests.support.tasks.cli import open_local_peer
 
 KAY = ("--as", "kay")

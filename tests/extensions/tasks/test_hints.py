@@ -12,7 +12,6 @@ import pytest
 from peer.extensions.engines.sandbox.policy import Sandbox
 from peer.extensions.engines.sandbox.refusals import RefusalFinder
 from peer.extensions.engines.wire import Refusal, RefusalKind
-from peer.extensions.tasks.submission.submit import add_task
 from peer.extensions.tasks.wire.task_records import RepositoryConfig
 from peer.extensions.tasks.workspace.hints import describe_refusals, list_task_hints
 from peer.home.config.settings import resolve_settings
@@ -22,6 +21,7 @@ from soma_protocol.errors import UsageError
 from soma_protocol.records import replace
 from tests.support.servers.tcp import serve_tcp
 from tests.support.tasks.network import make_squad_network
+from tests.support.tasks.submit import add_task
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="uses the paths and ports of Linux")
 SANDBOX = Sandbox(

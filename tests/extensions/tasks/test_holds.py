@@ -8,7 +8,6 @@ from peer.bus.mail.publication import extend_superseded
 from peer.bus.mail.replies import retract_item
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.submission.commands import submit_command
-from peer.extensions.tasks.submission.submit import add_task
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.views.action_items import list_action_items
@@ -31,6 +30,7 @@ from tests.support.tasks.network import (
     make_squad_network,
     run_ready_tasks,
 )
+from tests.support.tasks.submit import add_task
 
 HOLD_INSIGHTS = Rule(effect="publish", kind="insight", verdict="approve")
 

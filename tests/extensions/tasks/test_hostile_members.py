@@ -30,6 +30,7 @@ from tests.support.tasks.network import (
     make_squad_network,
     run_ready_tasks,
 )
+from tests.support.tasks.submit import add_task
 
 ID = "a" * 26
 
@@ -113,7 +114,7 @@ def test_huge_heartbeat_interval_does_not_break_dispatch() -> None:
     network.peers["scout"].next_tick_ms = limits.int_abs_max
     network.run_rounds(2, only=["scout", "core"])
     core = network.peers["core"]
-    submit.add_task(core, "fix it", options=TaskOptions(on="scout", squad="dev"))
+    add_task(core, "fix it", options=TaskOptions(on="scout", squad="dev"))
     assert assign.dispatch_pending(core)
 
 
@@ -121,7 +122,7 @@ def test_no_task_is_dispatched_to_a_revoked_peer() -> None:
     """TEAM-37: the task's files and commits would be left for it in the shared folder."""
     network = make_squad_network("core", "scout")
     core = network.peers["core"]
-    submit.add_task(core, "fix it", options=TaskOptions(on="scout", squad="dev"))
+    add_task(core, "fix it", options=TaskOptions(on="scout", squad="dev"))
     revoke_key(network, network.peers.pop("scout").signer.key)
     network.run_rounds()
     assert assign.dispatch_pending(core) == []
@@ -136,7 +137,7 @@ def test_revoking_a_peer_cancels_its_tasks_and_their_subtasks() -> None:
     with scout.home.transaction():
         task = homes.claim_task(scout, 0, scout.clock.wall_ms())
     assert task is not None
-    submit.add_task(scout, "and this", parent=task)
+    add_task(scout, "and this", parent=task)
     revoke_key(network, network.peers.pop("core").signer.key)
     network.run_rounds()
     assert homes.list_tasks(scout, *OPEN_STATES) == []

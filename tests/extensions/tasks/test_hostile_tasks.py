@@ -13,7 +13,6 @@ from peer.extensions.engines.settings import WORK
 from peer.extensions.tasks.dispatch import assign, launcher
 from peer.extensions.tasks.lifecycle.states import OPEN_STATES
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.wire.task_messages import SharedOptions
 from peer.extensions.tasks.worker.attempt import format_attempt_id
 from peer.extensions.tasks.worker.loop import run_slot
@@ -27,7 +26,7 @@ from soma_protocol.records import replace
 from tests.support.agents.mcp_client import connect_mcp, run_async
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network
-from tests.support.tasks import commands
+from tests.support.tasks import commands, submit
 from tests.support.tasks.cli import claim_next_task, open_local_peer
 from tests.support.tasks.network import (
     STUB_ENGINE_SETTINGS,

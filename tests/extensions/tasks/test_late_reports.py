@@ -13,7 +13,7 @@ from peer.extensions.tasks.progress.machines import find_absence
 from peer.extensions.tasks.replication import takeover
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import commands, submit
+from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.transfer.records import build_record
 from peer.extensions.tasks.wire.task_messages import Assigner, TaskEvent
 from peer.extensions.tasks.worker.attempt import Attempt
@@ -24,6 +24,7 @@ from tests.support.harness.templates import reuse_network
 from tests.support.homes import tasks as homes
 from tests.support.links import queue_forged_item
 from tests.support.network import Network
+from tests.support.tasks import submit
 from tests.support.tasks.network import make_squad_network, run_ready_tasks
 
 SURVIVORS = ("core", "kay", "librarian")

@@ -9,12 +9,11 @@ from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.lifecycle.incidents import list_incidents
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.views import tasks
 from peer.extensions.tasks.views.task_items import list_task_items
 from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS, Network
-from tests.support.tasks import commands
+from tests.support.tasks import commands, submit
 
 SQUAD = TaskOptions(squad="dev")
 TASK_TEXT = "echo the migration"  # This needs no agent.

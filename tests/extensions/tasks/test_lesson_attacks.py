@@ -11,7 +11,6 @@ from peer.extensions.tasks.learning.feedback import (
 )
 from peer.extensions.tasks.lifecycle.updates import MAX_LESSON_CHARS
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import submit
 from peer.knowledge.insights.trust import filter_trustworthy
 from soma_protocol.messages import Insight
 from tests.support import homes
@@ -26,6 +25,7 @@ from tests.support.insights import (
     publish_all,
 )
 from tests.support.network import Network
+from tests.support.tasks import submit
 from tests.support.tasks.lessons import finish_tasks
 
 __all__ = ["network"]

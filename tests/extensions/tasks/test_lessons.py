@@ -9,7 +9,6 @@ from peer.extensions.tasks.learning.feedback import extract_lesson
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.lifecycle.topics import derive_task_topics
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.knowledge.insights.trust import filter_trustworthy
 from soma_protocol import wire
@@ -18,6 +17,7 @@ from soma_protocol.messages import Endorsement
 from tests.support.homes import tasks as homes
 from tests.support.insights import share_with_squad
 from tests.support.network import Network
+from tests.support.tasks import submit
 from tests.support.tasks.lessons import LESSON, finish_tasks, list_lessons, recall
 from tests.support.tasks.network import (
     decide_request,

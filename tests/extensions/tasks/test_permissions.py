@@ -19,13 +19,13 @@ from peer.extensions.tasks.operations.do import do
 from peer.extensions.tasks.operations.task import reject_task
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.waiting import wait_for_task
 from peer.extensions.tasks.wire.tasks import MAX_SUBTASK_DEPTH
 from soma_protocol.errors import HumanNeededError, SomaError
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli
 from tests.support.tasks import commands as task_commands
+from tests.support.tasks import submit
 
 pytestmark = pytest.mark.integration
 

@@ -16,7 +16,6 @@ from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.worker_files import slot_lock_name
 from peer.extensions.tasks.submission.commands import submit_command
-from peer.extensions.tasks.submission.submit import add_task
 from peer.extensions.tasks.views.report import build_report
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.home import lock
@@ -30,6 +29,7 @@ from tests.support.network import Network, sign_halt
 from tests.support.peer_cli import make_network
 from tests.support.tasks.cli import UNUSED_SLOT, claim_next_task, open_local_peer
 from tests.support.tasks.network import dispatch_task, make_squad_network, run_ready_tasks
+from tests.support.tasks.submit import add_task
 
 MINUTE_MS = 60_000
 HEALTHY = ("progressing", "", "")

@@ -11,7 +11,6 @@ from peer.extensions.engines.interface.transcript import read_transcript
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.views.report import build_report
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.extensions.tasks.worker.attempt import format_attempt_id
@@ -28,7 +27,7 @@ from tests.support.network import DAY_MS
 from tests.support.peer_cli import make_network
 from tests.support.polling import wait_until
 from tests.support.repositories import repo, run_git
-from tests.support.tasks import commands
+from tests.support.tasks import commands, submit
 from tests.support.tasks.cli import add_script_engine, claim_next_task, open_local_peer
 from tests.support.tasks.network import (
     decide_request,

@@ -3,23 +3,26 @@
 from __future__ import annotations
 
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
 from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.progress.start import assess_start
+from peer.extensions.tasks.repository import repositories
 from peer.extensions.tasks.repository.repositories import name_queue
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
-from peer.extensions.tasks.submission.submit import add_task, submit_tasks
+from peer.extensions.tasks.submission.submit import submit_tasks
 from peer.extensions.tasks.wire.task_messages import CheckSummary
 from peer.extensions.tasks.wire.task_records import MergeQueueState, RepositoryConfig
 from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS, Network
 from tests.support.tasks.network import dispatch_task, make_squad_network
+from tests.support.tasks.submit import add_task
 
 FAILED = CheckSummary(status=1, output="1 failed")
 
@@ -43,7 +46,8 @@ def submit(network: Network, *after: Task, root: str = "a", **config: Any) -> Ta
     options = TaskOptions(on="scout", repo="/shop")
     request = NewTask("work", "agent", options, after=tuple(task.id for task in after))
     prepared = prepare_tasks(core, request, "internal")
-    return submit_tasks(core, prepared, prepare_queue=lambda *_: state).tasks[0]
+    with patch.object(repositories, "prepare_submission", return_value=state):
+        return submit_tasks(core, prepared).tasks[0]
 
 
 def run_baseline(network: Network, failure: CheckSummary | None = None) -> None:

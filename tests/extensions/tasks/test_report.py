@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
 from tests.support.peer_cli import make_network, run_on_terminal
 from tests.support.polling import wait_until
+from tests.support.tasks import submit
 from tests.support.tasks.cli import open_local_peer
 
 

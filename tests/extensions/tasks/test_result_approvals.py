@@ -7,11 +7,12 @@ import pytest
 from peer.extensions.engines.acp.permissions import collect_answers
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import drafts, submit
+from peer.extensions.tasks.submission import drafts
 from peer.home.local_peer import LocalPeer
 from peer.trust.approvals.decisions import decide, list_approvals
 from soma_protocol.errors import HumanNeededError, UsageError
 from tests.support.homes import tasks as homes
+from tests.support.tasks import submit
 from tests.support.tasks.cli import claim_next_task
 from tests.support.tasks.drafts import add_draft, core, show
 

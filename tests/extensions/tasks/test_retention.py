@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
 from soma_protocol import DAY_MS
 from tests.support.homes import tasks as homes
 from tests.support.network import make_network
+from tests.support.tasks import submit
 
 
 def test_finished_task_is_deleted_by_the_homes_age_and_not_by_the_wall_clock() -> None:

@@ -12,7 +12,6 @@ from peer.extensions.tasks.dispatch.routing import choose_member
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.home.local_peer import LocalPeer
@@ -20,6 +19,7 @@ from peer.interfaces.operations.member.reputation import describe_reputation
 from peer.knowledge.questions.track_record import compute_records, rank_by_record
 from tests.support.homes import tasks as homes
 from tests.support.network import Network
+from tests.support.tasks import submit
 from tests.support.tasks.network import dispatch_task, make_squad_network
 
 MEMBERS = [f"{name}@lab" for name in ("ann", "ben", "cy", "dee", "eve")]

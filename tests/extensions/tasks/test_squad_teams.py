@@ -11,7 +11,6 @@ from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.equipment.skill_approval import approve_skill, withdraw_skill
 from peer.extensions.tasks.lifecycle.methods import find_skill, list_skills
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import submit
 from peer.home.config import settings
 from peer.home.storage.usage import Usage
 from peer.interfaces.views.spending import MemberUsage, summarize_spending
@@ -21,6 +20,7 @@ from soma_protocol.governance.documents import SquadSkill
 from tests.support.homes import tasks as homes
 from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.tasks import submit
 from tests.support.tasks.cli import add_script_engine
 from tests.support.tasks.network import (
     STUB_ENGINE_SETTINGS,

@@ -19,7 +19,6 @@ from peer.extensions.tasks.operations.do import do
 from peer.extensions.tasks.operations.task import get_task, list_tasks
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.views import task_notes, tasks
 from peer.extensions.tasks.views.task_items import list_task_items
 from peer.extensions.tasks.waiting import wait_for_task
@@ -33,7 +32,7 @@ from tests.support.homes import tasks as homes
 from tests.support.links import make_linked_clusters, run_all_rounds
 from tests.support.network import DAY_MS, Network
 from tests.support.peer_cli import make_network
-from tests.support.tasks import commands
+from tests.support.tasks import commands, submit
 from tests.support.tasks.network import (
     decide_request,
     dispatch_task,

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from peer.extensions.tasks.submission import submit
 from peer.trust.approvals.mailbox import list_signed_requests
 from soma_protocol.governance.documents import KeyState
 from soma_registry import layout
 from tests.support.governance.stewards import reset_stewards
 from tests.support.network import sign_halt
+from tests.support.tasks import submit
 from tests.support.tasks.network import (
     decide_request,
     dispatch_task,

@@ -17,7 +17,7 @@ from peer.extensions.tasks.operations.task import list_tasks
 from peer.extensions.tasks.policy import hooks as result_hooks
 from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import prepare, submit
+from peer.extensions.tasks.submission import prepare
 from peer.extensions.tasks.submission.request import NewTask
 from peer.extensions.tasks.tools.task_tools import AttemptTools
 from peer.extensions.tasks.web.tasks import submit_task
@@ -25,6 +25,7 @@ from peer.interfaces.cli.invocation import Invocation
 from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
 from tests.support.homes import tasks as homes
 from tests.support.network import Network
+from tests.support.tasks import submit
 from tests.support.tasks.cli import claim_next_task
 from tests.support.tasks.network import dispatch_task, make_run_rule, make_squad_network, start_task
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from peer.extensions.tasks.submission.submit import add_task
 from tests.support.homes import tasks as homes
 from tests.support.network import make_network
+from tests.support.tasks.submit import add_task
 
 
 def test_new_task_does_not_inherit_the_sessions_of_a_deleted_one() -> None:

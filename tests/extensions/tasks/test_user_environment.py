@@ -12,13 +12,13 @@ import pytest
 from peer.extensions.engines.sandbox.policy import open_sandbox
 from peer.extensions.tasks.operations.do import do
 from peer.extensions.tasks.storage.options import TaskOrigin
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.submit import add_account
 from peer.home.environment import load_account, record_user_environment
 from peer.interfaces.api.peer import Peer
 from tests.support.agents.stub_programs import install_programs, list_calls, wait_for_task
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
+from tests.support.tasks import submit
 from tests.support.tasks.cli import open_local_peer
 
 TOKEN = "CLAUDE_CODE_OAUTH_TOKEN"

@@ -13,7 +13,6 @@ import pytest
 
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
 from peer.home import lock
@@ -22,6 +21,7 @@ from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage.paths import select_identity
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network
+from tests.support.tasks import submit
 
 pytestmark = pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="looks into /proc")
 

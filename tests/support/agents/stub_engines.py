@@ -11,13 +11,13 @@ import pytest
 
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.task_paths import LOG, get_task_dir
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
 from peer.home.config import settings, settings_editor
 from tests.support.homes import tasks as homes
 from tests.support.network import FolderNetwork
+from tests.support.tasks import submit
 
 
 def print_events(*events: object) -> str:

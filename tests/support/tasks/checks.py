@@ -12,12 +12,12 @@ from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import submit
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage.paths import select_identity
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli
 from tests.support.repositories import run_git
+from tests.support.tasks import submit
 
 
 def write_config(repository: Path, **values: object) -> None:

@@ -10,13 +10,14 @@ import pytest
 from peer.extensions.tasks.lifecycle import transitions
 from peer.extensions.tasks.policy import confinement
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import drafts, submit
+from peer.extensions.tasks.submission import drafts
 from peer.extensions.tasks.views.drafts import get_draft_details
 from peer.extensions.tasks.wire.tasks import PLAN
 from peer.home.config.settings import build_settings
 from peer.home.local_peer import LocalPeer
 from tests.support.homes import tasks as homes
 from tests.support.network import make_trusting_network
+from tests.support.tasks import submit
 from tests.support.tasks.cli import claim_next_task
 from tests.support.tasks.network import STUB_ENGINE_SETTINGS
 

@@ -25,7 +25,6 @@ from peer.extensions.tasks.repository.repositories import open_mirror, prepare_s
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.submission.accept import accept_results
 from peer.extensions.tasks.submission.commands import submit_command
 from peer.extensions.tasks.task_paths import MIRRORS, get_task_dir
@@ -39,6 +38,7 @@ from soma_protocol import wire
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import make_network
 from tests.support.repositories import run_git
+from tests.support.tasks import submit
 
 Case = TypeVar("Case")
 

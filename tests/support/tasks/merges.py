@@ -13,11 +13,11 @@ from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import ResultMetadata, Task
 from peer.extensions.tasks.storage.worker_files import slot_lock_name
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.wire.task_messages import CheckSummary
 from peer.home import lock
 from tests.support.homes import tasks as homes
 from tests.support.repositories import run_git
+from tests.support.tasks import submit
 from tests.support.tasks.cli import UNUSED_SLOT
 from tests.support.tasks.git_repositories import RepositoryPeer
 from tests.support.tasks.git_repositories import shop as plain_shop

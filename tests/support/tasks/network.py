@@ -28,6 +28,7 @@ from soma_protocol.governance.documents import Budget, Rule
 from tests.support.harness.templates import reuse_network
 from tests.support.homes import tasks as homes
 from tests.support.network import DAY_MS, Network, make_network
+from tests.support.tasks.submit import add_task
 
 # `true` is installed everywhere.
 STUB_ENGINE_SETTINGS = {
@@ -82,7 +83,7 @@ def submit_plan_file(peer: LocalPeer, path: str, key: str = "") -> list[Task]:
 
 def start_task(peer: LocalPeer, text: str = "mind the shop") -> Task:
     """Add a task and claim it, as if an agent were running it."""
-    task = submit.add_task(peer, text)
+    task = add_task(peer, text)
     with peer.home.transaction():
         claimed = homes.claim_task(peer, 9, peer.clock.wall_ms())
     assert claimed is not None
@@ -127,7 +128,7 @@ def make_squad_network(*squad: str, budgets: tuple[Budget, ...] = (), **override
 def dispatch_task(network: Network, text: str, method: str = "agent", **options: object) -> Task:
     """Add a remote task on core, and run the network until its worker has received it."""
     core = network.peers["core"]
-    task = submit.add_task(core, text, method=method, options=TaskOptions(**options))  # type: ignore[arg-type]
+    task = add_task(core, text, method=method, options=TaskOptions(**options))  # type: ignore[arg-type]
     assign.dispatch_pending(core)
     network.run_rounds()
     return task

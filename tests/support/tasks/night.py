@@ -13,12 +13,12 @@ from peer.extensions.chat.sync import sync_notifications
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.home.config import settings
 from peer.home.local_peer import LocalPeer
 from tests.support.homes import tasks as homes
 from tests.support.servers.json_server import serve_json
+from tests.support.tasks import submit
 from tests.support.tasks.network import (
     STUB_ENGINE_SETTINGS,
     make_governed_network,

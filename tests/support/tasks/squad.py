@@ -6,13 +6,13 @@ from typing import Any
 
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import submit
 from peer.home.config import settings
 from peer.home.local_peer import LocalPeer
 from soma_protocol.governance.documents import Budget
 from tests.support.harness.templates import reuse_network
 from tests.support.homes import tasks as homes
 from tests.support.network import Network
+from tests.support.tasks import submit
 from tests.support.tasks.network import (
     STUB_ENGINE_SETTINGS,
     make_governed_network,

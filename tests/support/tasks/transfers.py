@@ -16,7 +16,6 @@ from peer.extensions.code.queue.merge_queue import run_merge_queues
 from peer.extensions.tasks.dispatch import assign
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.transfer import artifacts
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
@@ -28,6 +27,7 @@ from soma_protocol.messages import Attachment, Note
 from soma_protocol.records import replace
 from tests.support.homes import tasks as homes
 from tests.support.repositories import run_git
+from tests.support.tasks import submit
 from tests.support.tasks.cli import open_local_peer
 from tests.support.tasks.git_repositories import RepositoryPeer
 

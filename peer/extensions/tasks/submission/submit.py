@@ -14,14 +14,13 @@ import shutil
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from functools import partial
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from peer.bus.mail.updates import flush_outbox
 from peer.extensions.tasks.budgets import limits
 from peer.extensions.tasks.dispatch.announcements import may_announce_new_task, record_announcements
 from peer.extensions.tasks.dispatch.assign import select_coordinator, validate_remote_task
 from peer.extensions.tasks.dispatch.engine_offers import split_engine_option
-from peer.extensions.tasks.git.working_tree import TreeSnapshot
 from peer.extensions.tasks.lifecycle import merge_state
 from peer.extensions.tasks.lifecycle.merge_state import has_unmerged_commits
 from peer.extensions.tasks.lifecycle.methods import find_skill, list_methods, uses_agent
@@ -30,12 +29,12 @@ from peer.extensions.tasks.lifecycle.transitions import check_dependencies, next
 from peer.extensions.tasks.policy import permissions
 from peer.extensions.tasks.policy.hooks import require_support
 from peer.extensions.tasks.repository import copies, repositories
-from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions, TaskOrigin
+from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
 from peer.extensions.tasks.storage.rows import Task
 from peer.extensions.tasks.storage.session_tasks import record_submitted_task
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.submission.plan_file import unknown_dependency_error
-from peer.extensions.tasks.submission.prepare import PreparedTasks, describe_limits, prepare_tasks
+from peer.extensions.tasks.submission.prepare import PreparedTasks, describe_limits
 from peer.extensions.tasks.submission.request import SHELL_CHANNELS, NewTask
 from peer.extensions.tasks.task_paths import FILES, get_task_dir
 from peer.extensions.tasks.transfer import checkpoints, submissions
@@ -52,8 +51,6 @@ from soma_protocol import canonical
 from soma_protocol.errors import NotFoundError, UsageError
 from soma_protocol.records import replace
 from soma_registry.batch import get_batching
-
-PrepareQueue = Callable[[str, str, TreeSnapshot | None], MergeQueueState]
 
 
 class SubmittedTasks(NamedTuple):
@@ -91,7 +88,6 @@ def submit_tasks(
     prepared: PreparedTasks,
     *,
     in_transaction: Callable[[Task], object] = lambda task: None,
-    prepare_queue: PrepareQueue | None = None,
 ) -> SubmittedTasks:
     """Validate and authorize the tasks of a request, and add all of them or none.
 
@@ -99,8 +95,6 @@ def submit_tasks(
         peer: The local peer.
         prepared: The result of `prepare_tasks`.
         in_transaction: Called with each new task in the transaction that adds it.
-        prepare_queue: Returns the merge queue for a repository's path, a coordinator and any
-            uncommitted changes. The default runs git.
 
     Raises:
         UsageError: A task is invalid, or tasks cannot run in its repository.
@@ -109,7 +103,7 @@ def submit_tasks(
     """
     if existing := prepared.list_existing(peer):
         return _build_result(peer, prepared, existing, is_new=False)
-    authorized = _authorize_tasks(peer, prepared, prepare_queue)
+    authorized = _authorize_tasks(peer, prepared)
     added: dict[str, Task] = {}
     with ExitStack() as stack:
         for name, task in authorized.items():
@@ -143,21 +137,6 @@ def submit_tasks(
     return _build_result(peer, prepared, stored, is_new=not existing)
 
 
-def add_task(
-    peer: LocalPeer,
-    text: str,
-    *,
-    key: str | None = None,
-    origin: TaskOrigin = USER_ORIGIN,
-    parent: Task | None = None,
-    **fields: Any,
-) -> Task:
-    """Prepare and submit one task on the internal channel; `fields` are those of `NewTask`."""
-    request = NewTask(text, **fields)
-    prepared = prepare_tasks(peer, request, "internal", key=key, origin=origin, parent=parent)
-    return submit_tasks(peer, prepared).tasks[0]
-
-
 def _build_result(
     peer: LocalPeer, prepared: PreparedTasks, stored: list[Task], *, is_new: bool
 ) -> SubmittedTasks:
@@ -167,9 +146,7 @@ def _build_result(
     return SubmittedTasks(stored, is_new, list(dict.fromkeys(warnings)))
 
 
-def _authorize_tasks(
-    peer: LocalPeer, prepared: PreparedTasks, prepare_queue: PrepareQueue | None
-) -> dict[str, _AuthorizedTask]:
+def _authorize_tasks(peer: LocalPeer, prepared: PreparedTasks) -> dict[str, _AuthorizedTask]:
     """Return the tasks in the order of their dependencies, with coordinators and merge queues."""
     authorized = {}
     for name in prepared.plan.sort_by_dependencies() if prepared.plan else prepared.tasks:
@@ -192,7 +169,7 @@ def _authorize_tasks(
                 if task.options.pull_request:
                     prepare = partial(prepare, pull_request=task.id, branch=prepared.base_branch)
                 with prepared.locate_errors(name):
-                    queues[key] = (prepare_queue or prepare)(path, task.coordinator, snapshot)
+                    queues[key] = prepare(path, task.coordinator, snapshot)
             placed[name] = task._replace(queue=queues[key])
     return placed
 

@@ -9,7 +9,6 @@ import os
 from collections import deque
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
-from functools import partial
 
 from peer.extensions.engines.json_fields import clean_text
 from peer.extensions.engines.sandbox.policy import Sandbox
@@ -29,7 +28,7 @@ from peer.extensions.tasks.worker.agent_run import run_agent
 from peer.extensions.tasks.worker.attempt import Attempt, follow_output, open_attempt
 from peer.extensions.tasks.worker.fault_handling import pausing_on_full_disk, release_if_faulty
 from peer.extensions.tasks.worker.hooks import AttemptHooks
-from peer.extensions.tasks.worker.work import Work, run_and_save
+from peer.extensions.tasks.worker.work import run_and_save
 from peer.home.clock import sleep_ms
 from peer.home.config.settings import load_settings
 from peer.home.extension_points import list_hooks
@@ -47,16 +46,8 @@ _SLOT_BUSY_RETRY_MS = 60_000
 MAX_RESULT_CHARS = 60_000
 
 
-def make_task_runner(
-    slot: int, run_engine: Work = run_agent
-) -> Callable[[LocalPeer, Task], AttemptOutcome]:
-    """Return the function that runs one attempt of any task.
-
-    Args:
-        slot: The worker's slot number.
-        run_engine: Runs the agent of an attempt. A simulation passes a scripted one.
-    """
-    run_agent_task = partial(_run_agent_task, run_engine=run_engine)
+def make_task_runner(slot: int) -> Callable[[LocalPeer, Task], AttemptOutcome]:
+    """Return the function that runs one attempt of any task, in the worker's slot `slot`."""
 
     def run_task(peer: LocalPeer, task: Task) -> AttemptOutcome:
         builtin_runner = _BUILTIN_RUNNERS.get(task.method)
@@ -87,7 +78,7 @@ def make_task_runner(
                     peer, task, describe_missing_sandbox(peer, need)
                 )
             return run_and_save(
-                attempt, run_agent_task if uses_agent(peer, task.method) else _run_command
+                attempt, _run_agent_task if uses_agent(peer, task.method) else _run_command
             )
 
     return run_task
@@ -240,11 +231,11 @@ def _get_method_command(attempt: Attempt) -> list[str]:
     ]
 
 
-def _run_agent_task(attempt: Attempt, run_engine: Work) -> AttemptOutcome:
+def _run_agent_task(attempt: Attempt) -> AttemptOutcome:
     method = attempt.task.method
     if method != AGENT and attempt.skill is None:
         return reject_task(attempt.peer, attempt.task, attempt.describe_missing_skill())
-    return run_engine(attempt)
+    return run_agent(attempt)
 
 
 def _select_attempt_class(task: Task) -> type[Attempt]:

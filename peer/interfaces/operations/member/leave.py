@@ -30,7 +30,7 @@ def leave(peer: LocalPeer) -> Result[Row]:
     require_no_agents(folder, peer.name)
     extensions = list_hooks(ServiceHooks)
     for hooks in extensions:
-        hooks.hand_back_work(peer)
+        hooks.prepare_departure(peer)
     seq = leave_network(peer)
     warnings = [text for hooks in extensions for text in hooks.list_departure_warnings(peer)]
     with suppress(SomaError):  # The job skips a peer that has left.

@@ -16,7 +16,6 @@ from peer.extensions.tasks.git.rules import GitRules
 from peer.extensions.tasks.repository.repositories import open_mirror
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.task_paths import MIRRORS
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
@@ -24,7 +23,7 @@ from peer.home.config.settings_editor import update_settings
 from peer.service.tick.phases import run_tick
 from soma_protocol.errors import SomaError, UsageError
 from tests.support.repositories import global_config, read_objects, run_git
-from tests.support.tasks import commands
+from tests.support.tasks import commands, submit
 from tests.support.tasks.cli import open_local_peer
 from tests.support.tasks.external_content import (
     READ_ALL_CONTENT,

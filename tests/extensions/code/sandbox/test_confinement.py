@@ -20,7 +20,6 @@ from peer.extensions.engines.sandbox import launch, probe
 from peer.extensions.engines.sandbox.policy import open_sandbox
 from peer.extensions.tasks.policy.confinement import select_sandbox_mode
 from peer.extensions.tasks.storage.options import USER_ORIGIN, TaskOptions
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_slot
 from peer.extensions.tasks.worker.methods import make_task_runner
 from peer.home.local_peer import open_peer
@@ -48,6 +47,7 @@ from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import pause, wait_until
 from tests.support.repositories import run_git
+from tests.support.tasks import submit
 from tests.support.tasks.checks import CheckedRepository
 
 pytestmark = pytest.mark.integration

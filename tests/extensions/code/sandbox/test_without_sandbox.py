@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from peer.extensions.tasks.submission import submit
 from peer.home.local_peer import open_peer
 from peer.home.storage.paths import select_identity
 from soma_protocol.errors import HumanNeededError
@@ -26,6 +25,7 @@ from tests.extensions.engines.sandbox.targets import SECRET
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
+from tests.support.tasks import submit
 
 AGENT = {"PEER_AGENT": "core@lab"}
 STUB_CODEX = """#!/bin/sh

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
+from unittest.mock import patch
 
 from peer.extensions.code.merging import merge, unmerged
 from peer.extensions.tasks.dispatch import assign
@@ -18,6 +19,7 @@ from peer.extensions.tasks.lifecycle.merge_records import list_user_queues
 from peer.extensions.tasks.lifecycle.states import is_ready
 from peer.extensions.tasks.policy.blockers import find_work_blocker
 from peer.extensions.tasks.replication import takeover
+from peer.extensions.tasks.repository import repositories
 from peer.extensions.tasks.repository.repositories import name_queue
 from peer.extensions.tasks.storage.merge_queues import MergeQueue
 from peer.extensions.tasks.storage.options import TaskOptions
@@ -135,12 +137,12 @@ def _submit_plan(world: World, peer: LocalPeer, rng: SeededRng) -> None:
     if world[TaskLedger].plan_budget:
         plan_id = item_id(rng.random_bytes(16))
         prepared = replace(prepared, plan=Plan("plan.toml", "", requests), key=plan_id)
-    submit.submit_tasks(
-        peer,
-        prepared,
-        in_transaction=record_task,
-        prepare_queue=lambda path, coordinator, snapshot: _describe_head(world, peer, coordinator),
-    )
+
+    def describe_queue(_: LocalPeer, path: str, coordinator: str, snapshot: object) -> object:
+        return _describe_head(world, peer, coordinator)
+
+    with patch.object(repositories, "prepare_submission", describe_queue):
+        submit.submit_tasks(peer, prepared, in_transaction=record_task)
 
 
 def _list_tasks(peer: LocalPeer) -> list[Task]:

@@ -29,7 +29,6 @@ from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.lifecycle.states import OPEN_STATES
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import NO_METADATA, Task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.wire.tasks import AGENT, BUILTIN_METHODS, FINISHED_STATES, MAX_ATTEMPTS
 from peer.extensions.tasks.worker import loop
 from peer.extensions.tasks.worker.attempt import format_attempt_id
@@ -46,7 +45,7 @@ from tests.simulation.simulator.machine import VirtualClock
 from tests.simulation.simulator.rng import SeededRng
 from tests.support.homes import tasks as homes
 from tests.support.network import Network
-from tests.support.tasks import commands
+from tests.support.tasks import commands, submit
 
 MINUTE_MS = 60_000
 CLOCK_JUMPS_MS = (5_000, 90_000, HOUR_MS, DAY_MS, 3 * 365 * DAY_MS)

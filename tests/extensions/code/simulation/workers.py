@@ -32,6 +32,7 @@ from tests.extensions.code.simulation.state import ENGINE, ScriptedAgent, TaskLe
 from tests.simulation.simulator.faults.machines import make_kill_action
 from tests.simulation.simulator.instance import Instance
 from tests.simulation.simulator.world import World
+from tests.support.tasks.submit import add_task
 
 SQUAD = "dev"  # All initial peers belong to this squad.
 POLLS_PER_ROUND = 3
@@ -80,7 +81,7 @@ def _submit_task(world: World, peer: LocalPeer, text: str, options: TaskOptions)
         world.totals["tasks_stopped"] += 1
     # An agent task outside the squad would need approval, which simulated stewards deny.
     shared_squads = permissions.list_shared_squads(peer, peer.full_address(options.on or peer.name))
-    submit.add_task(peer, text, method=AGENT if shared_squads else "noop", options=options)
+    add_task(peer, text, method=AGENT if shared_squads else "noop", options=options)
 
 
 def poll_worker(world: World, instance: Instance, number: int, crash_permille: int) -> None:

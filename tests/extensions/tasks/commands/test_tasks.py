@@ -16,7 +16,6 @@ import pytest
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.submission.prepare import prepare_tasks
 from peer.extensions.tasks.submission.request import NewTask
-from peer.extensions.tasks.submission.submit import add_task
 from peer.platform.processes import is_process_running
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network, run_on_terminal
@@ -24,6 +23,7 @@ from tests.support.polling import wait_until
 from tests.support.processes import ChildProcess
 from tests.support.repositories import finish_with_output
 from tests.support.tasks.cli import add_script_engine, open_local_peer
+from tests.support.tasks.submit import add_task
 
 TIMEOUT_S = 120.0  # Only reached if something hangs.
 ESCAPE = "\x1b[2J"

@@ -22,7 +22,7 @@ from peer.extensions.engines.wire import MAX_QUESTION_CHARS
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import commands, submit
+from peer.extensions.tasks.submission import commands
 from peer.extensions.tasks.task_paths import LOG, get_task_dir
 from peer.extensions.tasks.worker.attempt import Attempt, format_attempt_id
 from peer.extensions.tasks.worker.loop import run_slot
@@ -36,6 +36,7 @@ from tests.support.agents.fake_acp_agent import FakeAcpAgent, Json
 from tests.support.homes import tasks as homes
 from tests.support.network import FolderNetwork
 from tests.support.tasks import commands as task_commands
+from tests.support.tasks import submit
 
 TASK_TEXT = "Count the sheep."
 DONE: list[Json] = [{"say": "Done."}]

@@ -24,13 +24,13 @@ from peer.extensions.tasks.dispatch.select_engine import select_engine
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.policy.confinement import is_own_task
 from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
-from peer.extensions.tasks.submission import submit
 from peer.home.config.settings import build_settings
 from peer.home.local_peer import LocalPeer
 from peer.platform.shell import quote_argument
 from soma_protocol.errors import UsageError
 from tests.support.agents.config_files import write_files
 from tests.support.network import FolderNetwork
+from tests.support.tasks import submit
 
 Json = dict[str, Any]
 CONFIG = ".config/opencode/opencode.jsonc"

@@ -39,6 +39,7 @@ from tests.support.network import DAY_MS, FolderNetwork
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import pause, wait_until
 from tests.support.tasks import commands
+from tests.support.tasks.submit import add_task as add_internal_task
 
 MINUTE_MS = 60_000
 # The script records its prompts. Each turn costs one cent, and it reports the session's total.
@@ -72,7 +73,7 @@ class WorkerHarness:
         monkeypatch.setenv("PATH", str(programs), prepend=":")
 
     def add_task(self, text: str = "count", engine: str = "claude", **options: object) -> Task:
-        return submit.add_task(self.peer, text, options=TaskOptions(engine=engine, **options))  # type: ignore[arg-type]
+        return add_internal_task(self.peer, text, options=TaskOptions(engine=engine, **options))  # type: ignore[arg-type]
 
     def install_script_engine(self, script: str) -> None:
         """Configure a shell script as the engine `hand`.
@@ -202,7 +203,7 @@ def test_each_occurrence_of_a_recurring_task_gets_files_notes_and_budget(
     harness.install_script_engine(
         'cat ../files/plan.txt; rm ../files/plan.txt; echo "$1" | tail -n 1'
     )
-    recurring = submit.add_task(
+    recurring = add_internal_task(
         harness.peer,
         "read it",
         files=[str(plan)],
@@ -220,7 +221,7 @@ def test_each_occurrence_of_a_recurring_task_gets_files_notes_and_budget(
 
 def test_recurring_task_queues_at_most_one_occurrence(harness: WorkerHarness) -> None:
     """After a week of rate limits, there is one report to write instead of seven."""
-    recurring = submit.add_task(
+    recurring = add_internal_task(
         harness.peer, "echo morning", options=TaskOptions(every="0 7 * * *")
     )
     for _ in range(7):
@@ -255,7 +256,7 @@ def test_input_files_are_deleted_if_the_task_is_rejected(harness: WorkerHarness)
     plan.write_text("north")
     for extra_files in (["missing"], [str(plan)]):
         with pytest.raises(Exception, match=Path(extra_files[0]).name):
-            submit.add_task(harness.peer, "echo x", files=[str(plan), *extra_files])
+            add_internal_task(harness.peer, "echo x", files=[str(plan), *extra_files])
     assert list(Path(get_task_dir(harness.peer, "")).iterdir()) == []
 
 
@@ -267,7 +268,7 @@ def test_process_start_failure_does_not_fail_the_tick(
         raise BlockingIOError(11, "Resource temporarily unavailable")
 
     monkeypatch.setattr(user_environment, "start_background_process", fail_to_start)
-    submit.add_task(harness.peer, "echo x")
+    add_internal_task(harness.peer, "echo x")
     assert not launcher.start_worker(harness.peer)
     assert run_monitored_tick(harness.peer).state != "busy"
 
@@ -279,7 +280,7 @@ def test_free_slot_gets_a_second_worker_only_if_the_first_has_died(
     start = Mock(return_value=Mock(poll=lambda: None))
     monkeypatch.setattr(user_environment, "start_background_process", start)
     monkeypatch.setattr(launcher, "_started_workers", [])
-    submit.add_task(harness.peer, "echo x")
+    add_internal_task(harness.peer, "echo x")
     for _ in range(3):
         launcher.start_parallel_worker(harness.peer)
     assert start.call_count == 1
@@ -303,7 +304,7 @@ def test_endless_output_is_bounded_in_memory_and_in_the_log(
     assert copy.stat().st_size < 1 << 20
     child.stop()
     harness.save_setting("methods.count", "seq 20000")
-    task = submit.add_task(harness.peer, "count", method="count")
+    task = add_internal_task(harness.peer, "count", method="count")
     harness.run_worker()
     assert (harness.reload(task).result or "").endswith("19999\n20000")
     assert (Path(get_task_dir(harness.peer, task.id)) / "log").stat().st_size < 1_100

@@ -9,14 +9,13 @@ import pytest
 
 from peer.extensions.tasks.dispatch.launcher import is_awake_worker_needed
 from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.submission import submit
 from peer.platform.processes import is_process_running
 from peer.platform.sleep import is_inhibitor_installed
 from tests.support.homes import tasks as homes
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.polling import wait_until
 from tests.support.processes import ChildProcess
-from tests.support.tasks import commands
+from tests.support.tasks import commands, submit
 from tests.support.tasks.cli import add_script_engine, open_local_peer
 
 
