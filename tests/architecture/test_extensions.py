@@ -7,13 +7,18 @@ import re
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+import pytest
+
 from peer.home.extension_points import list_manifests
 from tests.support.harness.removal import list_dependents
+from tests.support.module_graph import get_module_name, iter_imported_names
 
 if TYPE_CHECKING:
     from tests.conftest import Source
 
 MAX_GUIDE_LINES = 60
+# Lower this when the number falls. Prefer a module that extensions already use to raising it.
+MAX_IMPORTED_CORE_MODULES = 225
 TABLE_DEFINITION = re.compile(r"CREATE (?:VIRTUAL )?TABLE IF NOT EXISTS (\w+)")
 TABLE_USE = re.compile(r"\b(?:FROM|JOIN|INTO|UPDATE) (\w+)")
 REFERENCE = re.compile(r"[\w.]+:\w+")
@@ -84,3 +89,31 @@ def test_extension_of_the_guide_is_short(root: Path) -> None:
     guide = (root / "docs/guides/extensions.md").read_text(encoding="utf-8")
     files = re.findall(r"^```\w+ \S+\n(.*?)^```", guide, re.MULTILINE | re.DOTALL)
     assert 0 < "".join(files).count("\n") < MAX_GUIDE_LINES
+
+
+def test_guide_supports_existing_modules_and_its_example_uses_no_others(
+    root: Path, sources: list[Source]
+) -> None:
+    guide = (root / "docs/guides/extensions.md").read_text(encoding="utf-8")
+    section = guide.partition("\n## Supported modules\n")[2].partition("\n## ")[0]
+    supported = set(re.findall(r"^\| `([\w.]+)` \|", section, re.MULTILINE))
+    assert supported <= {get_module_name(each) for each in sources if not get_owner(each.path)}
+    imported = set(re.findall(r"^ *(?:from|import) ((?:peer\b|soma_)\S*)", guide, re.MULTILINE))
+    assert imported
+    assert imported <= supported
+
+
+@pytest.mark.costly
+def test_number_of_core_modules_that_extensions_import_does_not_grow(sources: list[Source]) -> None:
+    core = {
+        get_module_name(source)
+        for source in sources
+        if source.path.startswith("peer/") and not get_owner(source.path)
+    }
+    imported = core & {
+        name if name in core else name.rpartition(".")[0]
+        for source in sources
+        if get_owner(source.path)
+        for name in iter_imported_names(source)
+    }
+    assert len(imported - {"peer.extensions"}) <= MAX_IMPORTED_CORE_MODULES
