@@ -56,7 +56,7 @@ class TaskServiceHooks(ServiceHooks):
         hand_back_work(peer)
 
     def clean_up(self, folder: str, peer: LocalPeer | None) -> None:
-        from peer.extensions.tasks.worker.open_attempts import clean_up_attempts
+        from peer.extensions.tasks.worker.orphans import clean_up_attempts
         from peer.home.processes.child_process import kill_leftover_processes
 
         for path in Path(folder).glob(f"{OPEN_ATTEMPTS}/*"):

@@ -13,7 +13,7 @@ from contextlib import closing, suppress
 from peer.extensions.pools.pool_worker import leave_pool
 from peer.extensions.tasks.hand_back import hand_back_work
 from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.worker.open_attempts import clean_up_attempts
+from peer.extensions.tasks.worker.orphans import clean_up_attempts
 from peer.home.clock import SystemClock, sleep_ms
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.processes.departure import announce_departure

@@ -46,7 +46,7 @@ from peer.extensions.tasks.worker.attempt import format_attempt_id
 from peer.extensions.tasks.worker.fault_handling import repeat_after_faults
 from peer.extensions.tasks.worker.hooks import AttemptHooks
 from peer.extensions.tasks.worker.merge_thread import MergeQueueThread
-from peer.extensions.tasks.worker.open_attempts import clean_up_attempts
+from peer.extensions.tasks.worker.orphans import clean_up_attempts
 from peer.home import lock
 from peer.home.clock import sleep_ms
 from peer.home.extension_points import list_hooks

@@ -14,14 +14,9 @@ from pathlib import Path
 
 from peer.extensions.engines.file_names import AGENT_LOGIN
 from peer.extensions.tasks.storage.worker_files import (
-    ATTEMPT_LOCK,
     OPEN_ATTEMPTS,
-    list_open_attempts,
 )
 from peer.extensions.tasks.task_paths import get_task_dir
-from peer.extensions.tasks.worker.hooks import AttemptHooks
-from peer.home import lock
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.child_process import kill_leftover_processes
 from peer.home.storage.paths import make_private_folder
@@ -75,14 +70,3 @@ def _delete_files(peer: LocalPeer, task_id: str, directories: list[str]) -> None
 def _locate_record(peer: LocalPeer, task_id: str) -> Path:
     assert peer.folder is not None
     return Path(peer.folder, OPEN_ATTEMPTS, task_id)
-
-
-def clean_up_attempts(peer: LocalPeer) -> None:
-    """Kill the processes and delete the temporary files that dead workers have left behind."""
-    for task_id in list_open_attempts(peer):
-        folder = get_task_dir(peer, task_id)
-        with lock.try_acquire(folder if os.path.isdir(folder) else None, ATTEMPT_LOCK) as is_free:
-            if is_free:
-                clear_orphans(peer, task_id)
-    for hooks in list_hooks(AttemptHooks):
-        hooks.clean_up(peer)
