@@ -301,6 +301,7 @@ ALLOWED_GLOBAL_STATE = {
         "_detections"
     },  # By tree and installed programs.
     "peer/bus/delivery/heartbeat_sections.py": {"load_sections"},
+    "peer/home/text.py": {"_get_row_types"},
     "peer/home/item_kinds.py": {"_load_extension_type"},
     "peer/home/extension_points.py": {"_hooks", "_manifests"},
     "peer/home/config/settings.py": {"_build_section"},

@@ -31,6 +31,7 @@ from peer.bus.delivery.send import (
     write_feed_pages,
     write_pages,
 )
+from peer.bus.mail.duplicates import begin_send, find_open_alert, get_delivery_state
 from peer.bus.mail.hooks import MailHooks, SenderFields
 from peer.bus.mail.reachability import refresh_if_reachable
 from peer.bus.mail.recipients import (
@@ -40,7 +41,7 @@ from peer.bus.mail.recipients import (
     is_own_address,
     resolve_recipients,
 )
-from peer.bus.mail.sender import describe_sender, get_turn_journal
+from peer.bus.mail.sender import describe_sender
 from peer.home.agent_facts import exports_insights
 from peer.home.extension_points import list_hooks
 from peer.home.item_kinds import find_refusal
@@ -95,11 +96,9 @@ from soma_registry.batch import get_batching
 
 if TYPE_CHECKING:
     from peer.bus.mail.attachments import AttachmentSource
-    from peer.home.turn_journal import SendAction
 
 Kind = Literal["note", "question", "alert"]
 _RecordIds = Callable[[Sequence[str]], None]
-_SEVERITIES = ("info", "warn", "critical")
 _MESSAGE_BODIES = (Note, Question, Answer, Alert)  # Only these can be exchanged by sessions.
 
 
@@ -396,9 +395,11 @@ def send_items(
                 sender=SenderFields() if depth else describe_sender(peer, is_message=is_message),
                 is_interim=bool(is_interim),
             )
-            if addresses == [ALL] and not (re or files) and (ids := _find_open_alert(peer, bodies)):
+            if addresses == [ALL] and not (re or files) and (ids := find_open_alert(peer, bodies)):
                 return report_duplicate(peer, addresses, ids)
-            if is_interim is None and (action := _begin_send(peer, recipients, bodies, options)):
+            if is_interim is None and (
+                action := begin_send(peer, recipients, bodies, re, options.files)
+            ):
                 if action.earlier_ids:
                     return report_duplicate(peer, addresses, action.earlier_ids)
                 if question := action.question:
@@ -418,45 +419,9 @@ def send_items(
         peer.set_stall_hint(DEFAULT_STALL_HINT)
 
 
-def _begin_send(
-    peer: LocalPeer, recipients: Sequence[Recipient], bodies: Sequence[Body], options: ItemOptions
-) -> SendAction | None:
-    """Look up some items in the journal of the calling turn, if the caller is one."""
-    if (journal := get_turn_journal(peer)) is None:
-        return None
-    targets = [(recipient.address, format_recipient(peer, recipient)) for recipient in recipients]
-    return journal.begin_send(peer, targets, bodies, options.re, options.files)
-
-
-def _find_open_alert(peer: LocalPeer, bodies: Sequence[Body]) -> list[str]:
-    """Return the id of the unresolved alert that a publication repeats, or nothing (CAUSE-11)."""
-    match bodies:
-        case [Alert(text=text, severity=severity)]:
-            severities = _SEVERITIES[_SEVERITIES.index(severity) :]
-            return peer.home.messages.list_open_alert_ids(text, severities)[:1]
-    return []
-
-
-def _get_delivery_state(
-    peer: LocalPeer, ids: Sequence[str]
-) -> Literal["queued", "delivered", "held"]:
-    """Return the present state of items that an earlier turn has sent, as `Sent.state`."""
-    states = set()
-    for item_id in ids:
-        with suppress(NotFoundError):
-            message = peer.home.messages.get(item_id)
-            is_unwritten = message.state == "paged" and not (
-                message.delivered_at or message.acknowledged_at or message.processed_at
-            )
-            states.add("waiting" if is_unwritten else message.state)
-    if "held" in states:
-        return "held"
-    return "queued" if "waiting" in states else "delivered"
-
-
 def report_duplicate(peer: LocalPeer, addresses: Sequence[str], ids: Sequence[str]) -> Sent:
     """Return the result for items that are not sent, because the stored `ids` are the same."""
-    state = _get_delivery_state(peer, ids)
+    state = get_delivery_state(peer, ids)
     names = tuple(map(peer.short_name, addresses))
     return Sent(tuple(ids), names, state, tuple(ids) if state == "held" else (), is_duplicate=True)
 

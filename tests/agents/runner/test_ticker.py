@@ -1,0 +1,34 @@
+"""A turn's process delivers its answer with or without the ticks of the layer that started it."""
+
+from __future__ import annotations
+
+import pytest
+
+from peer.agents.runner import launcher
+from peer.home.clock import SystemClock
+from peer.home.storage import state_keys
+from peer.service.tick.runner import AGENT_TICKER
+from tests.support import homes
+from tests.support.polling import wait_until
+
+pytestmark = [pytest.mark.integration, pytest.mark.posix]
+
+
+@pytest.mark.parametrize("ticker_module", [AGENT_TICKER, ""])
+def test_process_ends_its_turn_and_ticks_only_if_it_is_given_a_ticker(
+    make_team, ticker_module: str
+) -> None:
+    team = make_team(echo=lambda turn: None)
+    team.clock.advance(SystemClock().wall_ms() - team.clock.wall_ms())
+    team.configure("echo", function="", command="echo Here.")
+    team.api().send("echo", "Are you there?", kind="question")
+    team.network.tick("echo")
+    tick_count = homes.get_value(team["echo"], state_keys.TICK)
+    launcher.start_turn(team["echo"], ticker_module)
+    process = launcher._started.pop()
+    wait_until(lambda: process.poll() is not None)
+    assert process.returncode == 0
+    assert [turn.outcome for turn in team.list_turns("echo")] == ["done"]
+    assert (homes.get_value(team["echo"], state_keys.TICK) > tick_count) == bool(ticker_module)
+    team.network.tick("core")
+    assert ("answer", "Here.") in team.read_inbox()
