@@ -40,11 +40,12 @@ RESTRICTED_CALLS = {
 }
 LEAVES_PROCESSES = """
 import os, subprocess, sys, psutil, pytest
-from tests.support import fork_server
 from tests.support.peer_cli import PeerCli
-from tests.support.processes import ChildProcess, end_process_tree, is_running
+from tests.support.processes import ChildProcess, is_running
+from tests.support.polling import wait_until
 
 pytestmark = pytest.mark.integration
+services = []
 
 def detach(*command):
     script = '"$@" >/dev/null 2>&1 & echo $!'
@@ -53,6 +54,14 @@ def detach(*command):
 
 def sleep(name, seconds=600):
     return sys.executable, "-Sc", f"import time; time.sleep({seconds})", name, os.getcwd()
+
+def start_service(directory):
+    with open("peer.py", "w") as file:
+        file.write("import os; os.system('touch started; sleep 600')")
+    service = detach(sys.executable, "-m", "peer", directory)
+    wait_until(lambda: os.path.exists("started"))
+    os.unlink("started")
+    return service
 
 @pytest.fixture(scope="session")
 def session_server():
@@ -70,9 +79,7 @@ def test_exiting(session_server):
     detach(*sleep("exiting", 0.2))
 
 def test_background_process_of_peer():
-    with open("peer.py", "w") as file:
-        file.write("import os; os.system('sleep 600')")
-    detach(sys.executable, "-m", "peer", os.getcwd())
+    start_service(os.getcwd())
 
 def test_forked(tmp_path):
     reader, writer = os.pipe()
@@ -83,9 +90,11 @@ def test_forked(tmp_path):
 def test_servers_survive(session_server, module_server, tmp_path):
     assert session_server.poll() is None
     PeerCli(tmp_path)("--version")
+    services.append(start_service(tmp_path))
 
 def test_last(session_server, module_server):
     assert session_server.poll() is None and is_running(module_server)
+    assert not is_running(services[0])
 """
 
 

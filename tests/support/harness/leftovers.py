@@ -6,7 +6,8 @@ The check follows the teardown of the fixtures, and sees only processes with thi
   with all that they run, and fail no test.
 - Any other process gets `--leftover-timeout` seconds to exit.
 - A module's fixture may hold a process that one of its tests has started, so such a module is
-  checked after its last test. The processes of session fixtures are checked at the end of the run.
+  checked after its last test. Until then, only the services, workers and turns of each test's
+  `tmp_path` are ended. The processes of session fixtures are checked at the end of the run.
 - A server that exits with the test process is started under `record_tags(permanent_tags)`.
 """
 
@@ -97,6 +98,8 @@ class _LeftoverCheck:
                 self._check("this test")
             elif nextitem.path != item.path:
                 self._check("a test or fixture of this module")
+            elif directory := getattr(item, "funcargs", {}).get("tmp_path"):
+                end_processes(lambda: self._list_background_processes(str(directory)))
 
     def pytest_sessionfinish(self) -> None:
         """End the processes of an interrupted run."""
@@ -135,17 +138,20 @@ class _LeftoverCheck:
             and not any(word.startswith(_LIBRARY_SERVERS) for word in read_arguments(process))
         ]
 
-    def _list_background_processes(self) -> list[psutil.Process]:
-        """Return the detached `peer` processes, their descendants, and the sessions of both."""
+    def _list_background_processes(self, argument: str = "") -> list[psutil.Process]:
+        """Return the detached `peer` processes with a text in their arguments, and all they run."""
         processes = self._list_processes()
-        trees = add_descendants(filter(_is_detached_peer, processes))
+        trees = add_descendants(
+            process for process in processes if _is_detached_peer(process, argument)
+        )
         leaders = {process.pid for process in trees}
         return trees + [process for process in processes if _get_session(process) in leaders]
 
 
-def _is_detached_peer(process: psutil.Process) -> bool:
-    is_peer = _PEER_COMMAND.match("\0".join(read_arguments(process)))
-    return bool(is_peer) and _get_session(process) == process.pid
+def _is_detached_peer(process: psutil.Process, argument: str) -> bool:
+    command = "\0".join(read_arguments(process))
+    is_match = argument in command and _PEER_COMMAND.match(command) is not None
+    return is_match and _get_session(process) == process.pid
 
 
 def _get_session(process: psutil.Process) -> int:
