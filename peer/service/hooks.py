@@ -54,7 +54,8 @@ class ServiceHooks:
     (`peer.interfaces.installation.setup_steps`).
 
     Attributes:
-        background_commands: The commands that run in the background as `peer NAME --home HOME`.
+        background_commands: The commands that run in the background as `peer NAME --home HOME`,
+            and the modules that do so as `python -m NAME FOLDER ARGUMENT`.
         home_files: Patterns for the extension's files in a home, apart from those of identities.
         foreign_folders: The folders in an identity's directory whose files other programs create.
     """

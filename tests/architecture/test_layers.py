@@ -105,6 +105,7 @@ def test_no_directory_has_too_many_modules(root: Path) -> None:
 PLANTED = [
     ("peer.interfaces.cli.errors", "peer.extensions.chat.settings", "Layers of the core"),
     ("peer.extensions.tasks.settings", "peer.extensions.chat.settings", "Layers of extensions"),
+    ("peer.extensions.a2a.tokens", "peer.extensions.engines.settings", "Chat and A2A"),
     ("soma_protocol.errors", "soma_registry.interface", "Top-level packages"),
     ("soma_registry.interface", "peer.home.clock", "Top-level packages"),
     ("peer.home.clock", "peer.service.tick.phases", "Layers of the core"),
@@ -309,6 +310,7 @@ ALLOWED_GLOBAL_STATE = {
     "peer/home/git_remote/mirror.py": {"open_mirror"},
     "peer/extensions/tasks/git/command.py": {"_read_version"},
     "peer/extensions/tasks/dispatch/launcher.py": {"_started_workers", "_workers_by_slot"},
+    "peer/extensions/chat/jobs.py": {"_started"},
     "peer/extensions/chat/notifier_exchange.py": {"identify_target"},  # A slow, pure hash.
     "peer/agents/runner/launcher.py": {"_started"},
     "peer/agents/routines/checks.py": {"_started"},

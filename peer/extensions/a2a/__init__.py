@@ -2,7 +2,8 @@
 
 The client acts as one peer, the *gateway*. Each of its requests becomes an ordinary message or task
 from the gateway to another member, which applies its usual permissions, approvals and budgets. The
-gateway never runs such a task itself, and is never a steward's mailbox (WEB-2, WEB-5).
+gateway never runs such a task itself, and is never a steward's mailbox (WEB-2, WEB-5). Tasks are
+offered only if an extension runs them (`peer.interfaces.gateway`).
 
 `cards` describes the members, `rpc` executes calls, `ledger` records the client's requests, which
 are all that it can read, `tasks` converts them to A2A tasks, and `sync` ticks while the client
@@ -15,5 +16,4 @@ from peer.home.manifest import Manifest
 class Extension(Manifest):
     """The manifest of this extension."""
 
-    requires = ("tasks",)
     options = {"web": "web_options:options"}

@@ -5,7 +5,7 @@ The public card needs no token, so it has only the name and the URL that the rea
 
 from __future__ import annotations
 
-from peer.extensions.a2a.ledger import Kind
+from peer.extensions.a2a.ledger import Kind, list_kinds
 from peer.home.text import Row
 
 PROTOCOL_VERSION = "1.0"
@@ -24,7 +24,7 @@ def build_public_card(name: str, url: str, default_kind: Kind) -> Row:
         default_kind: The effect of a request to that URL that selects no skill.
     """
     skills = []
-    for kind in sorted(_SKILLS, key=lambda kind: kind != default_kind):
+    for kind in sorted(list_kinds(), key=lambda kind: kind != default_kind):
         title, description = _SKILLS[kind]
         usage = f'Select it with the metadata {{"skill": "{kind}"}}.'
         if kind == default_kind:
@@ -32,9 +32,10 @@ def build_public_card(name: str, url: str, default_kind: Kind) -> Row:
         skills.append(
             {"id": kind, "name": title, "description": f"{description} {usage}", "tags": [kind]}
         )
+    abilities = "answers messages" + " and does tasks" * ("task" in list_kinds())
     return {
         "name": name,
-        "description": f"{name} answers messages and does tasks.",
+        "description": f"{name} {abilities}.",
         "version": "1",  # The version of this interface; that of the program is not disclosed.
         "supportedInterfaces": [
             {"url": url, "protocolBinding": "JSONRPC", "protocolVersion": PROTOCOL_VERSION}

@@ -11,8 +11,9 @@ from typing import Literal, NamedTuple
 import orjson
 
 from peer.extensions.a2a.state_keys import A2A_LEDGER
-from peer.extensions.tasks.storage.store import TaskStore
+from peer.home.extension_points import list_hooks
 from peer.home.storage import Home
+from peer.interfaces.gateway import GatewayHooks
 
 Kind = Literal["message", "task"]
 MAX_ENTRIES = 1_000
@@ -42,6 +43,16 @@ class Entry(NamedTuple):
         return self._replace(calls=[first, *later[-_MAX_CALLS_PER_ENTRY:], digest])
 
 
+def list_kinds() -> tuple[Kind, ...]:
+    """Return the kinds of request that this installation can carry out."""
+    return ("message", "task") if list_hooks(GatewayHooks) else ("message",)
+
+
+def get_task_hooks() -> GatewayHooks:
+    """Return the hooks of the extension that runs tasks, or else hooks that know no task."""
+    return next(iter(list_hooks(GatewayHooks)), GatewayHooks())
+
+
 def load_entries(home: Home) -> list[Entry]:
     """Return the recorded requests, oldest first."""
     return [Entry(*row) for row in orjson.loads(home.state.get(A2A_LEDGER) or b"[]")]
@@ -49,8 +60,7 @@ def load_entries(home: Home) -> list[Entry]:
 
 def is_open_task(home: Home, entry: Entry) -> bool:
     """Return whether an entry is an agent task that has not finished."""
-    is_stored = entry.kind == "task" and home[TaskStore].exists(entry.id)
-    return is_stored and not home[TaskStore].get(entry.id).is_finished
+    return entry.kind == "task" and get_task_hooks().is_open(home, entry.id)
 
 
 def store_entry(home: Home, entry: Entry) -> None:

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple, TypeVar
 
 import orjson
 
-from peer.extensions.a2a.ledger import Kind
+from peer.extensions.a2a.ledger import Kind, list_kinds
 from peer.home.text import Row
 
 T = TypeVar("T")
@@ -122,8 +122,9 @@ def parse_submission(params: Row, member: str, default_kind: Kind) -> Submission
     text = "\n".join(get_field(part, "text", "") for part in parts)
     metadata = get_field(params, "metadata", Row()) | get_field(message, "metadata", Row())
     skill = get_field(metadata, "skill", str(default_kind))
-    if skill not in ("message", "task"):
-        raise RpcError(ErrorCode.INVALID_PARAMS, "unknown skill; use `message` or `task`")
+    if skill not in list_kinds():
+        choices = " or ".join(f"`{kind}`" for kind in list_kinds())
+        raise RpcError(ErrorCode.INVALID_PARAMS, f"unknown skill; use {choices}")
     task_id = get_field(message, "taskId", "")
     context_id = get_field(message, "contextId", "")
     message_id = get_field(message, "messageId", "")

@@ -15,15 +15,6 @@ from peer.extensions.a2a import ledger
 from peer.extensions.a2a.ledger import Entry
 from peer.extensions.a2a.requests import ErrorCode, RpcError, Submission, get_field
 from peer.extensions.a2a.tasks import STATE_PREFIX, TERMINAL_STATES, build_task, get_state
-from peer.extensions.tasks.dispatch import assign
-from peer.extensions.tasks.operations.do import submit_request
-from peer.extensions.tasks.operations.task import cancel_task
-from peer.extensions.tasks.storage.options import TaskOptions
-from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.submission import commands
-from peer.extensions.tasks.submission.prepare import prepare_tasks
-from peer.extensions.tasks.submission.request import NewTask
-from peer.extensions.tasks.wire.tasks import AGENT
 from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.status import list_neighbours
@@ -125,21 +116,11 @@ def _send_task(peer: Peer, member: str, submission: Submission, earlier: Sequenc
             ErrorCode.UNSUPPORTED_OPERATION,
             f"{MAX_OPEN_TASKS} tasks are unfinished; wait for one, or cancel one",
         )
-    stored = [
-        home[TaskStore].get(task_id) for task_id in earlier if home[TaskStore].exists(task_id)
-    ]
-    request = NewTask(
-        submission.text,
-        AGENT,
-        TaskOptions(on=member, private=True),  # A private task publishes no lesson.
-        after=tuple(other.id for other in stored if other.state == "done")[-1:],
-    )
-    # An agent's task ignores `work.sandbox off` and `work.trusted_squads`.
-    prepared = prepare_tasks(peer.local, request, "agent", key=f"a2a:{submission.digest}")
-    [task], _ = submit_request(peer.local, prepared)  # The warnings are not for a remote client.
+    key = f"a2a:{submission.digest}"
+    task_id = ledger.get_task_hooks().submit_task(peer.local, member, submission.text, key, earlier)
     with home.transaction():
-        _record_request(peer, task.id, member, submission)
-    return task.id
+        _record_request(peer, task_id, member, submission)
+    return task_id
 
 
 def _continue_task(peer: Peer, entry: Entry, submission: Submission) -> Entry:
@@ -152,12 +133,13 @@ def _continue_task(peer: Peer, entry: Entry, submission: Submission) -> Entry:
             ErrorCode.UNSUPPORTED_OPERATION,
             "this task takes no further messages; send its `contextId` without a `taskId`",
         )
-    task = peer.home[TaskStore].get(entry.id)
-    action = "answer" if state == "INPUT_REQUIRED" else "tell"
-    with peer.home.transaction():
-        commands.stage_command(peer.local, task, action, submission.text)
-        ledger.store_entry(peer.home, entry.add_call(submission.digest))
-    assign.sync_tasks(peer.local, [task])
+    ledger.get_task_hooks().continue_task(
+        peer.local,
+        entry.id,
+        "answer" if state == "INPUT_REQUIRED" else "tell",
+        submission.text,
+        lambda: ledger.store_entry(peer.home, entry.add_call(submission.digest)),
+    )
     return entry
 
 
@@ -173,9 +155,7 @@ def cancel_request(peer: Peer, entry: Entry) -> None:
     if state in TERMINAL_STATES:
         raise RpcError(ErrorCode.TASK_NOT_CANCELABLE, "the task has already ended")
     if entry.kind == "task":
-        pending = peer.home[TaskStore].get(entry.id).pending_commands
-        if not any(command.action == "cancel" for command in pending):
-            cancel_task(peer.local, entry.id, reason="the A2A client cancelled it")
+        ledger.get_task_hooks().cancel_task(peer.local, entry.id, "the A2A client cancelled it")
         return
     try:
         peer.erase(entry.id)

@@ -29,7 +29,7 @@ from starlette.responses import JSONResponse, PlainTextResponse, Response
 from starlette.types import Receive, Scope, Send
 
 from peer.extensions.a2a import cards, rpc, tasks, tokens
-from peer.extensions.a2a.ledger import Entry, Kind
+from peer.extensions.a2a.ledger import Entry, Kind, list_kinds
 from peer.extensions.a2a.requests import (
     Call,
     ErrorCode,
@@ -222,6 +222,9 @@ class Gateway:
             endpoint = await self._find_endpoint(path.removesuffix(CARD_PATH), is_card=is_card)
         if endpoint is None:
             return _build_rejection(404, f"Not found; cards are at {self._url}/a2a/NAME{CARD_PATH}")
+        if endpoint.default_kind not in list_kinds():
+            url = self._url + Endpoint(endpoint.member, "message").path
+            return _build_rejection(404, f"This server takes no tasks; send a message to {url}")
         if is_card:
             return JSONResponse(self._build_card(endpoint), headers=_HEADERS)
         return await self._handle_call(request, send, endpoint)

@@ -17,24 +17,13 @@ from __future__ import annotations
 import base64
 import hashlib
 import mimetypes
-import os
-from collections.abc import Iterator
 
 from peer.bus.mail.mailbox import Mailbox
-from peer.extensions.a2a.ledger import Entry
-from peer.extensions.tasks.lifecycle.evidence import derive_evidence, qualify_state
-from peer.extensions.tasks.progress.assess import assess_progress
-from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.storage.transfers import TransferStore
-from peer.extensions.tasks.task_paths import RESULT_DIR, get_task_dir
-from peer.extensions.tasks.task_secrets import open_detector
-from peer.extensions.tasks.transfer.artifacts import unpack_pending
-from peer.extensions.tasks.views.tasks import get_displayed_state
+from peer.extensions.a2a.ledger import Entry, get_task_hooks
+from peer.home.secrets import SecretDetector
 from peer.home.text import Row, format_timestamp
 from peer.interfaces.api.peer import Peer
-from peer.platform.untrusted_files import open_untrusted_file
-from soma_protocol.errors import UsageError
+from peer.interfaces.gateway import ResultFile
 
 STATE_PREFIX = "TASK_STATE_"
 TERMINAL_STATES = ("COMPLETED", "FAILED", "CANCELED", "REJECTED")
@@ -67,62 +56,29 @@ def build_task(peer: Peer, entry: Entry, *, includes_files: bool = True) -> Row:
     """
     if entry.kind == "message":
         return _build_from_message(peer, entry)
-    task = peer.home[TaskStore].get(entry.id)
-    state, explanation = _map_task_state(peer, task)
-    mask = open_detector(peer.local, task).mask
-    artifacts = []
-    if state == "COMPLETED":
-        artifacts = [{"artifactId": "result", "parts": [{"text": mask(task.result or "")}]}]
-        artifacts += _build_file_artifacts(peer, task, MAX_FILE_BYTES if includes_files else 0)
+    max_file_bytes = MAX_FILE_BYTES if includes_files else 0
+    report = get_task_hooks().report_task(peer.local, entry.id, max_file_bytes)
+    explanation = _APPROVAL_TEXT if report.state == "AUTH_REQUIRED" else report.explanation
+    artifacts: list[Row] = []
+    if report.state == "COMPLETED":
+        artifacts = [{"artifactId": "result", "parts": [{"text": report.result}]}]
+        artifacts += map(_build_file_artifact, report.files)
     return {
         "id": entry.id,
         "contextId": entry.context,
-        "status": _build_status(entry, state, mask(explanation), task.since_ms),
+        "status": _build_status(entry, report.state, explanation, report.changed_ms),
         "artifacts": artifacts,
-        "history": [_build_message(entry, entry.id, "ROLE_USER", task.text)],
+        "history": [_build_message(entry, entry.id, "ROLE_USER", report.text)],
     }
 
 
-def _map_task_state(peer: Peer, task: Task) -> tuple[str, str]:
-    """Return the A2A state of an agent task, and a text that explains it."""
-    state, reason = get_displayed_state(peer.local, task)
-    pending_actions = {command.action for command in task.pending_commands}
-    if state == "done":
-        return "COMPLETED", f"The task is {qualify_state(task)}." if derive_evidence(task) else ""
-    if state == "cancelled":
-        return "CANCELED", reason
-    if state == "failed":
-        return "FAILED" if task.attempt else "REJECTED", reason
-    if "cancel" in pending_actions:
-        return "WORKING", "The cancellation has been sent, but is not confirmed yet."
-    if state == "needs_input" and "answer" not in pending_actions:
-        return "INPUT_REQUIRED", task.question or reason
-    if state == "waiting" and (task.awaiting_approval or task.state == "running"):
-        return "AUTH_REQUIRED", _APPROVAL_TEXT
-    if (progress := assess_progress(peer.local, task)).is_troubled:
-        reason = f"Its progress is {progress.state}: {progress.explanation}"
-    return "WORKING" if task.attempt else "SUBMITTED", reason
-
-
-def _build_file_artifacts(peer: Peer, task: Task, max_bytes: int) -> Iterator[Row]:
-    """Yield an artifact for each file of a result, with its content while `max_bytes` lasts."""
-    if peer.home[TransferStore].has_pending():
-        task = unpack_pending(peer.local, task)
-    directory = os.path.join(get_task_dir(peer.local, task.id), RESULT_DIR)
-    for name in map(os.path.basename, task.result_metadata.files):
-        part = {"text": f"This file is not included; {peer.name} has it in task {task.id[:8]}."}
-        try:
-            with open_untrusted_file(directory, name) as file:
-                content = file.read(max_bytes + 1)
-        except UsageError:
-            part = {"text": "This file is not available."}
-        else:
-            if len(content) <= max_bytes:
-                max_bytes -= len(content)
-                media_type = mimetypes.guess_type(name)[0] or "application/octet-stream"
-                encoded = base64.b64encode(content).decode()
-                part = {"raw": encoded, "filename": name, "mediaType": media_type}
-        yield {"artifactId": f"file:{name}", "name": name, "parts": [part]}
+def _build_file_artifact(file: ResultFile) -> Row:
+    part = {"text": file.omission}
+    if file.content is not None:
+        media_type = mimetypes.guess_type(file.name)[0] or "application/octet-stream"
+        encoded = base64.b64encode(file.content).decode()
+        part = {"raw": encoded, "filename": file.name, "mediaType": media_type}
+    return {"artifactId": f"file:{file.name}", "name": file.name, "parts": [part]}
 
 
 def _build_from_message(peer: Peer, entry: Entry) -> Row:
@@ -135,7 +91,7 @@ def _build_from_message(peer: Peer, entry: Entry) -> Row:
         state = "COMPLETED"
         explanation = ""
         changed_ms = peer.home.messages.get(answers[0].id).stored_at
-    mask = open_detector(peer.local).mask
+    mask = SecretDetector(peer.local).mask
     requests = [message for message in thread if message.id == entry.id]
     return {
         "id": entry.id,

@@ -1,34 +1,37 @@
-"""Notify the user, outside the terminal, of things that need them.
+"""Notify the user, outside the terminal, of things that need them, and take their replies.
 
 Modules:
-    content      The text of a notification.
-    task_events  The notifications that currently apply.
-    stalls       Those about tasks that cannot progress.
-    senders      The notifications that a submitter leaves to a coordinator.
-    delivery     Sending each notification once per channel, with retries.
-    targets      The services and webhooks in the setting `notify.urls`.
-    telegram     The Telegram bot, which also receives commands.
-    operation_commands  The commands that are derived from operations.
-    sync         The scan that a worker runs, and the test notification.
+    jobs                Starts the chat's process at the end of a tick.
+    __main__            That process. It stays while the service runs, and otherwise scans once.
+    scan                The cheap test of whether a scan is due.
+    sync                The scan, and the test notification.
+    delivery            Sending each notification once per channel, with retries.
+    targets             The services and webhooks in the setting `notify.urls`.
+    telegram            The Telegram bot, which also receives commands.
+    message_commands    Its commands for writing to agents.
+    operation_commands  Those that are derived from operations.
+    notifier_exchange   Sharing the targets between the user's machines.
 
-Only workers and `peer config test-notification` send, so a slow service never delays a tick.
-`peer.extensions.chat.scan` tells a tick when to start a worker.
+A tick never sends, so a slow server delays neither ticks nor mail. Other extensions take part
+through action items, operations and `peer.interfaces.chat`.
 """
 
 from peer.home.manifest import Manifest
+
+MODULE = __name__  # The entry point of the chat's process.
 
 
 class Extension(Manifest):
     """The manifest of this extension."""
 
-    requires = ("code",)
     settings = {"notify": "settings:NOTIFY", "telegram": "settings:TELEGRAM"}
     item_kinds = {"task-notifier": "wire:TaskNotifier"}
     item_receivers = {"task-notifier": "notifier_exchange:receive_state"}
     secrets = {"telegram": "settings:get_token_source"}
     commands = {"config test-notification": "command:command"}
+    jobs = {"ended": "jobs:ENDED"}
     hooks = {
-        "TaskHooks": "task_hooks:ChatTaskHooks",
+        "NotifierHooks": "notifier_hooks:ChatNotifierHooks",
         "ServiceHooks": "service_hooks:ChatServiceHooks",
     }
     item_traits = {"unscreened": ("task-notifier",)}

@@ -11,13 +11,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from peer.extensions.chat.content import Notification
 from peer.extensions.chat.state_keys import NOTIFICATION_BACKOFF, NOTIFICATIONS_SENT
-from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.task_secrets import open_detector
+from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
+from peer.home.secrets import SecretDetector
 from peer.home.text import format_count, format_minute, format_timestamp
-from soma_protocol import DAY_MS, HOUR_MS, canonical
+from peer.interfaces.chat import ChatHooks, Notification
+from soma_protocol import HOUR_MS, canonical
 from soma_protocol.errors import SomaError
 
 FIRST_RETRY_DELAY_MS = 60_000
@@ -50,6 +50,12 @@ class _Backoff(NamedTuple):
     retry_at_ms: int = 0
     error: str = ""
     failed_key: str = ""
+
+
+def open_detector(peer: LocalPeer) -> SecretDetector:
+    """Return the detector of the secrets that a text for the user may contain."""
+    directories = [path for hooks in list_hooks(ChatHooks) for path in hooks.list_directories(peer)]
+    return SecretDetector(peer, directories)
 
 
 def list_sent_keys(peer: LocalPeer, channel: Channel) -> list[str]:
@@ -95,11 +101,10 @@ def deliver_notifications(
     is_waiting = 0 < backoff.retry_at_ms - peer.clock.wall_ms() <= backoff.delay_ms
 
     if retry_now or not is_waiting or not unsent:
-        recent = peer.home[TaskStore].list_recent(peer.clock.wall_ms() - DAY_MS) if unsent else []
-        mask = open_detector(peer, *recent).mask
+        detector = open_detector(peer) if unsent else SecretDetector()
         try:
             for key in unsent[:_MAX_NOTIFICATIONS_PER_SCAN]:
-                channel.send(by_key[key]._replace(text=mask(by_key[key].text)))
+                channel.send(by_key[key]._replace(text=detector.mask(by_key[key].text)))
                 sent.append(key)
                 with peer.home.transaction():
                     state.put(sent_key, canonical.encode(sent))
@@ -133,7 +138,7 @@ def _update_problem(
         "notification",
         "warn",
         f"{subject} not sent to {channel.name}: {backoff.error}",
-        f"{channel.remedy}; the first tick after {retry_time} UTC tries again",
+        f"{channel.remedy}; it is tried again after {retry_time} UTC",
         now_ms,
         channel.name,
     )

@@ -19,7 +19,12 @@ from urllib.parse import unquote
 from peer.bus.mail.updates import flush_outbox, send_update
 from peer.extensions.chat.delivery import is_failing
 from peer.extensions.chat.settings import NOTIFY, TELEGRAM
-from peer.extensions.chat.state_keys import NOTIFIER_STAMP, NOTIFIER_UPDATES
+from peer.extensions.chat.state_keys import (
+    NOTIFIER_SIGNER,
+    NOTIFIER_STAMP,
+    NOTIFIER_STATE,
+    NOTIFIER_UPDATES,
+)
 from peer.extensions.chat.wire import (
     MAX_SERVED_TARGETS,
     MAX_TARGET_CHARS,
@@ -27,11 +32,6 @@ from peer.extensions.chat.wire import (
     NotifierState,
     TaskNotifier,
     TelegramBot,
-)
-from peer.extensions.tasks.policy import stolen_keys
-from peer.extensions.tasks.replication.receive import receive_task_message
-from peer.extensions.tasks.state_keys import (
-    NOTIFIER_STATE,
 )
 from peer.home.caller import get_agent_name
 from peer.home.config.settings import Settings, load_settings
@@ -41,7 +41,14 @@ from peer.home.secret_files import read_secret
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.remote_members import find_encryption_key
 from peer.trust.governance.squads import list_own_squads, list_squad_members
-from peer.trust.members import find_epoch, has_left, is_own_machine, is_steward, is_unowned
+from peer.trust.members import (
+    find_epoch,
+    has_left,
+    is_own_machine,
+    is_steward,
+    is_stolen_key,
+    is_unowned,
+)
 from peer.trust.policy import list_own_machines
 from soma_protocol import canonical, wire
 from soma_protocol.errors import RuleError, UsageError
@@ -91,10 +98,14 @@ def _is_portable(url: str) -> bool:
 def load_states(peer: LocalPeer) -> dict[str, NotifierState]:
     """Return the valid states by address, including the last one of the local peer."""
     states = {}
-    stolen = {address for address, _ in stolen_keys.list_stolen_signers(peer)}
     for address in sorted(peer.home.state.list_suffixes(NOTIFIER_STATE)):
         state = _load_state(peer, address)
-        if state is None or address in stolen or has_left(peer, address):
+        signer = peer.home.state.get(NOTIFIER_SIGNER[address])
+        if (
+            state is None
+            or (signer and is_stolen_key(peer, address, signer))
+            or has_left(peer, address)
+        ):
             continue
         if address != peer.address and find_epoch(peer, address) not in (None, state.epoch):
             continue
@@ -128,16 +139,18 @@ def _build_context(peer: LocalPeer, author: str, recipient: str) -> bytes:
 
 def receive_state(peer: LocalPeer, item: Item, audience: str) -> str | None:
     """Store a member's state inside a transaction, or return the problem if it is refused."""
-    return receive_task_message(peer, item, audience, _store_state)
-
-
-def _store_state(peer: LocalPeer, item: Item) -> str | None:
+    if audience != peer.address:
+        return None
     author, message = item.head.author, item.body
     assert isinstance(message, TaskNotifier)
     if "@" in peer.short_name(author):
-        return "notifications are not shared between clusters"
+        return f"message {item.id[:8]} refused: notifications are not shared between clusters"
+    signer = peer.home.messages.get(item.id).key or ""
+    if signer and is_stolen_key(peer, author, signer):
+        return f"message {item.id[:8]} refused: a steward has withdrawn the key that signed it"
     state = peer.home.state
     state.put(NOTIFIER_STATE[author], message.ciphertext)
+    state.put(NOTIFIER_SIGNER[author], signer)
     state.put(NOTIFIER_UPDATES, state.get(NOTIFIER_UPDATES) + 1)
     return None
 

@@ -13,12 +13,10 @@ from typing import Any
 
 from click import unstyle
 
-from peer.extensions.tasks.storage.store import TaskStore
-from peer.extensions.tasks.task_secrets import open_detector
+from peer.extensions.chat.delivery import open_detector
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.operation import Operation, list_operations
 from peer.interfaces.parameters import Parameter
-from soma_protocol import DAY_MS
 from soma_protocol.errors import UsageError
 
 ChatOperation = Operation[Any, ..., Any]
@@ -78,8 +76,7 @@ def run_operation(
     result = operation.run(peer, arguments, "chat")
     lines = [*result.lines, *result.list_problems()]
     result.confirm_shown()
-    recent = peer.home[TaskStore].list_recent(peer.clock.wall_ms() - DAY_MS)
-    return open_detector(peer, *recent).mask(unstyle("\n".join(lines)))
+    return open_detector(peer).mask(unstyle("\n".join(lines)))
 
 
 def _list_parameters(operation: ChatOperation) -> list[Parameter]:

@@ -1,8 +1,8 @@
-"""Decide cheaply whether a worker has to look for notifications to send.
+"""Decide cheaply whether to look for notifications to send.
 
-Listing everything that needs the user is too slow for an idle tick. The worker therefore records
-a summary of the home at each scan, and a tick only compares it with the present one. Conditions
-that the summary misses, such as an applicant in the shared folder, are found by a periodic scan.
+Listing everything that needs the user is too slow for an idle tick. Each scan therefore records a
+summary of the home, and a tick only compares it with the present one. Conditions that the summary
+misses, such as an applicant in the shared folder, are found by a periodic scan.
 """
 
 from __future__ import annotations
@@ -17,13 +17,19 @@ from peer.extensions.chat.state_keys import (
     NOTIFICATION_STAMP,
     NOTIFIER_UPDATES,
 )
-from peer.extensions.sessions.storage.agent_sessions import AgentSessionStore
+from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import statistics
 from peer.home.storage.database import Database
+from peer.home.storage.mail.messages import MAIL_KINDS_SQL
 
+SCAN_LOCK = "notify.lock"
+READ_LOCK = "chat.lock"  # Held while the chat is read, and always by the process that stays.
 SCAN_INTERVAL_MS = 15 * 60_000
-BUSY_SCAN_INTERVAL_MS = 50_000  # Stalls and replies change nothing in the home.
+CHAT_SCAN_INTERVAL_MS = 5 * 60_000
+BUSY_SCAN_INTERVAL_MS = 50_000  # Stalls change nothing in the home.
+# Marks a scan during a tick, which may have missed the items that were not processed yet.
+_INCOMPLETE = " incomplete"
 
 
 class ScanMark(NamedTuple):
@@ -54,17 +60,21 @@ def is_scan_due(peer: LocalPeer) -> bool:
     due_ms = state.get(NOTIFICATION_DUE_AT)
     if not has_targets(peer):
         return bool(due_ms)  # A last scan resolves the problems about removed targets.
+    summary = _summarize_home(peer)
+    cursor = state.get(NOTIFICATION_CURSOR)
     # The upper bound covers a clock that was set back.
     return (
         not 0 < due_ms - peer.clock.wall_ms() <= SCAN_INTERVAL_MS
-        or state.get(NOTIFICATION_STAMP) != _summarize_home(peer)
-        or statistics.has_urgent_item_after(peer.home.db, state.get(NOTIFICATION_CURSOR))
+        or state.get(NOTIFICATION_STAMP) not in (summary, summary + _get_suffix(peer))
+        or statistics.has_urgent_item_after(peer.home.db, cursor)
+        or (bool(peer.settings[TELEGRAM].chat) and _has_mail_after(peer.home.db, cursor))
     )
 
 
 def mark_scan_start(peer: LocalPeer) -> ScanMark:
     """Capture the home's state, so that a change during the scan causes another scan."""
-    return ScanMark(_summarize_home(peer), statistics.get_last_item_row_id(peer.home.db))
+    last_item = statistics.get_last_item_row_id(peer.home.db)
+    return ScanMark(_summarize_home(peer) + _get_suffix(peer), last_item)
 
 
 def record_scan(peer: LocalPeer, mark: ScanMark, due_ms: int) -> None:
@@ -82,24 +92,32 @@ def _list_target_settings(peer: LocalPeer) -> tuple[str, ...]:
     return (peer.settings[NOTIFY].urls, peer.settings[TELEGRAM].chat)
 
 
+def _get_suffix(peer: LocalPeer) -> str:
+    return _INCOMPLETE if peer.home.received.count_ready_items() else ""
+
+
+def _has_mail_after(db: Database, row_id: int) -> bool:
+    query = (
+        "SELECT 1 FROM item NOT INDEXED WHERE row_id > ? AND is_local = 0"
+        f" AND kind IN ({MAIL_KINDS_SQL}) LIMIT 1"
+    )
+    return db.read_one(query, row_id) is not None
+
+
 def _summarize_home(peer: LocalPeer) -> str:
+    from peer.interfaces.chat import ChatHooks  # A tick without targets does not load it.
+
     targets = zlib.crc32(ascii(_list_target_settings(peer)).encode())
     updates = peer.home.state.get(NOTIFIER_UPDATES)
-    alerts = sum(peer.home[AgentSessionStore].list_alert_times(peer.clock.wall_ms()))
-    return f"{targets} {updates} {alerts} {summarize_pending_actions(peer.home.db)}"
+    news = [hooks.summarize_news(peer) for hooks in list_hooks(ChatHooks)]
+    return " ".join([f"{targets} {updates}", _summarize_pending_actions(peer.home.db), *news])
 
 
-def summarize_pending_actions(db: Database) -> str:
-    """Return a text that changes with the problems, tasks, approvals and agents' needs."""
+def _summarize_pending_actions(db: Database) -> str:
+    """Return a text that changes with the problems, the approvals and the agents' needs."""
     rows = db.read(
         "SELECT count(*), total(since_ms) FROM problem"
         " WHERE resolved_at IS NULL AND severity = 'critical'"
-        " UNION ALL SELECT count(*), total(since_ms) FROM task"
-        " WHERE (state = 'review' OR state = 'needs_input' OR state = 'failed')"
-        " UNION ALL SELECT coalesce(max(row_id), 0), 0 FROM task"
-        " UNION ALL SELECT coalesce(max(rowid), 0), 0 FROM task_standby"
-        " UNION ALL SELECT count(*) > 0, 0 FROM task"
-        " WHERE (state = 'open' OR state = 'running' OR state = 'merging')"
         " UNION ALL SELECT count(*), total(rowid + unicode(id)) FROM approval WHERE state = 'open'"
         " UNION ALL SELECT count(json_extract(agent, '$.reason')),"
         " total(length(json_extract(agent, '$.reason')))"

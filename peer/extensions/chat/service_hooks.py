@@ -1,15 +1,26 @@
-"""Share the targets of notifications when their settings change."""
+"""Keep the chat's process running, and share the targets when their settings change."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
+from peer.extensions.chat import MODULE
 from peer.home.local_peer import LocalPeer
 from peer.service.hooks import ServiceHooks
+
+_MIN_TICK_INTERVAL_MS = 2_000  # For the ticks that restart the chat's process.
 
 
 class ChatServiceHooks(ServiceHooks):
     """The hooks of this extension."""
+
+    background_commands = (MODULE,)
+
+    def find_tick_reason(self, peer: LocalPeer, elapsed_ms: int, ticked_at: int) -> str:
+        from peer.extensions.chat.jobs import should_start_resident
+
+        is_due = elapsed_ms >= _MIN_TICK_INTERVAL_MS and should_start_resident(peer)
+        return "home" if is_due else ""
 
     def apply_setting(
         self, open_peer: Callable[[], LocalPeer], name: str, value: str
@@ -20,7 +31,7 @@ class ChatServiceHooks(ServiceHooks):
         from peer.home.environment import record_user_environment
 
         peer = open_peer()
-        # Ticks will now start tasks, and a scheduler does not give them the user's PATH.
+        # Ticks will now start work from the chat, and a scheduler lacks the user's PATH.
         if name == "telegram.chat":
             record_user_environment(peer)
         share_targets(peer)

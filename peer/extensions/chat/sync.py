@@ -5,30 +5,26 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from peer.bus.mail.updates import flush_outbox
-from peer.extensions.chat import machine_commands, stalls, task_events, telegram
 from peer.extensions.chat import notifier_exchange as notifiers
 from peer.extensions.chat import scan as notification_scan
-from peer.extensions.chat.content import (
-    Notification,
-)
+from peer.extensions.chat import telegram
 from peer.extensions.chat.delivery import (
     Channel,
     SendError,
     deliver_notifications,
     list_sent_keys,
 )
-from peer.extensions.chat.senders import is_left_to_coordinator
 from peer.extensions.chat.settings import NOTIFY
 from peer.extensions.chat.targets import list_url_channels
-from peer.extensions.chat.wire import NotifierState
-from peer.extensions.tasks.storage.standby import StandbyStore
+from peer.extensions.chat.wire import NotifierState, TelegramBot
 from peer.home import lock
+from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
-from peer.trust.governance.authorization import get_authorization
+from peer.interfaces.chat import ChatHooks, Notification, build_item_notification
+from peer.interfaces.views.action_items import list_action_items
 from peer.trust.members import is_steward
 from soma_protocol.errors import UsageError
 
-_LOCK = "notify.lock"
 _MAX_CONSECUTIVE_SCANS = 3
 
 
@@ -40,13 +36,23 @@ def sync_notifications(peer: LocalPeer, *, retry_now: bool = False) -> None:
         retry_now: Whether to retry failed channels before their backoff has ended.
     """
     for _ in range(_MAX_CONSECUTIVE_SCANS):
-        with lock.try_acquire(peer.folder, _LOCK) as is_locked:
+        with lock.try_acquire(peer.folder, notification_scan.SCAN_LOCK) as is_locked:
             if not is_locked:
                 return
             _run_scan(peer, retry_now)
-        # Another worker may have finished a task meanwhile, and found the lock taken.
+        # Another process may have had news meanwhile, and found the lock taken.
         if not notification_scan.is_scan_due(peer):
             return
+
+
+def list_notifications(peer: LocalPeer) -> list[Notification]:
+    """Return a notification for each item that only the user can resolve, and the extensions'."""
+    # In a summarized list, items would disappear and return, and so be notified twice.
+    items = list_action_items(peer, summarize=False)
+    notifications = [build_item_notification(item) for item in items if item.severity == "critical"]
+    for hooks in list_hooks(ChatHooks):
+        notifications = hooks.revise_notifications(peer, notifications)
+    return notifications
 
 
 def send_test_notification(peer: LocalPeer) -> dict[str, str | None]:
@@ -83,48 +89,39 @@ def _try_send(channel: Channel, notification: Notification) -> str | None:
 
 def _run_scan(peer: LocalPeer, retry_now: bool) -> None:
     notifiers.share_targets(peer)
-    open_tasks = task_events.list_open_tasks(peer)
     has_chat = _read_chat(peer)
     mark = notification_scan.mark_scan_start(peer)
+    activities = [hooks.assess_activity(peer) for hooks in list_hooks(ChatHooks)]
     states = notifiers.load_states(peer)
-    events = list(task_events.list_notifications(peer))
+    events = list_notifications(peer)
     now_ms = peer.clock.wall_ms()
     due_ms = now_ms + notification_scan.SCAN_INTERVAL_MS
+    if has_chat:
+        due_ms = now_ms + notification_scan.CHAT_SCAN_INTERVAL_MS
     channel_names = {telegram.CHAT_CHANNEL} if has_chat else set()
     for channel, notifications in _list_deliveries(peer, states, events):
         sent_keys = list_sent_keys(peer, channel)  # A channel forgets the keys that are left out.
+        serving = {each for each, state in states.items() if channel.state_key in state.targets}
         due = [
             entry
             for entry in notifications
-            if entry.key in sent_keys
-            or not is_left_to_coordinator(peer, states, entry, channel.state_key)
+            if entry.key in sent_keys or not (entry.senders and entry.senders <= serving)
         ]
         retry_at_ms = deliver_notifications(peer, channel, due, retry_now=retry_now)
         due_ms = min(due_ms, retry_at_ms or due_ms)
         channel_names.add(channel.name)
-    is_alone = bool(channel_names) and stalls.lacks_standby(peer)
+    is_alone = bool(channel_names) and any(each.lacks_standby for each in activities)
     recipients = notifiers.publish_state(peer, lacks_standby=is_alone)
     flush_outbox(peer, recipients)
-    is_busy = (
-        (has_chat and _expects_commands(peer))
-        or any(task.state not in ("needs_input", "review") for task in open_tasks)
-        or any(state.lacks_standby for state in states.values())
-        or peer.home[StandbyStore].list_active()
-    )
-    if channel_names and is_busy:
+    if channel_names and any(each.may_stall for each in activities):
         due_ms = min(due_ms, now_ms + notification_scan.BUSY_SCAN_INTERVAL_MS)
     with peer.home.transaction(durable=False):
         peer.home.problems.resolve_all("notification", peer.clock.wall_ms(), keep=channel_names)
         notification_scan.record_scan(peer, mark, due_ms)
 
 
-def _expects_commands(peer: LocalPeer) -> bool:
-    """Return whether this machine has anything that a command in the chat could refer to."""
-    return bool(get_authorization(peer).list_agents() or machine_commands.list_chat_tasks(peer))
-
-
-def _read_chat(peer: LocalPeer) -> bool:
-    """Read the bot in the settings, and return whether this machine does so.
+def find_bot_to_read(peer: LocalPeer) -> TelegramBot | None:
+    """Return the bot in the settings, unless another machine reads it.
 
     Of the user's machines that have the same bot, a steward's or else the first reads it.
     """
@@ -133,18 +130,26 @@ def _read_chat(peer: LocalPeer) -> bool:
         address for address, state in notifiers.load_states(peer).items() if state.bot == bot
     ]
     first = min([peer.address, *readers], key=lambda other: (not is_steward(peer, other), other))
-    if bot is None or first != peer.address:
-        return False
-    telegram.process_chat(peer, bot)
-    return True
+    return bot if first == peer.address else None
+
+
+def _read_chat(peer: LocalPeer) -> bool:
+    """Read the bot unless another thread or process does, and return whether this machine must."""
+    bot = find_bot_to_read(peer)
+    if bot is not None:
+        with lock.try_acquire(peer.folder, notification_scan.READ_LOCK) as is_locked:
+            if is_locked:
+                telegram.process_chat(peer, bot)
+    return bot is not None
 
 
 def _list_deliveries(
     peer: LocalPeer, states: Mapping[str, NotifierState], events: list[Notification]
 ) -> list[tuple[Channel, list[Notification]]]:
     """Return each distinct channel with its notifications. Other machines' get only shared ones."""
+    common = [event for event in events if not event.is_chat_only]
     deliveries = {
-        channel.state_key: (channel, events)
+        channel.state_key: (channel, common)
         for channel in list_url_channels(peer, peer.settings[NOTIFY].urls)
     }
     if bot := notifiers.read_bot(peer.settings):

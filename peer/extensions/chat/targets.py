@@ -14,13 +14,13 @@ from http import HTTPStatus
 from typing import Any
 from urllib.parse import unquote_to_bytes, urlsplit
 
-from peer.extensions.chat.content import Notification
 from peer.extensions.chat.delivery import Channel, SendError
 from peer.extensions.chat.notifier_exchange import identify_target
 from peer.home.http import HttpRequestError, send_request
 from peer.home.local_peer import LocalPeer
 from peer.home.safe_call import call_safely
 from peer.home.text import truncate
+from peer.interfaces.chat import Notification
 
 TIMEOUT_S = 15
 # Services disagree on how to escape markup, so its characters are replaced with look-alikes.

@@ -1,12 +1,13 @@
-"""A Telegram bot through which the user talks to agents, submits tasks and receives results.
+"""A Telegram bot through which the user talks to agents and receives notifications.
 
-Only the private chat in the setting `telegram.chat` is accepted. Plain text is handled like
-`peer do`, and is idempotent however often it is fetched. Any message of the user that is not used,
-such as a forwarded one, gets a reply that says so. Nothing can be approved here, because that needs
-a steward's key.
+Only the private chat in the setting `telegram.chat` is accepted. Extensions add commands, and may
+take plain text (`ChatHooks.list_commands`). Any message of the user that is not used, such as a
+forwarded one, gets a reply that says so. Nothing can be approved here, because that needs a
+steward's key.
 
-Telegram is polled whenever a worker starts, and therefore at every tick. Only a machine with the
-bot in its own settings reads it. While that machine is off, the messages wait at Telegram.
+Telegram keeps a message until a request names a later one, which happens only after the home has
+recorded it as used. Only a machine with the bot in its own settings reads it. While that machine is
+off, the messages wait at Telegram.
 """
 
 from __future__ import annotations
@@ -18,24 +19,19 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from peer.bus.mail.mailbox import Mailbox
-from peer.extensions.chat import machine_commands, operation_commands
-from peer.extensions.chat.content import (
-    RESULT_AGE_LIMIT_MS,
-    Notification,
-    quote_text,
-)
+from peer.extensions.chat import message_commands, operation_commands
 from peer.extensions.chat.delivery import Channel, SendError
-from peer.extensions.chat.machine_commands import LABEL
 from peer.extensions.chat.notifier_exchange import identify_target, is_valid_token
 from peer.extensions.chat.state_keys import (
     TELEGRAM_NEXT_UPDATE,
 )
 from peer.extensions.chat.wire import TelegramBot
-from peer.extensions.tasks.storage.store import TaskStore
 from peer.home.clock import sleep_ms
+from peer.home.extension_points import list_hooks
 from peer.home.http import HttpRequestError, post_json
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import mask_secrets
+from peer.interfaces.chat import PLAIN_TEXT, ChatCommand, ChatHooks, Notification, quote_text
 from soma_protocol.errors import SomaError
 
 CHAT_CHANNEL = "telegram-chat"  # The subject of a problem with reading the chat.
@@ -44,16 +40,17 @@ _MAX_MESSAGE_CHARS = 2_000  # Telegram allows 4,096, but counts some characters 
 _SPLIT_UNITS = 4_096
 _MAX_PART_GAP_S = 5
 _PART_WAIT_MS = 2_000
+_LONG_POLL_S = 25  # Below the timeout of a request.
+_MIN_POLL_INTERVAL_MS = 1_000  # For a server that does not hold a request.
+_POLL_RETRY_MS = 5_000
 _REMEDY = "check telegram.token and telegram.chat with `peer config show`"
 # The command that a reply to the bot stands for. Only a tag at the very start of a message counts,
 # because untrusted text may follow it.
 _REPLY_TAG = re.compile(r"\[(/answer|/reply) (\w{8}) TEXT\]")
-# The commands that are not derived from operations, with their help.
+# The commands of this extension, with their help.
 _OWN_COMMANDS = {
     "/ask": " AGENT TEXT: Write to an agent; reply to its answer to continue.",
     "/reply": " ID TEXT: Reply to a message.",
-    "/tasks": ": List open and recent tasks.",
-    "/show": " ID: Show a task.",
 }
 
 
@@ -84,8 +81,8 @@ class _Input(NamedTuple):
         return self.last_part_units >= _SPLIT_UNITS // 2
 
 
-def process_chat(peer: LocalPeer, bot: TelegramBot) -> None:
-    """Handle the user's new messages, and report a failure as a problem."""
+def process_chat(peer: LocalPeer, bot: TelegramBot) -> bool:
+    """Handle the user's new messages, and return whether that worked. A failure is a problem."""
     problem = ""
     try:
         for entry in _fetch_whole_inputs(bot, peer.home.state.get(TELEGRAM_NEXT_UPDATE)):
@@ -104,6 +101,18 @@ def process_chat(peer: LocalPeer, bot: TelegramBot) -> None:
             )
         else:
             peer.home.problems.resolve("notification", now_ms, CHAT_CHANNEL)
+    return not problem
+
+
+def wait_for_update(peer: LocalPeer, bot: TelegramBot) -> None:
+    """Wait until the bot has a new message, but at most half a minute. It stays at Telegram."""
+    earliest_ms = peer.clock.monotonic_ms() + _MIN_POLL_INTERVAL_MS
+    offset = peer.home.state.get(TELEGRAM_NEXT_UPDATE)
+    try:
+        _call_bot_api(bot, "getUpdates", offset=offset, timeout=_LONG_POLL_S)
+    except SendError:  # `process_chat` reports a failure that lasts.
+        sleep_ms(_POLL_RETRY_MS)
+    sleep_ms(max(earliest_ms - peer.clock.monotonic_ms(), 0))
 
 
 def _identify_message(bot: TelegramBot, entry: _Input) -> str:
@@ -188,7 +197,8 @@ def _get_reply_command(message: dict[str, Any], text: str) -> str:
     match message:
         case {"reply_to_message": {"from": {"is_bot": True}, "text": str(original)}}:
             tag = _REPLY_TAG.match(original)
-            if tag and text.split(maxsplit=1)[0] not in {*_OWN_COMMANDS, *_list_operations()}:
+            commands = {*_OWN_COMMANDS, *_list_added_commands(), *_list_operations()}
+            if tag and text.split(maxsplit=1)[0] not in commands:
                 return f"{tag[1]} {tag[2]} "
     return ""
 
@@ -206,36 +216,48 @@ def _handle_input(
 
 
 def _handle_text(peer: LocalPeer, text: str, message_id: str, mark_used: Callable[[], None]) -> str:
-    """Run a command or add a task, and return the reply."""
+    """Run a command, or pass on plain text, and return the reply."""
     match text.split(maxsplit=2):
-        case ["/tasks"]:
-            return machine_commands.format_task_list(peer)
         case ["/ask", name, question]:
-            return machine_commands.ask_agent(peer, name, question, mark_used)
+            return message_commands.ask_agent(peer, name, question, mark_used)
         case ["/reply", prefix, reply_text]:
-            return machine_commands.reply_to_message(peer, prefix, reply_text, mark_used)
-        case ["/cancel", task_id, *_] if peer.home[TaskStore].get(task_id).state == "done":
-            return "that task is done; merge or cancel it in a terminal"
-        case ["/show", task_id]:
-            return machine_commands.format_task(peer, peer.home[TaskStore].get(task_id))
-        case [word, *_] if word.startswith("/"):
-            if operation := _list_operations().get(word):
-                return operation_commands.run_operation(
-                    peer, operation, text, message_id, mark_used
-                )
-            return _format_help()
-    return machine_commands.start_plain_task(peer, text, f"{LABEL}:{message_id}")
+            return message_commands.reply_to_message(peer, prefix, reply_text, mark_used)
+    word, *arguments = text.split()
+    added = _list_added_commands()
+    if not word.startswith("/"):
+        if PLAIN_TEXT in added:
+            return added[PLAIN_TEXT].run(peer, text, message_id)
+        return "Nothing was done: no extension on this machine runs tasks. Use /ask AGENT TEXT."
+    if word in added and len(arguments) == len(added[word].arguments):
+        return added[word].run(peer, " ".join(arguments), message_id)
+    if operation := _list_operations().get(word):
+        return operation_commands.run_operation(peer, operation, text, message_id, mark_used)
+    return _format_help()
+
+
+def _list_added_commands() -> dict[str, ChatCommand]:
+    return {
+        word: command
+        for hooks in list_hooks(ChatHooks)
+        for word, command in hooks.list_commands().items()
+    }
 
 
 def _list_operations() -> dict[str, operation_commands.ChatOperation]:
-    return operation_commands.list_chat_operations(taken=_OWN_COMMANDS)
+    return operation_commands.list_chat_operations(taken={*_OWN_COMMANDS, *_list_added_commands()})
 
 
 def _format_help() -> str:
+    added = _list_added_commands()
+    plain = added.pop(PLAIN_TEXT, None)
     return "\n".join(
         [
-            "Send any text to run it as a task.",
+            *([plain.summary] if plain else []),
             *(command + usage for command, usage in _OWN_COMMANDS.items()),
+            *(
+                f"{' '.join([word, *each.arguments])}: {each.summary}"
+                for word, each in added.items()
+            ),
             *operation_commands.describe_operations(_list_operations()),
             "Approvals must be signed on the machine that has your steward key.",
         ]
@@ -250,16 +272,10 @@ def build_channel(bot: TelegramBot, source: str = "") -> Channel:
 
 
 def add_chat_notifications(peer: LocalPeer, common: Sequence[Notification]) -> list[Notification]:
-    """Return the notifications of all channels, plus the chat's results and unread messages."""
+    """Return the notifications for the chat, followed by the unread messages."""
     # Open questions and agents' notes are sent below, as messages that can be replied to.
     notifications = [
         entry for entry in common if not entry.key.startswith(("question:", "agent_message:"))
-    ]
-    recent = peer.home[TaskStore].list_recent(peer.clock.wall_ms() - RESULT_AGE_LIMIT_MS)
-    notifications += [
-        Notification(task.id, machine_commands.format_task(peer, task))
-        for task in reversed(recent)
-        if task.state == "done" and task.is_own and LABEL in task.options.labels
     ]
     rows = peer.home.messages.list_inbox(include_read=False, limit=1_000)
     for message in Mailbox(peer.home, peer.identity).to_messages(rows):
@@ -267,18 +283,14 @@ def add_chat_notifications(peer: LocalPeer, common: Sequence[Notification]) -> l
         is_critical = message.details.get("severity") == "critical" and message.trust != "own"
         if message.kind not in ("request", "escalation") and not is_critical:
             body = quote_text(mask_secrets(message.text))
-            header = f"[/reply {message.id[:8]} TEXT] Message from {message.sender_label}"
-            notifications.append(Notification(message.id, header + body))
+            text = f"Message from {message.sender_label}{body}"
+            notifications.append(Notification(message.id, text, reply=f"/reply {message.id[:8]}"))
     return notifications
 
 
 def _send_notification(bot: TelegramBot, notification: Notification) -> None:
-    text = notification.text
-    if notification.asking_task:
-        text = f"[/answer {notification.asking_task} TEXT] {text}"
-    elif notification.alert_id:
-        text = f"[/reply {notification.alert_id} TEXT] {text}"
-    _send_text(bot, text)
+    tag = f"[{notification.reply} TEXT] " if notification.reply else ""
+    _send_text(bot, tag + notification.text)
 
 
 def _send_text(bot: TelegramBot, text: str) -> None:

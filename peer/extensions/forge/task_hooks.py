@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from peer.extensions.forge.schedule import is_poll_due, is_watching
-from peer.extensions.tasks.hooks import TaskHooks, WorkerStage
+from peer.extensions.tasks.hooks import TaskHooks
 
 if TYPE_CHECKING:
     from peer.extensions.tasks.pull_requests import PullRequestSummary, RemoteBase
@@ -25,9 +25,9 @@ class ForgeTaskHooks(TaskHooks):
         """Return whether a poll is due."""
         return is_poll_due(peer)
 
-    def run_jobs(self, peer: LocalPeer, stage: WorkerStage, task: Task | None = None) -> None:
+    def run_jobs(self, peer: LocalPeer) -> None:
         """Poll before tasks are dispatched, because a poll may add or cancel some."""
-        if stage == "before_tasks" and is_poll_due(peer):
+        if is_poll_due(peer):
             from peer.extensions.forge.polling.poll import poll_forges
 
             poll_forges(peer)

@@ -10,6 +10,7 @@ class Extension(Manifest):
     tables = "schema.sql"
     settings = {"sessions": "settings:SESSIONS"}
     hooks = {
+        "ChatHooks": "chat_hooks:SessionChatHooks",
         "StorageHooks": "storage_hooks:SessionStorageHooks",
         "MailHooks": "mail_hooks:SessionMailHooks",
         "SecretHooks": "secret_hooks:SessionSecretHooks",

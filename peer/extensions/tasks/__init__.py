@@ -53,6 +53,8 @@ class Extension(Manifest):
         "KnowledgeHooks": "knowledge_hooks:TaskKnowledgeHooks",
         "ServiceHooks": "service_hooks:TaskServiceHooks",
         "StorageHooks": "storage_hooks:TaskStorageHooks",
+        "ChatHooks": "chat_hooks:TaskChatHooks",
+        "GatewayHooks": "gateway_hooks:TaskGatewayHooks",
         "CommandHooks": "command_hooks:TaskCommandHooks",
         "ViewHooks": "view_hooks:TaskViewHooks",
     }

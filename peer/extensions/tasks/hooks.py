@@ -7,7 +7,7 @@ task depends on a hook, because a peer that lacks the extension must enforce it 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING
 
 from peer.home.extension_points import list_hooks
 
@@ -16,10 +16,7 @@ if TYPE_CHECKING:
     from peer.extensions.tasks.storage.options import TaskOptions, TaskOrigin
     from peer.extensions.tasks.storage.rows import Task
     from peer.home.local_peer import LocalPeer
-    from peer.home.text import Row
     from soma_protocol.errors import SomaError
-
-WorkerStage = Literal["start", "before_tasks", "after_tasks"]
 
 
 class TaskHooks:
@@ -31,14 +28,8 @@ class TaskHooks:
         """Return whether a worker has to start for `run_jobs`, even without a task."""
         return False
 
-    def run_jobs(self, peer: LocalPeer, stage: WorkerStage, task: Task | None = None) -> None:
-        """Do the work that is due and too slow for a tick. A worker calls this at each stage.
-
-        Args:
-            peer: The local peer.
-            stage: The worker's place in its loop.
-            task: The task whose attempt has just ended, if any.
-        """
+    def run_jobs(self, peer: LocalPeer) -> None:
+        """Do the work that is due and too slow for a tick, before a worker dispatches tasks."""
 
     def describe_duty(self, peer: LocalPeer) -> str:
         """Return a reason why this machine has to stay on even without tasks, or ""."""
@@ -49,19 +40,6 @@ class TaskHooks:
     ) -> list[str]:
         """Return warnings about requested tasks, or refuse them with a SomaError."""
         return []
-
-    def queue_messages(self, peer: LocalPeer) -> list[str]:
-        """Queue the messages that must precede a submission, and return their recipients."""
-        return []
-
-    def describe_start(
-        self, peer: LocalPeer, tasks: Sequence[Task], *, is_confirmed: bool
-    ) -> tuple[Row, list[str]]:
-        """Return further JSON fields about submitted tasks, and notes for remote ones.
-
-        `is_confirmed` is False while their start is pending or has stopped.
-        """
-        return {}, []
 
     def get_daily_budget(self, peer: LocalPeer, repository: str) -> int:
         """Return a repository's present daily budget, or 0 to use the one in a task's origin."""

@@ -31,4 +31,3 @@ MERGE_STAMP = KeyFamily(TextKey, "merge_stamp")  # By merge queue: a hash of its
 GIT_DIRECTORY = KeyFamily(TextKey, "git_directory")  # By repository ID.
 INHIBITOR_REFUSED_AT = IntKey("inhibitor_refused_at")
 RESUMED_LEASES = TextKey("resumed_leases")  # The lease ID of each recent resumption of an attempt.
-NOTIFIER_STATE = KeyFamily(TextKey, "notifier_state")  # By author, encrypted.

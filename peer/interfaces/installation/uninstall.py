@@ -12,7 +12,7 @@ import os
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, suppress
 from functools import partial
-from itertools import product
+from itertools import pairwise, product
 
 from peer.agents.runner.launcher import end_dead_turn
 from peer.home import keys, lock, marks
@@ -163,6 +163,7 @@ def _list_peer_folders(home: str) -> list[str]:
 def _find_processes(home: str) -> list[int]:
     """Return the PIDs of a home's services, workers, turns and scheduled ticks."""
     names = [name for hooks in list_hooks(ServiceHooks) for name in hooks.background_commands]
+    modules = ["peer.agents.runner", *(name for name in names if "." in name)]
     pids = []
     for pid in processes.list_pids():
         command = processes.read_command_line(pid)
@@ -171,10 +172,8 @@ def _find_processes(home: str) -> list[int]:
                 pids.append(pid)
             case [name, "--home", path, *_] if name in names and paths.is_same_path(path, home):
                 pids.append(pid)
-        match command:
-            case [*_, "peer.agents.runner", path, _] | [*_, "peer.agents.runner", path, _, _] if (
-                paths.is_same_path(paths.get_home_root(path), home)
-            ):
+        for module, path in pairwise(command):
+            if module in modules and paths.is_same_path(paths.get_home_root(path), home):
                 pids.append(pid)
     return pids
 

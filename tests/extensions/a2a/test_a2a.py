@@ -11,6 +11,8 @@ from typing import Any
 import pytest
 from starlette.testclient import TestClient
 
+pytest.importorskip("peer.extensions.tasks")
+
 from peer.extensions.a2a import ledger, rpc, tokens
 from peer.extensions.a2a import server as a2a_server
 from peer.extensions.a2a.web_options import A2A_LOCK

@@ -15,6 +15,8 @@ from typing import Any, NamedTuple
 
 import pytest
 
+pytest.importorskip("peer.extensions.tasks")
+
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from tests.support.a2a_gateway import cli, form_squad, reply_as_core, run_agent
 from tests.support.peer_cli import ROOT, PeerCli

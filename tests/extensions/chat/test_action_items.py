@@ -6,7 +6,9 @@ from typing import get_args
 
 import pytest
 
-from peer.extensions.chat.task_events import list_notifications
+pytest.importorskip("peer.extensions.tasks")
+
+from peer.extensions.chat.sync import list_notifications
 from peer.extensions.sessions.tools import server
 from peer.extensions.tasks import TASK_KINDS
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome

@@ -12,8 +12,7 @@ from peer import Turn
 from peer.agents.runner import launcher
 from peer.extensions.chat.scan import is_scan_due
 from peer.extensions.chat.settings import TELEGRAM
-from peer.extensions.chat.sync import sync_notifications
-from peer.extensions.chat.task_events import list_notifications
+from peer.extensions.chat.sync import list_notifications, sync_notifications
 from peer.home.config.settings import build_settings
 from tests.agents.conftest import make_team
 from tests.support.servers.json_server import serve_json
@@ -134,6 +133,17 @@ def test_pause_of_an_agent_makes_a_scan_due(make_chat) -> None:
     (team.network.base / "research").rmdir()
     team.run()
     assert is_scan_due(team[OWNER])
+
+
+@pytest.mark.costly
+def test_scan_during_a_tick_is_repeated_once_its_mail_is_processed(make_chat, monkeypatch) -> None:
+    chat = make_chat(research=shout)
+    owner = chat.team[OWNER]
+    with monkeypatch.context() as patch:
+        patch.setattr(type(owner.home.received), "count_ready_items", lambda _: [(1, "", 2, 1)])
+        sync_notifications(owner)
+        assert not is_scan_due(owner)
+    assert is_scan_due(owner)
 
 
 def test_agent_ignores_the_notification_targets_in_the_environment(make_team, monkeypatch) -> None:

@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.repositories import repo
+pytest.importorskip("peer.extensions.tasks")
+
 from tests.support.sample_operation import install_sample_operation
-from tests.support.tasks.git_repositories import shop
 from tests.support.tasks.night import ALL, Night, night
 
-__all__ = ["night", "repo", "shop"]
+__all__ = ["night"]
 
 
 @pytest.mark.integration

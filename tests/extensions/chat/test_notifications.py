@@ -10,12 +10,13 @@ from typing import Any
 
 import pytest
 
+pytest.importorskip("peer.extensions.tasks")
+
 from peer.extensions.chat import targets
 from peer.extensions.chat.scan import is_scan_due
 from peer.extensions.chat.sync import send_test_notification, sync_notifications
 from peer.extensions.engines.sandbox.environment import allowed_environment
 from peer.extensions.engines.selection.rate_limits import start_cooldown
-from peer.extensions.tasks.dispatch import launcher
 from peer.extensions.tasks.lifecycle.outcome import AttemptOutcome
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.worker.loop import run_slot
@@ -184,11 +185,16 @@ def test_untrusted_text_has_no_mentions_markup_or_credentials(service: Service) 
     assert not re.search(rf"[@<>\[\]*`#]|__|\|\||://|&lt;|{token[4:]}", output)
 
 
-def test_tick_starts_a_worker_only_if_something_changed(
+def test_tick_starts_a_process_only_if_something_changed(
     tmp_path: Path, service: Service, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    starts: list[LocalPeer] = []
-    monkeypatch.setattr(launcher, "start_worker", starts.append)
+    starts: list[object] = []
+
+    def start(*arguments: object) -> None:
+        starts.append(arguments)
+        raise OSError
+
+    monkeypatch.setattr("peer.home.environment.start_user_process", start)
     with open_local_peer(make_network(tmp_path), "core") as core:
         set_targets(core, service.url)
         run_monitored_tick(core)

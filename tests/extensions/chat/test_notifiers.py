@@ -2,17 +2,24 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
 
+pytest.importorskip("peer.extensions.tasks")
+
 from peer.extensions.chat import notifier_exchange as notifiers
-from peer.extensions.chat.views import summarize_notifiers
 from peer.extensions.sessions.runtime import registry
 from peer.extensions.tasks.policy import notifiers as policy
 from peer.extensions.tasks.storage.options import TaskOptions
+from peer.extensions.tasks.storage.rows import Task
+from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.transfer import submissions
+from peer.extensions.tasks.views.notifiers import summarize_notifiers
 from peer.home.config import settings
+from peer.home.local_peer import LocalPeer
+from peer.interfaces.chat import find_notifiers
 from peer.interfaces.views.action_items import list_action_items
 from peer.trust import members
 from tests.support.agents.sessions import SessionOpener, open_session
@@ -34,6 +41,12 @@ PLAN = "".join(
 pytestmark = pytest.mark.integration
 
 
+def list_notifiers(peer: LocalPeer, tasks: Sequence[Task]) -> tuple[str, ...]:
+    known = find_notifiers(peer)
+    assert known is not None
+    return summarize_notifiers(peer, known, tasks).peers
+
+
 @pytest.mark.parametrize(("configured", "awake"), [(("kay",), SERVERS), (ALL, ALL)])
 def test_finished_plan_is_sent_once(
     night: Night, tmp_path: Path, configured: tuple[str, ...], awake: tuple[str, ...]
@@ -47,7 +60,7 @@ def test_finished_plan_is_sent_once(
     assert night.list_senders("2 done") == ["scout"]
     night.run(*ALL, minutes=8)
     assert night.list_senders() == ["scout"]
-    assert summarize_notifiers(night["kay"], tasks).peers == ("scout",)
+    assert list_notifiers(night["kay"], tasks) == ("scout",)
 
 
 def test_plan_that_finishes_after_a_failover_is_sent_once(night: Night, tmp_path: Path) -> None:
@@ -150,7 +163,7 @@ def test_targets_are_encrypted_and_a_removed_one_is_not_used(night: Night) -> No
     notifiers.share_targets(night["kay"])
     night.run(*SERVERS, work=True)
     assert (night.get("scout", task).state, night.sent) == ("done", [])
-    assert not summarize_notifiers(night["kay"], [task]).peers
+    assert not list_notifiers(night["kay"], [task])
 
 
 def test_machine_of_another_person_neither_gets_nor_uses_targets(night: Night) -> None:
@@ -159,7 +172,7 @@ def test_machine_of_another_person_neither_gets_nor_uses_targets(night: Night) -
     night.configure("kay", "webhook")
     task = night.submit()
     assert not notifiers.load_states(night["scout"])
-    assert not summarize_notifiers(night["kay"], [task]).peers
+    assert not list_notifiers(night["kay"], [task])
     with pytest.MonkeyPatch.context() as patch:
         for module in (policy, notifiers, members):
             patch.setattr(module, "list_own_machines", lambda _: list(SERVERS))
@@ -175,7 +188,7 @@ def test_squad_server_tells_its_own_targets_without_revealing_them(night: Night)
     task = night.submit()
     night.run(*ALL, minutes=10, work=True)
     assert night.list_senders() == ["scout"]
-    assert summarize_notifiers(night["kay"], [task]).peers == ("scout",)
+    assert list_notifiers(night["kay"], [task]) == ("scout",)
     assert SECRET not in str(notifiers.load_states(night["core"]))
 
 

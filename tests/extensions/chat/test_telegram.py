@@ -8,9 +8,14 @@ from typing import Any
 
 import pytest
 
+pytest.importorskip("peer.extensions.tasks")
+
 from peer.extensions.chat import telegram
+from peer.extensions.chat.__main__ import keep_reading
 from peer.extensions.chat.settings import TELEGRAM
-from peer.extensions.tasks.worker.loop import run_worker
+from peer.extensions.chat.sync import sync_notifications
+from peer.extensions.tasks.submission import submit
+from peer.extensions.tasks.worker.loop import run_slot, run_worker
 from peer.extensions.tasks.worker.methods import make_task_runner
 from peer.home.config import settings
 from peer.home.local_peer import LocalPeer
@@ -40,12 +45,13 @@ class Chat:
         return self.status, {}
 
     def __call__(self, *texts: str, chat: int = 42, **fields: object) -> str:
-        """Send texts to the bot, run a tick and a worker, and return the bot's messages."""
+        """Send texts to the bot, run a tick, a scan and a worker, and return the bot's messages."""
         for text in texts:
             message = {"chat": {"id": chat}, "text": text, **fields}
             self.updates.append({"update_id": len(self.updates), "message": message})
         self.sent_texts.clear()
         self.network.run_rounds(hours=0.1)
+        sync_notifications(self.kay)
         run_worker(self.kay, make_task_runner)
         return "\n".join(self.sent_texts)
 
@@ -96,6 +102,32 @@ def test_operation_for_the_chat_is_a_command_and_no_other_is(
     chat("/count 7", "/count seven copper")
     assert calls == [(7, "copper --erase", False)]
     assert chat("/retry abcd") == chat("/move") == chat("/help")
+
+
+@pytest.mark.costly
+def test_chat_cannot_cancel_a_task_that_is_done(chat: Chat) -> None:
+    task_id = chat("echo hello").split()[1]
+    assert "terminal" in chat(f"/cancel {task_id}")
+    assert homes.count_tasks(chat.kay) == {"done": 1}
+
+
+@pytest.mark.costly
+def test_result_for_the_chat_is_sent_while_other_tasks_are_open(chat: Chat) -> None:
+    start_task(chat.kay, "sleep")
+    chat.updates.append({"update_id": 0, "message": {"chat": {"id": 42}, "text": "echo hello"}})
+    sync_notifications(chat.kay)
+    run_slot(chat.kay, 1, make_task_runner(1))
+    assert chat.sent_texts[-1].endswith("| hello")
+
+
+def test_reader_backs_off_while_telegram_fails(chat: Chat, monkeypatch: pytest.MonkeyPatch) -> None:
+    waits_ms: list[int] = []
+    monkeypatch.setattr("peer.extensions.chat.__main__.sleep_ms", waits_ms.append)
+    rounds = keep_reading(chat.kay)
+    for token in [*[""] * 7, "123:abc", ""]:
+        monkeypatch.setenv("TELEGRAM_TOKEN", token)
+        next(rounds)()
+    assert waits_ms == [2_000, 4_000, 8_000, 16_000, 32_000, 60_000, 60_000, 2_000]
 
 
 def test_telegram_group_and_forwarded_messages_are_ignored(chat: Chat) -> None:

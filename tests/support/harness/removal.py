@@ -20,6 +20,7 @@ from collections.abc import Collection
 from pathlib import Path
 
 from peer.home.extension_points import list_manifests
+from tests.support.peer_cli import PeerCli
 
 ROOT = Path(__file__).resolve().parents[3]
 # These suites check the complete repository's sources and documents.
@@ -61,6 +62,21 @@ def copy_without(names: Collection[str], copy: Path) -> Path:
         if not python.with_name(program.name).exists():
             python.with_name(program.name).symlink_to(program)
     return python
+
+
+def install_only(names: Collection[str], cli: PeerCli) -> PeerCli:
+    """Return commands for the same home that run a copy of the package with only some extensions.
+
+    This is cheap enough for a test. The processes that those commands start run the copy too.
+    """
+
+    def list_ignored(directory: str, entries: list[str]) -> set[str]:
+        is_parent = Path(directory) == ROOT / "peer/extensions"
+        return set(entries) - {"__init__.py", *names} if is_parent else set()
+
+    copy = cli.base / "installation"
+    shutil.copytree(ROOT / "peer", copy / "peer", ignore=list_ignored)
+    return PeerCli(cli.base, cli.env | {"PYTHONPATH": str(copy)}, warm=False)
 
 
 def main(choice: str, *pytest_arguments: str) -> int:

@@ -9,15 +9,15 @@ from typing import NamedTuple, NoReturn, cast
 import click
 
 from peer.extensions.tasks.formatting.tasks import describe_task_state
-from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.progress.start import StartStatus, assess_start, has_passed_baseline
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.models import TaskSummary
+from peer.extensions.tasks.views.notifiers import summarize_notifiers
 from peer.extensions.tasks.views.tasks import summarize_task
 from peer.extensions.tasks.waiting import wait_for_start, wait_for_tasks
-from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row, one_line
+from peer.interfaces.chat import find_notifiers
 from peer.interfaces.cli.errors import print_error
 from peer.interfaces.cli.invocation import Invocation
 from peer.interfaces.cli.operation_commands import build_command
@@ -149,16 +149,15 @@ def report_start(
 def _describe_start(
     peer: LocalPeer, ids: Sequence[str], status: StartStatus
 ) -> tuple[Row, list[str]]:
-    """Return the JSON fields about the start of tasks, and the notes of other extensions."""
+    """Return the JSON fields about the start of tasks, and the notes on notifications."""
     tasks = [*map(peer.home[TaskStore].get, ids)]
     fields: Row = {"may_sleep": status.may_sleep, "start": status}
-    notes = []
+    notifiers = find_notifiers(peer)
+    if notifiers is None:
+        return fields, []
     is_confirmed = not (status.is_pending or status.is_stopped)
-    for hooks in list_hooks(TaskHooks):
-        more_fields, more_notes = hooks.describe_start(peer, tasks, is_confirmed=is_confirmed)
-        fields |= more_fields
-        notes += more_notes
-    return fields, notes
+    summary = summarize_notifiers(peer, notifiers, tasks, is_confirmed=is_confirmed)
+    return fields | {"notifiers": summary}, summary.summary.splitlines()
 
 
 def _print_assurances(peer: LocalPeer, ids: Sequence[str], notes: Sequence[str]) -> None:

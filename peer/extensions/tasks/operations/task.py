@@ -242,7 +242,10 @@ def cancel_task(
     """
     from peer.extensions.tasks.submission.commands import cancel_plan
 
-    id = _get_current(peer, id).id
+    current = _get_current(peer, id)
+    if chat_message and current.state == "done":
+        raise UsageError("that task is done; merge or cancel it in a terminal")
+    id = current.id
     if plan:
         stored = cancel_plan(peer, id, reason)
     else:

@@ -6,7 +6,7 @@ be distinguished from the thief's, so all of them end.
 
 from __future__ import annotations
 
-from peer.extensions.tasks.state_keys import NOTIFIER_STATE, TASK_SIGNER
+from peer.extensions.tasks.state_keys import TASK_SIGNER
 from peer.home.local_peer import LocalPeer
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.members import is_stolen_key
@@ -36,7 +36,6 @@ def list_stolen_signers(peer: LocalPeer) -> list[tuple[str, str]]:
 
 
 def forget_signer(peer: LocalPeer, address: str, key: str) -> None:
-    """Stop tracking a key whose tasks have ended, and drop its notification targets."""
+    """Stop tracking a key whose tasks have ended."""
     with peer.home.db.atomic():
-        peer.home.state.delete(NOTIFIER_STATE[address])
         peer.home.state.delete(TASK_SIGNER[f"{address} {key}"])

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from peer.extensions.tasks.dispatch import assignee, late_reports
 from peer.extensions.tasks.policy import stolen_keys
 from peer.extensions.tasks.replication import (
@@ -37,20 +35,13 @@ from soma_protocol.messages import Item
 from soma_protocol.records import replace
 
 
-def receive_task_message(
-    peer: LocalPeer,
-    item: Item,
-    audience: str,
-    apply: Callable[[LocalPeer, Item], str | None] | None = None,
-) -> str | None:
+def receive_task_message(peer: LocalPeer, item: Item, audience: str) -> str | None:
     """Apply a direct submission, record or event. Must be called inside a transaction.
 
     Args:
         peer: The local peer.
         item: The message.
         audience: The audience of its page.
-        apply: Applies another extension's kind once its signer has passed the same checks, and
-            returns the reason for a refusal.
 
     Returns:
         The problem to report if the message was refused, otherwise None.
@@ -61,7 +52,7 @@ def receive_task_message(
     if reason := _check_signer(peer, item):
         _refuse_message(peer, item, reason)
     else:
-        reason = (apply or _route_message)(peer, item)
+        reason = _route_message(peer, item)
     return None if reason is None else f"task message {item.id[:8]} refused: {reason}"
 
 

@@ -11,7 +11,6 @@ from collections.abc import Container, Sequence
 from typing import Any
 
 from peer.bus.mail.updates import send_update
-from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.lifecycle import faults, updates
 from peer.extensions.tasks.lifecycle.states import is_unaccepted
 from peer.extensions.tasks.policy.notifiers import choose_notifiers
@@ -28,6 +27,7 @@ from peer.extensions.tasks.wire.tasks import State
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
+from peer.interfaces.chat import NotifierHooks
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.members import find_epoch
 from soma_protocol import canonical
@@ -109,8 +109,8 @@ def send_submissions(peer: LocalPeer, *, may_pack: bool = True) -> list[str]:
         ):
             continue
         try:
-            for hooks in list_hooks(TaskHooks):
-                recipients += hooks.queue_messages(peer)
+            for hooks in list_hooks(NotifierHooks):
+                recipients += hooks.queue_targets(peer)
             if _send_batch(peer, coordinator, tasks):
                 recipients.append(coordinator)
         except (OSError, SomaError) as error:

@@ -27,7 +27,7 @@ from peer.extensions.tasks.dispatch.launcher import (
     update_inhibitor,
 )
 from peer.extensions.tasks.dispatch.shell_logins import wait_with_login
-from peer.extensions.tasks.hooks import TaskHooks, WorkerStage
+from peer.extensions.tasks.hooks import TaskHooks
 from peer.extensions.tasks.learning import feedback, lessons
 from peer.extensions.tasks.lifecycle import faults, merge_state, transitions
 from peer.extensions.tasks.lifecycle.incidents import record_incident
@@ -53,6 +53,7 @@ from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.child_process import kill_leftover_processes
 from peer.home.processes.departure import DEPARTURE_REASON, is_departing
+from peer.interfaces.chat import NotifierHooks
 from peer.platform.sleep import SleepInhibitor
 from peer.trust.approvals.kinds import withdraw_obsolete_requests
 
@@ -108,17 +109,17 @@ def _run_until_idle(
     merge_thread: MergeQueueThread,
 ) -> int:
     total = 0
-    _run_jobs(peer, "start")
     while True:
         faults.review_fault(peer)
         recover_orphaned_tasks(peer)
         artifacts.unpack_all(peer)
-        _run_jobs(peer, "before_tasks")
+        for task_hooks in list_hooks(TaskHooks):
+            task_hooks.run_jobs(peer)
         _dispatch_tasks(peer)
         count = _run_in_free_slot(peer, make_runner)
         total += count or 0
         merge_thread.wake()
-        _run_jobs(peer, "after_tasks")
+        _notify_user(peer)
         for hooks in list_hooks(AttemptHooks):
             hooks.release_workspaces(peer)
         if merge_thread.is_busy:
@@ -180,7 +181,7 @@ def run_slot(peer: LocalPeer, slot: int, runner: TaskRunner) -> int:
         assign.sync_tasks(peer, [task], in_background=True)
         if task.leaves_lesson:
             lessons.publish_lessons_now(peer)
-        _run_jobs(peer, "after_tasks", task)
+        _notify_user(peer)
         count += 1
 
 
@@ -218,9 +219,10 @@ def _reserve_daily_portion(peer: LocalPeer, task: Task) -> bool:
     return True
 
 
-def _run_jobs(peer: LocalPeer, stage: WorkerStage, task: Task | None = None) -> None:
-    for hooks in list_hooks(TaskHooks):
-        hooks.run_jobs(peer, stage, task)
+def _notify_user(peer: LocalPeer) -> None:
+    """Report the end of work at once, because without the service the next tick may be far off."""
+    for hooks in list_hooks(NotifierHooks):
+        hooks.send_due(peer)
 
 
 def recover_orphaned_tasks(peer: LocalPeer) -> None:

@@ -1,16 +1,15 @@
-"""Build the notifications about stalled tasks from the verdicts of `assess_progress`.
+"""Find the stalled tasks about which to notify, from the verdicts of `assess_progress`.
 
 A dead coordinator cannot report itself. Its workers and standbys do, and so do the user's other
-machines if its last `NotifierState` said that it had tasks without a standby.
+machines if it has announced that it had tasks without a standby.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from peer.extensions.chat.content import Notification, build_item_notification
-from peer.extensions.chat.notifier_exchange import load_states
 from peer.extensions.tasks.lifecycle.leases import MIN_LEASE_MS
+from peer.extensions.tasks.lifecycle.states import OPEN_STATES
 from peer.extensions.tasks.policy.notifiers import may_notify
 from peer.extensions.tasks.progress import machines
 from peer.extensions.tasks.progress.assess import assess_progress, assess_standby_entry
@@ -19,11 +18,9 @@ from peer.extensions.tasks.storage.standby import StandbyStore
 from peer.extensions.tasks.storage.store import TaskStore
 from peer.extensions.tasks.views.progress import list_pending_tasks, list_progress_items
 from peer.home.local_peer import LocalPeer
+from peer.interfaces.chat import find_notifiers
 from peer.interfaces.views.models import ActionItem, make_action_item
 from peer.trust.members import is_own_machine
-
-# The progress codes of stalls that a coordinator cannot see.
-_SUBMITTER_CODES = ("commits_missing", "unconfirmed", "unsent")
 
 
 def list_stall_items(peer: LocalPeer, others: Sequence[ActionItem]) -> list[ActionItem]:
@@ -39,6 +36,23 @@ def list_stall_items(peer: LocalPeer, others: Sequence[ActionItem]) -> list[Acti
     return [*{item.subject: item for item in items if item.severity == "critical"}.values()]
 
 
+def may_stall(peer: LocalPeer) -> bool:
+    """Return whether this machine may have to report a stall, which changes nothing in its home."""
+    return bool(
+        any(
+            task.state not in ("scheduled", "needs_input", "review") and may_notify(peer, task)
+            for task in peer.home[TaskStore].list_by_state(OPEN_STATES)
+        )
+        or _list_without_standby(peer)
+        or peer.home[StandbyStore].list_active()
+    )
+
+
+def _list_without_standby(peer: LocalPeer) -> frozenset[str]:
+    notifiers = find_notifiers(peer)
+    return notifiers.without_standby if notifiers else frozenset()
+
+
 def lacks_standby(peer: LocalPeer) -> bool:
     """Return whether another machine's tasks would stall if this one failed."""
     return any(
@@ -52,9 +66,7 @@ def lacks_standby(peer: LocalPeer) -> bool:
 def _list_dead_coordinators(peer: LocalPeer) -> Iterator[ActionItem]:
     """Yield the silent coordinators of tasks that are neither submitted nor coordinated here."""
     addresses = {
-        address
-        for address, state in load_states(peer).items()
-        if state.lacks_standby and is_own_machine(peer, address)
+        address for address in _list_without_standby(peer) if is_own_machine(peer, address)
     }
     # The submitter has better information.
     addresses -= {task.coordinator for task in peer.home[TaskStore].list_own_replicas()}
@@ -75,19 +87,3 @@ def _list_dead_coordinators(peer: LocalPeer) -> Iterator[ActionItem]:
         if absence and (absence.state, absence.code) == ("stalled", "silent"):
             text = f"{absence.reason}; it had unfinished tasks, and no standby has taken over"
             yield make_action_item(peer, "stalled", f"silent:{name}", text, absence.remedy)
-
-
-def build_stall_notification(peer: LocalPeer, item: ActionItem) -> Notification:
-    """Return a notification whose key stays the same while the duration and the tasks change."""
-    code, _, name = item.subject.partition(":")
-    tasks = tuple(map(peer.home[TaskStore].get, item.tasks))
-    key = f"stalled:{item.subject}"
-    neighbour = peer.home.neighbours.all().get(name) if code == "silent" else None
-    if neighbour is not None:
-        key += f":{neighbour.epoch}:{neighbour.seq}"
-    return Notification(
-        key,
-        build_item_notification(peer, item).text,
-        is_shared=neighbour is not None or any(task.options.is_remote for task in tasks),
-        tasks=() if code in _SUBMITTER_CODES else tasks,
-    )

@@ -1,0 +1,138 @@
+"""The chat's process, which a tick starts with the recorded environment.
+
+    python -m peer.extensions.chat FOLDER '{"share": ..., "stays": ...}'
+
+Without `stays`, it reads the chat, sends the due notifications and exits. With it, one thread does
+each of these until the service stops or restarts, or the installation, the peer's files or the
+recorded connection variables change. The daemon then starts a new process.
+
+Both threads store their progress after each message, so the process may be killed at any time.
+"""
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from dataclasses import replace
+from functools import partial
+from threading import Lock, Thread
+
+from peer.bus.health.crash_log import log_crash
+from peer.extensions.chat import telegram
+from peer.extensions.chat.scan import READ_LOCK, has_targets, is_scan_due
+from peer.extensions.chat.settings import TELEGRAM
+from peer.extensions.chat.sync import find_bot_to_read, sync_notifications
+from peer.home.clock import sleep_ms
+from peer.home.environment import load_connection
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage.paths import get_home_root, read_identity
+from peer.service.daemon.supervisor import hold_lock
+from peer.service.daemon.upgrade import is_installation_replaced
+from peer.service.scheduling.service import read_service_status
+
+MIN_BACKOFF_MS = 2_000
+MAX_BACKOFF_MS = 60_000
+_POLL_INTERVAL_MS = 500
+_MAX_SCAN_PAUSE_MS = 5_000
+_ELECTION_INTERVAL_MS = 10_000
+_STOP_TIMEOUT_S = 3
+
+# A loop does one round of work for each `next`, and yields the wait before the following round.
+Loop = Callable[[LocalPeer], Iterator[Callable[[], None]]]
+
+
+def main(folder: str, options_json: str) -> None:
+    """Run the chat of the peer in a directory; the module's docstring has the options."""
+    options = json.loads(options_json)
+    with _open_logged_peer(folder, options["share"]) as peer:
+        service_pid = read_service_status(folder).pid
+        if options["stays"] and service_pid and has_targets(peer):
+            _serve(peer, folder, service_pid)
+        else:
+            sync_notifications(peer)
+
+
+@contextmanager
+def _open_logged_peer(folder: str, share: str) -> Iterator[LocalPeer]:
+    """Open a peer for the calling thread. A shared folder that hangs ends the process."""
+    identity = read_identity(folder)
+    if not identity.uses_share(share):
+        identity = replace(identity, share=share)
+    peer = open_peer(folder, identity, watchdog=True)
+    with closing(peer.home), log_crash(peer, "chat"):
+        yield peer
+
+
+def _serve(peer: LocalPeer, folder: str, service_pid: int) -> None:
+    """Run the loops until one fails or this process is outdated."""
+    home = get_home_root(folder)
+    connection = load_connection(home)
+
+    def is_current() -> bool:
+        return (
+            not (is_installation_replaced() or peer.is_outdated())
+            and read_service_status(folder).pid == service_pid
+            and load_connection(home) == connection
+        )
+
+    with hold_lock(folder, READ_LOCK) as is_locked:
+        if not is_locked:
+            return
+        loops = [keep_sending, keep_reading] if peer.settings[TELEGRAM].chat else [keep_sending]
+        threads = [_LoopThread(loop, folder, peer.identity.share) for loop in loops]
+        for thread in threads:
+            thread.start()
+        while is_current() and all(thread.is_alive() for thread in threads):
+            sleep_ms(_POLL_INTERVAL_MS)
+        for thread in threads:  # A round that is cut off could send its last text again.
+            thread.working.acquire(timeout=_STOP_TIMEOUT_S)
+
+
+class _LoopThread(Thread):
+    """Runs one loop with a database connection of its own, and holds `working` between waits."""
+
+    def __init__(self, loop: Loop, folder: str, share: str) -> None:
+        super().__init__(daemon=True)
+        self.working = Lock()
+        self._loop = loop
+        self._folder = folder
+        self._share = share
+
+    def run(self) -> None:
+        with _open_logged_peer(self._folder, self._share) as peer:
+            rounds = self._loop(peer)
+            while True:
+                with self.working:
+                    wait = next(rounds)
+                wait()
+
+
+def keep_sending(peer: LocalPeer) -> Iterator[Callable[[], None]]:
+    """Scan whenever that is due. A slow scan is followed by a longer pause."""
+    while True:
+        started_ms = peer.clock.monotonic_ms()
+        if is_scan_due(peer):
+            sync_notifications(peer)  # It leaves the chat to the holder of `READ_LOCK`.
+        duration_ms = min(peer.clock.monotonic_ms() - started_ms, _MAX_SCAN_PAUSE_MS)
+        yield partial(sleep_ms, max(duration_ms, _POLL_INTERVAL_MS))
+
+
+def keep_reading(peer: LocalPeer) -> Iterator[Callable[[], None]]:
+    """Handle each message as it arrives, with backoff after failures. Requires `READ_LOCK`."""
+    backoff_ms = 0
+    while True:
+        bot = find_bot_to_read(peer)
+        if bot is None:
+            yield partial(sleep_ms, _ELECTION_INTERVAL_MS)
+        elif telegram.process_chat(peer, bot):
+            backoff_ms = 0
+            yield partial(telegram.wait_for_update, peer, bot)
+        else:
+            backoff_ms = min(2 * backoff_ms or MIN_BACKOFF_MS, MAX_BACKOFF_MS)
+            yield partial(sleep_ms, backoff_ms)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,156 @@
+"""The contract between the extension that notifies the user and the extensions that have news.
+
+Neither side requires the other. A critical action item becomes a notification, and an operation
+with the caller `chat` becomes a chat command, so most extensions need nothing from this module.
+`ChatHooks` is for the rest. `NotifierHooks` leads the other way.
+
+A tick of a machine with notification targets loads the subclasses, so their modules import little.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, NamedTuple
+
+from peer.home.extension_points import list_hooks
+from peer.home.text import one_line, truncate
+
+if TYPE_CHECKING:
+    from peer.home.local_peer import LocalPeer
+    from peer.interfaces.views.models import ActionItem
+
+PLAIN_TEXT = ""  # The key of the `ChatCommand` that takes a message without a command.
+_MAX_LINE_CHARS = 500
+_MAX_QUOTE_ROW_CHARS = 1_000
+_MAX_QUOTE_CHARS = 6_000
+
+
+class Notification(NamedTuple):
+    """A text for the user.
+
+    Attributes:
+        key: Identifies the event. A channel receives each key once.
+        text: The plain text, which may quote agents and other peers.
+        item: The action item that it reports, if any.
+        reply: The command and the short ID that a reply in a chat stands for, if any.
+        is_shared: Whether it also goes to the targets of the user's other machines.
+        is_chat_only: Whether it goes to no target but the chat in this machine's settings.
+        senders: The addresses of other machines that send it instead, if all serve the target.
+    """
+
+    key: str
+    text: str
+    item: ActionItem | None = None
+    reply: str = ""
+    is_shared: bool = False
+    is_chat_only: bool = False
+    senders: frozenset[str] = frozenset()
+
+
+class ChatCommand(NamedTuple):
+    """A command of a chat that is not derived from an operation.
+
+    Attributes:
+        arguments: The name of each of its arguments, which are single words.
+        summary: Its sentence in the help.
+        run: Takes the peer, the text after the command and the message's ID, and returns the
+            reply. It may get a message again after a crash, and may raise `SomaError`.
+    """
+
+    arguments: Sequence[str]
+    summary: str
+    run: Callable[[LocalPeer, str, str], str]
+
+
+class Activity(NamedTuple):
+    """An extension's unfinished work, as far as it matters to notifications.
+
+    Attributes:
+        may_stall: Whether it can come to need the user although nothing changes in the home.
+        lacks_standby: Whether another machine's work would stop if this one failed.
+    """
+
+    may_stall: bool = False
+    lacks_standby: bool = False
+
+
+class ChatHooks:
+    """An extension's part in notifications and in a chat."""
+
+    def summarize_news(self, peer: LocalPeer) -> str:
+        """Return a text that changes when there may be a new notification. It must be cheap."""
+        return ""
+
+    def revise_notifications(
+        self, peer: LocalPeer, notifications: list[Notification]
+    ) -> list[Notification]:
+        """Return the complete list, which starts with one for each critical action item."""
+        return notifications
+
+    def assess_activity(self, peer: LocalPeer) -> Activity:
+        """Describe the unfinished work about which this machine may have to notify."""
+        return Activity()
+
+    def list_directories(self, peer: LocalPeer) -> Sequence[str]:
+        """Return the directories whose secrets must be masked in all texts for the user."""
+        return ()
+
+    def list_commands(self) -> Mapping[str, ChatCommand]:
+        """Return further commands by their first word, such as `/show`, or by `PLAIN_TEXT`."""
+        return {}
+
+
+class Notifiers(NamedTuple):
+    """The local knowledge of the machines that can notify the user, as sets of full addresses.
+
+    Attributes:
+        has_targets: Whether any machine of the user has a target in its settings.
+        supplied: The user's machines that have, or have been sent, such a target.
+        serving: The machines that have announced that they serve any target.
+        without_standby: The machines that have announced `Activity.lacks_standby`.
+    """
+
+    has_targets: bool
+    supplied: frozenset[str]
+    serving: frozenset[str]
+    without_standby: frozenset[str]
+
+
+class NotifierHooks:
+    """The calls to the extension that sends notifications."""
+
+    def send_due(self, peer: LocalPeer) -> None:
+        """Send the due notifications, unless the service does. A tick must not wait for this."""
+
+    def queue_targets(self, peer: LocalPeer) -> list[str]:
+        """Queue the local targets for the machines that lack them, and return their addresses."""
+        return []
+
+    def describe_notifiers(self, peer: LocalPeer) -> Notifiers | None:
+        """Return the machines that can notify the user."""
+        return None
+
+
+def find_notifiers(peer: LocalPeer) -> Notifiers | None:
+    """Return the machines that can notify the user, or None if no extension sends notifications."""
+    return next((hooks.describe_notifiers(peer) for hooks in list_hooks(NotifierHooks)), None)
+
+
+def build_item_notification(item: ActionItem) -> Notification:
+    """Return the notification for an action item."""
+    text = one_line(item.text, _MAX_LINE_CHARS)
+    key = f"{item.kind}:{item.subject} {text}"
+    if item.kind == "paused_agent":  # Further agents that pause for the same reason are no news.
+        key = f"{item.kind}:{text.partition(': ')[2]}"
+    reply = f"/reply {item.id[:8]}" if item.kind == "message" and item.id else ""
+    return Notification(key, f"! {text}\n→ {one_line(item.remedy, _MAX_LINE_CHARS)}", item, reply)
+
+
+def quote_text(text: str) -> str:
+    """Put each line of untrusted text on a new line after `|`, and truncate very long text."""
+    rows = [
+        line[offset : offset + _MAX_QUOTE_ROW_CHARS]
+        for line in text.splitlines()
+        for offset in range(0, len(line) or 1, _MAX_QUOTE_ROW_CHARS)
+    ]
+    return truncate("".join(f"\n| {row}" for row in rows), _MAX_QUOTE_CHARS)
