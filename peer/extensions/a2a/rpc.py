@@ -18,6 +18,7 @@ from peer.extensions.a2a.tasks import STATE_PREFIX, TERMINAL_STATES, build_task,
 from peer.home.text import Row
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.views.status import list_neighbours
+from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import NotFoundError, SomaError, UsageError
 
 MAX_OPEN_TASKS = 20  # Each may take one of the places for requests to the stewards.
@@ -96,10 +97,12 @@ def _record_request(peer: Peer, request_id: str, member: str, submission: Submis
 def _send_message(peer: Peer, member: str, submission: Submission, earlier: Sequence[str]) -> str:
     """Send a message, in the thread of the `earlier` ones, and return its id."""
     parent = peer.home.messages.get(earlier[-1], cancelled=True) if earlier else None
+    # An agent's final text goes to the sender only if that has asked a question.
+    is_agent = bool(get_authorization(peer.local).get_host(member))
     sent = send_items(
         peer.local,
         [peer.local.full_address(member)],  # A short name could be that of a local agent.
-        [build_message_body("note", submission.text, ())],
+        [build_message_body("question" if is_agent else "note", submission.text, ())],
         re=parent.id if parent else None,
         thread=parent.thread if parent else None,
         record_ids=lambda ids: _record_request(peer, ids[0], member, submission),

@@ -36,6 +36,8 @@ from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
 from tests.support.web_client import WebClient, list_get_routes
 
+pytestmark = pytest.mark.extensions("tasks")
+
 __all__ = ["cli"]  # A fixture.
 
 ADDRESS = "127.0.0.1:8421"

@@ -31,6 +31,7 @@ NGINX = shutil.which("nginx", path=f"{os.environ['PATH']}{os.pathsep}/usr/sbin")
 pytestmark = [
     pytest.mark.integration,
     pytest.mark.skipif(NGINX is None or find_spec("a2a") is None, reason="needs nginx and a2a-sdk"),
+    pytest.mark.extensions("tasks"),
 ]
 # Besides the guide's locations, this forwards every path, and nginx rewrites Host to 127.0.0.1.
 NGINX_CONFIG = """

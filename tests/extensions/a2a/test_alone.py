@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import socket
 import subprocess
 from pathlib import Path
 from typing import Any
@@ -13,6 +12,8 @@ import pytest
 from peer.home.http import send_request
 from tests.support.harness.removal import install_only
 from tests.support.peer_cli import make_network
+from tests.support.polling import wait_until
+from tests.support.servers.ports import reserve_port
 
 pytestmark = pytest.mark.integration
 
@@ -36,29 +37,30 @@ def test_agent_answers_a_message_and_tasks_are_neither_offered_nor_taken(tmp_pat
     )
     cli("tick", "--all")
     cli.tick_all()
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = str(probe.getsockname()[1])
+    port = str(reserve_port())
     arguments = ("web", "--a2a", "--as", "scout", "--port", port, "--json")
     with install_only(["a2a"], cli).start(*arguments, stdout=subprocess.PIPE) as server:
-        try:
-            assert server.stdout is not None
-            printed = json.loads(server.stdout.readline())
+        assert server.stdout is not None
+        printed = json.loads(server.stdout.readline())
 
-            def call(path: str, params: dict[str, Any] | None = None) -> Any:
-                """Return the body of a response, or its status after a failure."""
-                body = params and {"id": 1, "method": "SendMessage", "params": params}
-                headers = {"Authorization": f"Bearer {printed['token']}"}
-                response = send_request(printed["url"] + path, body, headers, 60, use_proxy=False)
-                return json.loads(response.text) if response.status == 200 else response.status
+        def call(path: str, params: dict[str, Any] | None = None) -> Any:
+            """Return the body of a response, or its status after a failure."""
+            body = params and {"id": 1, "method": "SendMessage", "params": params}
+            headers = {"Authorization": f"Bearer {printed['token']}"}
+            response = send_request(printed["url"] + path, body, headers, 60, use_proxy=False)
+            return json.loads(response.text) if response.status == 200 else response.status
 
-            card = call("/ops/.well-known/agent-card.json")
-            assert [skill["id"] for skill in card["skills"]] == ["message"]
-            assert "task" not in card["description"]
-            params = {"message": {"parts": [{"text": "Any news?"}]}}
-            assert call("/ops/tasks/.well-known/agent-card.json") == 404
-            assert call("/ops/tasks", params) == 404
-            assert call("/ops", params | {"metadata": {"skill": "task"}})["error"]["code"] == -32602
-            [artifact] = call("/ops", params)["result"]["task"]["artifacts"]
-            assert artifact["parts"] == [{"text": "sunny"}]
-        finally:
-            server.kill()
+        card = call("/ops/.well-known/agent-card.json")
+        assert [skill["id"] for skill in card["skills"]] == ["message"]
+        assert "task" not in card["description"]
+        params: dict[str, Any] = {"message": {"messageId": "1", "parts": [{"text": "Any news?"}]}}
+        assert call("/ops/tasks/.well-known/agent-card.json") == 404
+        assert call("/ops/tasks", params) == 404
+        assert call("/ops", params | {"metadata": {"skill": "task"}})["error"]["code"] == -32602
+        params["configuration"] = {"returnImmediately": True}
+        task = wait_until(  # A repeated call has no further effect.
+            lambda: call("/ops", params)["result"]["task"],
+            satisfies=lambda task: task["status"]["state"] == "TASK_STATE_COMPLETED",
+            interval_s=1.5,  # The server limits the rate of messages.
+        )
+        assert [artifact["parts"] for artifact in task["artifacts"]] == [[{"text": "sunny"}]]

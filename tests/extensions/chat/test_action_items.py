@@ -6,6 +6,7 @@ from typing import get_args
 
 import pytest
 
+pytest.importorskip("peer.extensions.sessions")
 pytest.importorskip("peer.extensions.tasks")
 
 from peer.extensions.chat.sync import list_notifications
@@ -26,6 +27,8 @@ from tests.support.network import make_network
 from tests.support.tasks import submit
 from tests.support.tasks.network import make_governed_network, start_task
 from tests.support.views import assert_views_agree, read_as_agent
+
+pytestmark = pytest.mark.extensions("sessions", "tasks")
 
 PROBLEM_KINDS = """
     auto_send_limit blocked_download conflicting_documents conflicting_root dead_peer

@@ -11,6 +11,8 @@ pytest.importorskip("peer.extensions.tasks")
 from tests.support.sample_operation import install_sample_operation
 from tests.support.tasks.night import ALL, Night, night
 
+pytestmark = pytest.mark.extensions("tasks")
+
 __all__ = ["night"]
 
 

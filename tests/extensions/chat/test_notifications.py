@@ -32,6 +32,8 @@ from tests.support.tasks import commands, submit
 from tests.support.tasks.cli import open_local_peer
 from tests.support.tasks.network import make_governed_network, make_run_rule, start_task
 
+pytestmark = pytest.mark.extensions("tasks")
+
 SECRET = "copper-key"
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+pytest.importorskip("peer.extensions.sessions")
 pytest.importorskip("peer.extensions.tasks")
 
 from peer.extensions.chat import notifier_exchange as notifiers
@@ -38,7 +39,7 @@ PLAN = "".join(
 )
 
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.extensions("sessions", "tasks")]
 
 
 def list_notifiers(peer: LocalPeer, tasks: Sequence[Task]) -> tuple[str, ...]:

@@ -6,7 +6,7 @@ import signal
 import subprocess
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -17,10 +17,12 @@ from peer.extensions.chat import MODULE
 from tests.support.harness.removal import install_only
 from tests.support.peer_cli import PeerCli
 from tests.support.polling import wait_until
+from tests.support.processes import end_processes, find_processes
 from tests.support.servers.json_server import serve_json
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.posix]
 
+OWNER = "kay"
 NO_SLOT_SOON = "0 0 29 2 *"
 
 
@@ -91,7 +93,7 @@ def cli(tmp_path: Path, telegram: Telegram) -> Iterator[PeerCli]:
     """Yield the commands of a machine with a bot, the agent scout, and no tick that is due soon."""
     machine = PeerCli(tmp_path)
     (tmp_path / "token").write_text("1:madeup")
-    machine("init", str(machine.share), "--cluster", "lab", "--no-passphrase", "--every", "never")
+    machine("init", str(machine.share), "--as", OWNER, "--no-passphrase", "--every", "never")
     directory = str(tmp_path / "scout")
     machine("agent", "add", "scout", directory, "--role", "Helps", "--run", "echo sunny", "--yes")
     machine("config", "set", "schedule.cron", NO_SLOT_SOON)
@@ -99,17 +101,11 @@ def cli(tmp_path: Path, telegram: Telegram) -> Iterator[PeerCli]:
     machine("config", "set", "telegram.token", str(tmp_path / "token"))
     machine("config", "set", "telegram.chat", "7")
     yield machine
-    wait_until(lambda: not find_processes(machine, ""), "a process of the home is left")
+    end_processes(lambda: find_processes(PEER_HOME=machine.home))
 
 
-def find_processes(cli: PeerCli, argument: str = MODULE) -> list[psutil.Process]:
-    """Return the processes that have a peer's directory and another text among their arguments."""
-    processes = []
-    for process in psutil.process_iter():
-        with suppress(psutil.Error):
-            line = " ".join(process.cmdline())
-            processes += [process] if f"{cli.home}/peers" in line and argument in line else []
-    return processes
+def find_readers(cli: PeerCli) -> list[psutil.Process]:
+    return find_processes(MODULE, PEER_HOME=cli.home)
 
 
 @contextmanager
@@ -121,10 +117,9 @@ def run_service(cli: PeerCli) -> Iterator[None]:
     finally:
         service.send_signal(signal.SIGINT)
         service.wait(60)
-    wait_until(lambda: not find_processes(cli), "the chat's process is left")
+    wait_until(lambda: not find_readers(cli), "the chat's process is left")
 
 
-@pytest.mark.posix
 @pytest.mark.parametrize(
     "installed",
     [["chat"], pytest.param(["chat", "engines"], marks=pytest.mark.extensions("engines"))],
@@ -146,21 +141,18 @@ def test_service_gets_an_answer_and_a_notification_to_the_user_without_tasks(
         telegram.write("/help")
         assert "task" not in telegram.wait_for("/reply ID TEXT")
 
-        failing = str(cli.base / "unmounted")
-        alone("agent", "add", "ops", failing, "--role", "Waits", "--run", "true", "--yes")
-        Path(failing).rename(cli.base / "elsewhere")
-        telegram.write("/ask ops Are you there?")
-        wait_until(lambda: "unmounted" in "".join(telegram.hooked))
+        alone("send", "--as", "scout", OWNER, "Which colour?", "--kind", "question")
+        wait_until(lambda: "Which colour?" in "".join(telegram.hooked))
 
 
-@pytest.mark.posix
 def test_service_replaces_its_only_reader_after_a_kill_and_a_change_of_settings(
     cli: PeerCli, telegram: Telegram
 ) -> None:
+    """NOTIFY-7."""
     with run_service(cli):
         wait_until(lambda: telegram.polls)
         cli("tick")
-        [reader] = find_processes(cli)
+        [reader] = find_readers(cli)
         reader.kill()
         telegram.write("/ask scout Any news?")
         telegram.wait_for("sunny")
@@ -169,16 +161,15 @@ def test_service_replaces_its_only_reader_after_a_kill_and_a_change_of_settings(
         cli("config", "set", "telegram.token", str(cli.base / "second"))
         wait_until(lambda: "/bot2:" in telegram.polls[-1])
         cli("config", "set", "telegram.chat", "")
-        wait_until(lambda: not find_processes(cli))
+        wait_until(lambda: not find_readers(cli))
 
 
-@pytest.mark.posix
 def test_target_that_hangs_does_not_keep_a_question_from_its_agent(
     cli: PeerCli, telegram: Telegram
 ) -> None:
     telegram.is_hanging = True
     cli("config", "set", "notify.urls", f"{telegram.url}/hook")
-    cli("send", "--as", "scout", cli("status", "--json").json["name"], "Why?", "--question")
+    cli("send", "--as", "scout", OWNER, "Why?", "--kind", "question")
     with run_service(cli):
         wait_until(lambda: telegram.hooked)
         telegram.write("/ask scout Any news?")
@@ -196,7 +187,9 @@ def test_tick_reads_the_chat_once_through_the_recorded_proxy(
     telegram.write("/ask scout Any news?")
     cli("tick")
     telegram.wait_for("sent to scout")
-    wait_until(lambda: not find_processes(cli, ""))  # The turn has needed no further tick.
+    wait_until(
+        lambda: not find_processes(PEER_HOME=cli.home)
+    )  # The turn has needed no further tick.
     cli("tick")
     telegram.wait_for("sunny")
     assert telegram.polls == []

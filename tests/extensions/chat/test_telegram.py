@@ -26,6 +26,8 @@ from tests.support.servers.json_server import serve_json
 from tests.support.tasks import submit
 from tests.support.tasks.network import make_governed_network, make_run_rule, start_task
 
+pytestmark = pytest.mark.extensions("tasks")
+
 
 class Chat:
     """A fake Telegram chat with the bot of the steward kay."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
@@ -29,7 +29,9 @@ def serve_json(
         def do_POST(self) -> None:
             body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
             requests.append(body | {"path": self.path, "headers": dict(self.headers)})
-            self.send_body(*respond(body | {"path": self.path}))
+            response = respond(body | {"path": self.path})
+            with suppress(ConnectionError):  # A client may leave while its request is held.
+                self.send_body(*response)
 
         def do_GET(self) -> None:
             page = (pages or {}).get(self.path)
