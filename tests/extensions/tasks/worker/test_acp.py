@@ -547,5 +547,5 @@ def test_notification_that_shortens_a_request_names_the_command_that_shows_it(
     harness.save_setting("work.tools", "Edit")
     harness.agent.write_script([{"ask": build_command(f"make test{' ' * 2_000}; make deploy")}])
     short_id = harness.run_task().id[:8]
-    [question] = [item for item in list_notifications(harness.peer) if item.asking_task]
+    [question] = [item for item in list_notifications(harness.peer) if item.reply]
     assert f"peer task show {short_id}" in question.text
