@@ -15,7 +15,6 @@ from peer.extensions.sessions.runtime import registry
 from peer.extensions.tasks.policy import notifiers as policy
 from peer.extensions.tasks.storage.options import TaskOptions
 from peer.extensions.tasks.storage.rows import Task
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.transfer import submissions
 from peer.extensions.tasks.views.notifiers import summarize_notifiers
 from peer.home.config import settings

@@ -14,7 +14,6 @@ from peer.extensions.chat import telegram
 from peer.extensions.chat.__main__ import keep_reading
 from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.chat.sync import sync_notifications
-from peer.extensions.tasks.submission import submit
 from peer.extensions.tasks.worker.loop import run_slot, run_worker
 from peer.extensions.tasks.worker.methods import make_task_runner
 from peer.home.config import settings
