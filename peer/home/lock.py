@@ -26,6 +26,8 @@ SETUP_LOCK = "setup.lock"  # In the home. Held while a setup creates or joins a 
 WEB_LOCK = "web.lock"  # Held by the dashboard's server.
 _RETRY_INTERVAL_MS = 50
 _MAX_ATTEMPTS = 6_000  # Five minutes in total, because the holder may be waiting for a passphrase.
+_HOLD_ATTEMPTS = 5
+_HOLD_RETRY_MS = 30
 _POLL_LOCK = "glance.lock"
 
 
@@ -48,6 +50,21 @@ def try_acquire(folder: str | None, name: str = TICK_LOCK) -> Iterator[bool]:
         ):
             sleep_ms(_RETRY_INTERVAL_MS)
         yield acquired
+
+
+@contextmanager
+def hold_lock(folder: str, name: str) -> Iterator[bool]:
+    """Take a lock for the `with` block, and yield whether that worked.
+
+    It is tried several times, because other commands hold a lock briefly to test it.
+    """
+    for _ in range(_HOLD_ATTEMPTS):
+        with try_acquire(folder, name) as acquired:
+            if acquired:
+                yield True
+                return
+        sleep_ms(_HOLD_RETRY_MS)
+    yield False
 
 
 @contextmanager

@@ -18,7 +18,7 @@ through action items, operations and `peer.interfaces.chat`.
 
 from peer.home.manifest import Manifest
 
-MODULE = __name__  # The entry point of the chat's process.
+MODULE = "peer.extensions.chat"  # The entry point of the chat's process.
 
 
 class Extension(Manifest):

@@ -27,8 +27,8 @@ from peer.extensions.chat.sync import find_bot_to_read, sync_notifications
 from peer.home.clock import sleep_ms
 from peer.home.environment import load_connection
 from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.lock import hold_lock
 from peer.home.storage.paths import get_home_root, read_identity
-from peer.service.daemon.supervisor import hold_lock
 from peer.service.daemon.upgrade import is_installation_replaced
 from peer.service.scheduling.service import read_service_status
 

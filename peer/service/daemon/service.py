@@ -14,14 +14,9 @@ from contextlib import suppress
 from peer.home import lock
 from peer.home.agent_facts import find_host_folder
 from peer.home.clock import SystemClock
+from peer.home.lock import hold_lock
 from peer.home.storage.paths import Identity, list_identities, write_private
-from peer.service.daemon.supervisor import (
-    DaemonSpec,
-    EventFields,
-    Supervisor,
-    hold_lock,
-    run_hand_back,
-)
+from peer.service.daemon.supervisor import DaemonSpec, EventFields, Supervisor, run_hand_back
 from peer.service.daemon.upgrade import is_installation_replaced, restart_after_upgrade
 from peer.service.scheduling import service
 from soma_protocol.errors import HomeError, SomaError

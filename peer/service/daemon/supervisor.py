@@ -11,14 +11,15 @@ from __future__ import annotations
 import json
 import subprocess
 import threading
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field
 from queue import Empty, SimpleQueue
 from typing import Any, NamedTuple
 
 from peer.home import lock
-from peer.home.clock import Clock, sleep_ms
+from peer.home.clock import Clock
+from peer.home.lock import hold_lock
 from peer.home.processes.departure import DEPARTURE_TIMEOUT_S
 from peer.home.storage.reserve import make_room
 from peer.home.version import PACKAGE_ROOT, python_command
@@ -36,8 +37,6 @@ STABLE_UPTIME_MS = 60_000  # After this uptime, an exit resets the restart backo
 KILL_TIMEOUT_MS = 10_000
 _POLL_INTERVAL_MS = 5_000
 _EXIT_POLL_INTERVAL_MS = 100
-_LOCK_ATTEMPTS = 5
-_LOCK_RETRY_MS = 30
 
 EventFields = dict[str, Any]
 
@@ -48,21 +47,6 @@ class DaemonSpec(NamedTuple):
     name: str
     folder: str
     share: str
-
-
-@contextmanager
-def hold_lock(folder: str, name: str) -> Iterator[bool]:
-    """Take a lock for the `with` block, and yield whether that worked.
-
-    It is tried several times, because other commands hold a lock briefly to test it.
-    """
-    for _ in range(_LOCK_ATTEMPTS):
-        with lock.try_acquire(folder, name) as acquired:
-            if acquired:
-                yield True
-                return
-        sleep_ms(_LOCK_RETRY_MS)
-    yield False
 
 
 def run_hand_back(specs: Sequence[DaemonSpec]) -> None:

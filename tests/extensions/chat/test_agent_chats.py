@@ -14,6 +14,7 @@ from peer.extensions.chat.scan import is_scan_due
 from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.chat.sync import list_notifications, sync_notifications
 from peer.home.config.settings import build_settings
+from peer.home.storage.mail.received import ReceivedStore
 from tests.agents.conftest import make_team
 from tests.support.servers.json_server import serve_json
 from tests.support.turns import OWNER, Team
@@ -140,7 +141,7 @@ def test_scan_during_a_tick_is_repeated_once_its_mail_is_processed(make_chat, mo
     chat = make_chat(research=shout)
     owner = chat.team[OWNER]
     with monkeypatch.context() as patch:
-        patch.setattr(type(owner.home.received), "count_ready_items", lambda _: [(1, "", 2, 1)])
+        patch.setattr(ReceivedStore, "count_ready_items", lambda _: [(1, "", 2, 1)])
         sync_notifications(owner)
         assert not is_scan_due(owner)
     assert is_scan_due(owner)
