@@ -47,7 +47,7 @@ BUGS = (
         (
             Edit(
                 "peer.home.storage.governance.outgoing:OutgoingStore.hold_item",
-                "remove_node(self._db, item_id)",
+                "NodeStore(self._db).discard(item_id)",
                 "pass",
             ),
             # The visibility check is a second defence, which would hide the first bug.
