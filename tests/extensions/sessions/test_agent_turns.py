@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from peer import Turn
+from peer.agents.journal.mail import attach_journal
 from peer.agents.turns import limits
 from peer.bus.mail.wake_report import NotWoken, explain_sent
 from peer.home.caller import TURN_PROGRAM, UNREGISTERED, Caller
@@ -68,6 +69,7 @@ def test_sender_is_told_only_if_the_agent_is_paused(make_team) -> None:
     owner = team.api()
     assert explain_sent(owner.local, owner.send("research", "Hello")) == []
     turn = replace(team["research"], caller=Caller(UNREGISTERED, program=TURN_PROGRAM))
+    attach_journal(turn)
     assert explain_sent(turn, team.api("research").send(OWNER, "Hello")) == []
     limits.pause_agent(team["research"])
     team.run()
