@@ -7,6 +7,7 @@ api                    The Python API.
 cli                    The command line.
 mcp                    The server that gives agents their tools.
 web                    The dashboard.
+chat, gateway          The places at which other extensions add to a chat or a gateway.
 installation           `peer setup` and `peer uninstall`.
 demo                   `peer demo`.
 views, formatting      The summaries that several interfaces show, and their text.
