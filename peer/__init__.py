@@ -27,8 +27,8 @@ if TYPE_CHECKING:
     from peer.agents.briefing.models import TurnMessage as TurnMessage
     from peer.agents.briefing.team import Announced as Announced
     from peer.agents.briefing.team import Overlap as Overlap
-    from peer.agents.journal.actions import JournalAction as JournalAction
-    from peer.agents.journal.actions import QuotedMessage as QuotedMessage
+    from peer.agents.journal.descriptions import JournalAction as JournalAction
+    from peer.agents.journal.descriptions import QuotedMessage as QuotedMessage
     from peer.agents.routines.status import RoutineStatus as RoutineStatus
     from peer.agents.status import AgentSummary as AgentSummary
     from peer.agents.turn import SearchResult as SearchResult
@@ -70,7 +70,7 @@ if TYPE_CHECKING:
 _MODULES = {
     "peer.interfaces.api.peer": ("Peer",),
     "peer.agents.briefing.team": ("Announced", "Overlap"),
-    "peer.agents.journal.actions": ("JournalAction", "QuotedMessage"),
+    "peer.agents.journal.descriptions": ("JournalAction", "QuotedMessage"),
     "peer.knowledge.insights.models": ("ItemReference",),
     "peer.knowledge.insights.recall": ("RecallHit", "RecallResult"),
     "peer.agents.status": ("AgentSummary",),

@@ -14,7 +14,7 @@ from peer.agents.definition.config import dump_agent_config, load_agent_config
 from peer.agents.definition.description import describe_grants, list_risks
 from peer.agents.definition.directory import find_pending_edit
 from peer.agents.definition.hooks import DefinitionHooks
-from peer.agents.journal.actions import JournalAction, describe_actions
+from peer.agents.journal.descriptions import JournalAction, describe_actions
 from peer.agents.journal.store import JournalStore
 from peer.agents.peers import open_hosted_agent
 from peer.agents.routines.status import list_routines

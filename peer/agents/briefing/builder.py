@@ -26,7 +26,7 @@ from peer.agents.briefing.models import (
 from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.directory import read_checklist
 from peer.agents.final_text import find_reader
-from peer.agents.journal.actions import JournalAction, QuotedMessage, describe_actions
+from peer.agents.journal.descriptions import JournalAction, QuotedMessage, describe_actions
 from peer.agents.journal.store import CANCELLATION, JournalEntry, JournalStore
 from peer.agents.routines.runs import HEARTBEAT, unpack_event
 from peer.agents.routines.status import RoutineStatus, list_routines

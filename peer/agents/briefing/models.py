@@ -10,7 +10,7 @@ import json
 from collections.abc import Sequence
 from typing import Any, Self
 
-from peer.agents.journal.actions import JournalAction, QuotedMessage
+from peer.agents.journal.descriptions import JournalAction, QuotedMessage
 from peer.agents.routines.status import RoutineStatus
 from peer.agents.turns.hooks import list_sections
 from peer.home.text import JsonModel, Row, TypedRow, convert_nested_rows, convert_rows

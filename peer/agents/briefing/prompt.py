@@ -22,7 +22,7 @@ from peer.agents.briefing.models import (
 )
 from peer.agents.definition.config import load_agent_config
 from peer.agents.final_text import NO_REPLY, UNKNOWN
-from peer.agents.journal.actions import format_action
+from peer.agents.journal.descriptions import format_action
 from peer.agents.routines.runs import HEARTBEAT
 from peer.agents.routines.status import RoutineStatus, format_local_time, format_routine
 from peer.agents.turns.hooks import TurnHooks, list_sections

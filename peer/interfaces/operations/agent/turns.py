@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Annotated
 
-from peer.agents.journal.actions import JournalAction, format_action
+from peer.agents.journal.descriptions import JournalAction, format_action
 from peer.agents.journal.store import JournalStore
 from peer.agents.routines.reminders import remove_routine
 from peer.agents.routines.runs import MAX_EVENT_BYTES, list_open_runs, run_by_hand
