@@ -15,6 +15,7 @@
 Each imports only those before it.
 
 A module `store` has its package's queries, read as `home[STORE]`. Lower layers know only
-`peer.home.agent_facts` and `peer.home.turn_journal`. `peer.service` decides when an agent is
-ticked, `peer.interfaces` presents it, and the extension `engines` runs models.
+what their checks and heartbeats need: `peer.home.agent_facts`, `peer.home.turn_journal` and
+`peer.home.storage.usage`. `peer.service` decides when an agent is ticked, `peer.interfaces`
+presents it, and the extension `engines` runs models.
 """

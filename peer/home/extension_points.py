@@ -69,7 +69,8 @@ def list_kinds_with(trait: str) -> tuple[str, ...]:
     Args:
         trait: `lasting` if a published item is renewed and never pruned (KEEP-1). `unscreened` if
             the core must not search or mask its text for secrets. `immediate` if a charter's
-            verdict `approve` only causes a notice.
+            verdict `approve` only causes a notice. `answered` if its sender waits for a reply, so
+            that its receipt is not urgent.
     """
     return tuple(kind for each in list_manifests() for kind in each.item_traits.get(trait, ()))
 

@@ -67,13 +67,17 @@ def test_import_contracts_exempt_no_import(root: Path) -> None:
     assert not [each["id"] for each in contracts if "ignore_imports" in each]
 
 
+def load_layers(root: Path) -> list[str]:
+    """Return the layers of the contract, the highest first."""
+    config = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))
+    contracts = config["tool"]["importlinter"]["contracts"]
+    return next(list(each["layers"]) for each in contracts if each["id"] == "layers")
+
+
 def test_contract_of_the_core_lists_exactly_the_directories(
     root: Path, sources: list[Source]
 ) -> None:
-    config = tomllib.loads((root / "pyproject.toml").read_text(encoding="utf-8"))
-    [layers] = [
-        c["layers"] for c in config["tool"]["importlinter"]["contracts"] if c["id"] == "layers"
-    ]
+    layers = load_layers(root)
     paths = {source.path for source in sources if source.path.startswith("peer/")}
     paths -= {"peer/__init__.py", LAUNCHER}
     assert {path.split("/")[1].removesuffix(".py") for path in paths} == set(layers)
@@ -82,6 +86,23 @@ def test_contract_of_the_core_lists_exactly_the_directories(
     assert table == layers[:0:-1]
     [launcher] = [source for source in sources if source.path == LAUNCHER]
     assert set(find_imported_names(launcher.tree)) <= sys.stdlib_module_names
+
+
+def test_only_the_documented_strings_name_a_module_of_a_higher_layer(
+    root: Path, sources: list[Source]
+) -> None:
+    """Such a string is an import that the contract cannot see."""
+    layers = load_layers(root)
+    references = {
+        (source.path, node.value)
+        for source in sources
+        if source.path.startswith(tuple(f"peer/{layer}/" for layer in layers))
+        for node in ast.walk(source.tree)
+        if isinstance(node, ast.Constant) and isinstance(node.value, str)
+        if (match := re.fullmatch(r"peer\.(\w+)\.[\w.:]+", node.value))
+        and match[1] in layers[: layers.index(source.path.split("/")[1])]
+    }
+    assert {path for path, _ in references} == {"peer/trust/approvals/kinds.py"}, references
 
 
 def test_no_import_cycle_passes_through_the_init_module_of_a_package() -> None:

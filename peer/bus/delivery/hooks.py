@@ -34,10 +34,6 @@ class DeliveryHooks:
         """Return whether attachments are so frequent that removing them waits for another push."""
         return False
 
-    def is_acknowledged_by_reply(self, kind: str) -> bool:
-        """Return whether the sender of this kind waits for a reply, and not for a receipt."""
-        return False
-
     def list_usage(self, peer: LocalPeer, since_ms: int) -> Sequence[Usage]:
         """Return the usage of the agents that the extension has run on this peer since a time."""
         return ()

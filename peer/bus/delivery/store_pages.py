@@ -8,8 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from peer.bus.delivery import remote_epochs
-from peer.bus.delivery.hooks import DeliveryHooks
-from peer.home.extension_points import list_hooks
+from peer.home.extension_points import list_kinds_with
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.received import IncomingStream, StoredPage
 from soma_protocol import canonical
@@ -103,13 +102,9 @@ def store_page(
     epoch_ended = header.epoch in remote_epochs.get_ended_epochs(peer, header.author)
     stream = received.ensure_stream(page.stream, epoch_ended=epoch_ended)
     if header.audience != ALL:
+        answered = list_kinds_with("answered")
         awaits_reply = all(
-            isinstance(item, Item)
-            and any(
-                hooks.is_acknowledged_by_reply(item.head.kind)
-                for hooks in list_hooks(DeliveryHooks)
-            )
-            for item in page.items
+            isinstance(item, Item) and item.head.kind in answered for item in page.items
         )
         received.schedule_receipt(header.author, is_urgent=not awaits_reply)
     adjacent = received.get_adjacent_pages(stream.row_id, header.seq)

@@ -34,4 +34,4 @@ class Extension(Manifest):
         "NotifierHooks": "notifier_hooks:ChatNotifierHooks",
         "ServiceHooks": "service_hooks:ChatServiceHooks",
     }
-    item_traits = {"unscreened": ("task-notifier",)}
+    item_traits = dict.fromkeys(("answered", "unscreened"), tuple(item_kinds))

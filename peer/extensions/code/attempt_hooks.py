@@ -35,7 +35,7 @@ class CodeAttemptHooks(AttemptHooks):
             return describe_repository(attempt, has_tools)
         return describe_commands(attempt) if place == "commands" else ()
 
-    def run_merge_queues(
+    def integrate_results(
         self, peer: LocalPeer, after_step: Callable[[], None], should_stop: Callable[[], bool]
     ) -> None:
         """Run baselines, checks and landings."""

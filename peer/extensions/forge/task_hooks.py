@@ -67,7 +67,7 @@ class ForgeTaskHooks(TaskHooks):
 
         return fetch_base(peer, path, branch)
 
-    def find_pull_request(self, peer: LocalPeer, task: Task) -> PullRequestSummary | None:
+    def find_publication(self, peer: LocalPeer, task: Task) -> PullRequestSummary | None:
         """Return the state of the pull request of an own task with a repository."""
         if task.is_foreign or task.code.queue is None:
             return None

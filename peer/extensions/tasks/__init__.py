@@ -70,7 +70,7 @@ class Extension(Manifest):
         "result": "approvals.results:ResultApprovals",
         "run": "dispatch.holds:HeldTasks",
     }
-    item_traits = {"unscreened": tuple(item_kinds)}
+    item_traits = dict.fromkeys(("answered", "unscreened"), tuple(item_kinds))
     item_receivers = dict.fromkeys(item_kinds, "replication.receive:receive_task_message")
     heartbeat_sections = {
         "tasks": "heartbeat.sections:TasksSection",

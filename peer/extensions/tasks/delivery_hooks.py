@@ -38,9 +38,6 @@ class TaskDeliveryHooks(DeliveryHooks):
     def defers_removals(self, peer: LocalPeer) -> bool:
         return has_any_task(peer.home.db)
 
-    def is_acknowledged_by_reply(self, kind: str) -> bool:
-        return kind.startswith("task-")
-
     def list_usage(self, peer: LocalPeer, since_ms: int) -> Sequence[Usage]:
         return peer.home[SpendingStore].list_run_usage(since_ms, peer.clock.wall_ms())
 

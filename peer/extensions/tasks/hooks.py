@@ -56,7 +56,7 @@ class TaskHooks:
         """Fetch the remote's branch at which a pull request from the clone at `path` starts."""
         return None
 
-    def find_pull_request(self, peer: LocalPeer, task: Task) -> PullRequestSummary | None:
+    def find_publication(self, peer: LocalPeer, task: Task) -> PullRequestSummary | None:
         """Return the stored state of a task's pull request, or None if it is not to have one."""
         return None
 

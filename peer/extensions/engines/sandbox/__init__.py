@@ -11,9 +11,7 @@ command runs under Anthropic's sandbox-runtime (`srt`), as `launch` describes.
 - `ports` connects a sandbox to the approved ports of this machine.
 - `probe` tests whether the sandbox works on this machine, and installs `srt`.
 - `shims` keeps version managers from obeying files in an agent's directory.
-- `process` runs a task's processes, and checks the setting `work.wrap`.
-- `spawn` starts them with that setting, and selects the environment of an unconfined one.
-- `files` reads and writes files that a sandboxed process may have tampered with.
+- `spawn` starts a process with the setting `work.wrap`, and selects the environment of an unconfined one.
 
 The caller decides which runs need the sandbox.
 `docs/security.md` has the threat model.

@@ -81,7 +81,7 @@ def is_stranded(peer: LocalPeer, task: Task) -> bool:
 
 def find_pull_request(peer: LocalPeer, task: Task) -> PullRequestSummary | None:
     """Return the stored state of an own task's pull request, or None if it is not to have one."""
-    requests = (hooks.find_pull_request(peer, task) for hooks in list_hooks(TaskHooks))
+    requests = (hooks.find_publication(peer, task) for hooks in list_hooks(TaskHooks))
     return next(filter(None, requests), None)
 
 

@@ -42,7 +42,7 @@ class AttemptHooks:
         """
         return None
 
-    def run_merge_queues(
+    def integrate_results(
         self, peer: LocalPeer, after_step: Callable[[], None], should_stop: Callable[[], bool]
     ) -> None:
         """Run the steps of the free merge queues, in the worker's thread for them."""

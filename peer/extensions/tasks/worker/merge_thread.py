@@ -84,7 +84,7 @@ class MergeQueueThread:
             try:
                 while self._wait_for_work():
                     for hooks in list_hooks(AttemptHooks):
-                        hooks.run_merge_queues(
+                        hooks.integrate_results(
                             peer, lambda: self._end_step(peer), lambda: self._is_stopping
                         )
             finally:
