@@ -11,7 +11,7 @@ command runs under Anthropic's sandbox-runtime (`srt`), as `launch` describes.
 - `ports` connects a sandbox to the approved ports of this machine.
 - `probe` tests whether the sandbox works on this machine, and installs `srt`.
 - `shims` keeps version managers from obeying files in an agent's directory.
-- `spawn` starts a process with the setting `work.wrap`, and selects the environment of an unconfined one.
+- `spawn` starts a process with `work.wrap`, and selects the environment of an unconfined one.
 
 The caller decides which runs need the sandbox.
 `docs/security.md` has the threat model.
