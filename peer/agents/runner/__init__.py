@@ -4,7 +4,7 @@
     launcher   A tick's work for an agent, and the start of the process.
     __main__   The entry point of that process.
     context    The running turn: its environment, its log, and the reasons to stop it.
-    command    The runner for a command, and for a Python function as the command `peer --call`.
+    command    The runner for a command or a Python function (`peer.interfaces.api.function`).
     check      The entry point of a routine's check (`peer.agents.routines.checks`).
     ticker     The ticks that both processes run for the layer that has started them.
 

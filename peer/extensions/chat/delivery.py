@@ -11,7 +11,11 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from peer.extensions.chat.state_keys import NOTIFICATION_BACKOFF, NOTIFICATIONS_SENT
+from peer.extensions.chat.state_keys import (
+    NOTIFICATION_BACKOFF,
+    NOTIFICATION_DUE_AT,
+    NOTIFICATIONS_SENT,
+)
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.secrets import SecretDetector
@@ -67,6 +71,15 @@ def list_sent_keys(peer: LocalPeer, channel: Channel) -> list[str]:
 def is_failing(peer: LocalPeer, target: str) -> bool:
     """Return whether a notification to the target with a fingerprint waits for a retry."""
     return bool(_load_backoff(peer, target).error)
+
+
+def end_backoff(peer: LocalPeer, target: str) -> None:
+    """Make a scan due that retries the target with a fingerprint, which has just worked."""
+    backoff = _load_backoff(peer, target)
+    if backoff.retry_at_ms:
+        ended = canonical.encode(list(backoff._replace(retry_at_ms=0)))
+        with peer.home.transaction(durable=False):
+            peer.home.state.put_all({NOTIFICATION_BACKOFF[target]: ended, NOTIFICATION_DUE_AT: 0})
 
 
 def _load_backoff(peer: LocalPeer, target: str) -> _Backoff:

@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 
 from peer.bus.mail.mailbox import Mailbox
 from peer.extensions.chat import message_commands, operation_commands
-from peer.extensions.chat.delivery import Channel, SendError
+from peer.extensions.chat.delivery import Channel, SendError, end_backoff
 from peer.extensions.chat.notifier_exchange import identify_target, is_valid_token
 from peer.extensions.chat.state_keys import (
     TELEGRAM_NEXT_UPDATE,
@@ -91,6 +91,8 @@ def process_chat(peer: LocalPeer, bot: TelegramBot) -> bool:
             with peer.home.transaction():
                 mark_used()
             _send_text(bot, answer)
+            if answer:
+                end_backoff(peer, identify_target(bot))
     except SendError as error:
         problem = f"cannot use Telegram: {error}"
     now_ms = peer.clock.wall_ms()

@@ -1,4 +1,4 @@
-"""Call an agent's Python function: `peer --call FILE:FUNCTION`, which only a turn runs.
+"""Call an agent's Python function. A turn passes `--call FILE:FUNCTION` to `peer.__main__`.
 
 It presents a turn to a function, as `peer mcp` does to an engine.
 The function's return value is written to stdout. Anything that it prints goes to the log.

@@ -149,6 +149,16 @@ def test_inbox_messages_are_forwarded_to_telegram_without_credentials(chat: Chat
     assert "aB3d" not in output
 
 
+def test_working_chat_ends_the_backoff_of_its_notifications(chat: Chat) -> None:
+    chat.status = 502
+    chat.network.send("core", "kay", "the shop is down")
+    assert chat() == ""
+    chat.status = 200
+    chat.updates.append({"update_id": 0, "message": {"chat": {"id": 42}, "text": "/help"}})
+    sync_notifications(chat.kay)  # No time has passed.
+    assert chat.sent_texts[-1].endswith("| the shop is down")
+
+
 def test_reply_is_sent_once_and_problem_raised_when_telegram_fails(chat: Chat) -> None:
     [message_id] = chat.network.send("core", "kay", "are you there?").ids
     assert f"/reply {message_id[:8]}" in chat()
