@@ -50,8 +50,13 @@ def find_epoch(peer: LocalPeer, address: str) -> str | None:
 
 
 def is_stolen_key(peer: LocalPeer, address: str, key: str) -> bool:
-    """Return whether a local member's key is compromised, revoked or no longer in the roster."""
+    """Return whether a local member's key is compromised, revoked or no longer in the roster.
+
+    An unknown key, given as "", counts as stolen if any key of the member is compromised.
+    """
     member = get_authorization(peer).find_member(peer.short_name(address))
     if member is None or not member.active:
         return True
+    if not key:
+        return any(each.state == "compromised" for each in member.keys)
     return member.get_key_state(key) in (None, "compromised")

@@ -14,16 +14,18 @@ from __future__ import annotations
 import json
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, nullcontext
 from dataclasses import replace
 from functools import partial
-from threading import Lock, Thread
+from threading import Event, Lock, Thread
 
 from peer.bus.health.crash_log import log_crash
 from peer.extensions.chat import telegram
-from peer.extensions.chat.scan import READ_LOCK, has_targets, is_scan_due
+from peer.extensions.chat.notifier_exchange import read_bot
+from peer.extensions.chat.scan import READ_LOCK, RESIDENT_LOCK, has_targets, is_scan_due
 from peer.extensions.chat.settings import TELEGRAM
 from peer.extensions.chat.sync import find_bot_to_read, sync_notifications
+from peer.extensions.chat.targets import TIMEOUT_S
 from peer.home.clock import sleep_ms
 from peer.home.environment import load_connection
 from peer.home.local_peer import LocalPeer, open_peer
@@ -37,21 +39,21 @@ MAX_BACKOFF_MS = 60_000
 _POLL_INTERVAL_MS = 500
 _MAX_SCAN_PAUSE_MS = 5_000
 _ELECTION_INTERVAL_MS = 10_000
-_STOP_TIMEOUT_S = 3
+_STOP_TIMEOUT_S = 4 * TIMEOUT_S  # A round may need several requests.
 
 # A loop does one round of work for each `next`, and yields the wait before the following round.
 Loop = Callable[[LocalPeer], Iterator[Callable[[], None]]]
 
 
-def main(folder: str, options_json: str) -> None:
-    """Run the chat of the peer in a directory; the module's docstring has the options."""
+def main(folder: str, options_json: str) -> int:
+    """Run the chat of the peer in a directory, and return the exit code. See above for options."""
     options = json.loads(options_json)
     with _open_logged_peer(folder, options["share"]) as peer:
         service_pid = read_service_status(folder).pid
         if options["stays"] and service_pid and has_targets(peer):
-            _serve(peer, folder, service_pid)
-        else:
-            sync_notifications(peer)
+            return _serve(peer, folder, service_pid)
+        sync_notifications(peer)
+        return 0
 
 
 @contextmanager
@@ -65,46 +67,63 @@ def _open_logged_peer(folder: str, share: str) -> Iterator[LocalPeer]:
         yield peer
 
 
-def _serve(peer: LocalPeer, folder: str, service_pid: int) -> None:
-    """Run the loops until one fails or this process is outdated."""
+def _serve(peer: LocalPeer, folder: str, service_pid: int) -> int:
+    """Run the loops until one fails or this process is outdated, and return the exit code."""
     home = get_home_root(folder)
     connection = load_connection(home)
+    lacks_token = _lacks_token(peer)
 
     def is_current() -> bool:
         return (
             not (is_installation_replaced() or peer.is_outdated())
             and read_service_status(folder).pid == service_pid
             and load_connection(home) == connection
+            and _lacks_token(peer) == lacks_token
         )
 
-    with hold_lock(folder, READ_LOCK) as is_locked:
-        if not is_locked:
-            return
-        loops = [keep_sending, keep_reading] if peer.settings[TELEGRAM].chat else [keep_sending]
-        threads = [_LoopThread(loop, folder, peer.identity.share) for loop in loops]
+    # Without the token, the chat is left to the commands whose environment has it.
+    read_lock = nullcontext(True) if lacks_token else hold_lock(folder, READ_LOCK)
+    with hold_lock(folder, RESIDENT_LOCK) as is_resident, read_lock as may_read:
+        if not (is_resident and may_read):
+            return 0
+        is_reader = bool(peer.settings[TELEGRAM].chat) and not lacks_token
+        loops = [keep_sending, keep_reading] if is_reader else [keep_sending]
+        stopping = Event()
+        threads = [_LoopThread(loop, folder, peer.identity.share, stopping) for loop in loops]
         for thread in threads:
             thread.start()
         while is_current() and all(thread.is_alive() for thread in threads):
             sleep_ms(_POLL_INTERVAL_MS)
+        has_failed = not all(thread.is_alive() for thread in threads)
+        stopping.set()
         for thread in threads:  # A round that is cut off could send its last text again.
             thread.working.acquire(timeout=_STOP_TIMEOUT_S)
+    return int(has_failed)
+
+
+def _lacks_token(peer: LocalPeer) -> bool:
+    bot = read_bot(peer.settings)
+    return bot is not None and not bot.token
 
 
 class _LoopThread(Thread):
     """Runs one loop with a database connection of its own, and holds `working` between waits."""
 
-    def __init__(self, loop: Loop, folder: str, share: str) -> None:
+    def __init__(self, loop: Loop, folder: str, share: str, stopping: Event) -> None:
         super().__init__(daemon=True)
         self.working = Lock()
         self._loop = loop
         self._folder = folder
         self._share = share
+        self._stopping = stopping
 
     def run(self) -> None:
         with _open_logged_peer(self._folder, self._share) as peer:
             rounds = self._loop(peer)
             while True:
                 with self.working:
+                    if self._stopping.is_set():
+                        return
                     wait = next(rounds)
                 wait()
 
@@ -135,4 +154,4 @@ def keep_reading(peer: LocalPeer) -> Iterator[Callable[[], None]]:
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    sys.exit(main(*sys.argv[1:]))

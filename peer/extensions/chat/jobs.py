@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from peer.extensions.chat import MODULE
-from peer.extensions.chat.scan import READ_LOCK, SCAN_LOCK, has_targets, is_scan_due
+from peer.extensions.chat.scan import READ_LOCK, RESIDENT_LOCK, SCAN_LOCK, has_targets, is_scan_due
 from peer.extensions.chat.settings import TELEGRAM
 from peer.home import lock
 from peer.home.local_peer import LocalPeer
@@ -20,7 +20,9 @@ if TYPE_CHECKING:
 
 _MIN_RESTART_DELAY_MS = 1_000
 _MAX_RESTART_DELAY_MS = 300_000
-# The children that run or were started in the last hour, with the monotonic times of their starts.
+_CLEAN_EXIT_WINDOW_MS = 60_000
+# The children that count for the backoff, with the monotonic times of their starts. One that has
+# failed counts for an hour, and one that has ended, such as for new settings, for a minute.
 _started: list[tuple[Popen[bytes], int]] = []
 
 
@@ -32,7 +34,7 @@ def should_start_resident(peer: LocalPeer) -> bool:
     delay_ms = min(_MIN_RESTART_DELAY_MS << len(_started), _MAX_RESTART_DELAY_MS)
     if any(child.poll() is None or now_ms - start_ms < delay_ms for child, start_ms in _started):
         return False
-    return not lock.is_held(peer.folder, READ_LOCK)
+    return not any(lock.is_held(peer.folder, name) for name in (RESIDENT_LOCK, READ_LOCK))
 
 
 def _reap_children(peer: LocalPeer) -> int:
@@ -41,7 +43,8 @@ def _reap_children(peer: LocalPeer) -> int:
     _started[:] = [
         (child, start_ms)
         for child, start_ms in _started
-        if child.poll() is None or now_ms - start_ms < HOUR_MS
+        if child.poll() is None
+        or now_ms - start_ms < (HOUR_MS if child.returncode else _CLEAN_EXIT_WINDOW_MS)
     ]
     return now_ms
 

@@ -103,7 +103,7 @@ def load_states(peer: LocalPeer) -> dict[str, NotifierState]:
         signer = peer.home.state.get(NOTIFIER_SIGNER[address])
         if (
             state is None
-            or (signer and is_stolen_key(peer, address, signer))
+            or (address != peer.address and is_stolen_key(peer, address, signer))
             or has_left(peer, address)
         ):
             continue

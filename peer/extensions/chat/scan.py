@@ -24,7 +24,8 @@ from peer.home.storage.database import Database
 from peer.home.storage.mail.messages import MAIL_KINDS_SQL
 
 SCAN_LOCK = "notify.lock"
-READ_LOCK = "chat.lock"  # Held while the chat is read, and always by the process that stays.
+READ_LOCK = "chat.lock"  # Held while the chat is read, and by a resident process that can read it.
+RESIDENT_LOCK = "chat-resident.lock"
 SCAN_INTERVAL_MS = 15 * 60_000
 CHAT_SCAN_INTERVAL_MS = 5 * 60_000
 BUSY_SCAN_INTERVAL_MS = 50_000  # Stalls change nothing in the home.

@@ -19,6 +19,7 @@ from peer.extensions.tasks.transfer import submissions
 from peer.extensions.tasks.views.notifiers import summarize_notifiers
 from peer.home.config import settings
 from peer.home.local_peer import LocalPeer
+from peer.home.storage.state_keys import KeyFamily, TextKey
 from peer.interfaces.chat import find_notifiers
 from peer.interfaces.views.action_items import list_action_items
 from peer.trust import members
@@ -192,10 +193,15 @@ def test_squad_server_tells_its_own_targets_without_revealing_them(night: Night)
     assert SECRET not in str(notifiers.load_states(night["core"]))
 
 
-def test_bot_of_a_key_thief_is_dropped_with_the_key(night: Night) -> None:
-    """NOTIFY-6."""
+@pytest.mark.parametrize("is_signer_stored", [True, False])
+def test_bot_of_a_key_thief_is_dropped_with_the_key(
+    night: Night, monkeypatch: pytest.MonkeyPatch, is_signer_stored: bool
+) -> None:
+    """NOTIFY-6. Version 0.5 has not stored the signer with the targets."""
     night.configure("core", "bot")
     night.run(*SERVERS)
+    if not is_signer_stored:
+        monkeypatch.setattr(notifiers, "NOTIFIER_SIGNER", KeyFamily(TextKey, "unused"))
     thief = night["core"].address
     assert notifiers.load_states(night["scout"])[thief].bot
     night.network.rekey("core", "compromised")

@@ -16,7 +16,7 @@ import pytest
 from peer.extensions.chat import MODULE
 from tests.support.harness.removal import install_only
 from tests.support.peer_cli import PeerCli
-from tests.support.polling import wait_until
+from tests.support.polling import pause, wait_until
 from tests.support.processes import end_processes, find_processes
 from tests.support.servers.json_server import serve_json
 
@@ -162,6 +162,33 @@ def test_service_replaces_its_only_reader_after_a_kill_and_a_change_of_settings(
         wait_until(lambda: "/bot2:" in telegram.polls[-1])
         cli("config", "set", "telegram.chat", "")
         wait_until(lambda: not find_readers(cli))
+
+
+def test_tick_with_the_token_reads_the_chat_while_the_service_lacks_it(
+    cli: PeerCli, telegram: Telegram
+) -> None:
+    cli("config", "set", "telegram.token", "BOT_TOKEN")
+    with run_service(cli):
+        wait_until(lambda: "notification" in cli("status", "attention", "--json").stdout)
+        telegram.write("/help")
+        wait_until(lambda: cli("tick", env={"BOT_TOKEN": "1:madeup"}) and telegram.texts)
+
+
+def test_change_of_settings_lets_a_slow_notification_finish(
+    cli: PeerCli, telegram: Telegram
+) -> None:
+    telegram.is_hanging = True
+    cli("config", "set", "notify.urls", f"{telegram.url}/hook")
+    cli("send", "--as", "scout", OWNER, "Why?", "--kind", "question")
+    with run_service(cli):
+        wait_until(lambda: telegram.hooked)
+        [reader] = find_readers(cli)
+        cli("config", "set", "schedule.cron", "1 0 29 2 *")
+        pause(5, "the process must outlast the change, until the target answers")
+        assert reader in find_readers(cli)
+        telegram.close()
+        wait_until(lambda: reader not in find_readers(cli))
+    assert len(telegram.hooked) == 1
 
 
 def test_target_that_hangs_does_not_keep_a_question_from_its_agent(
