@@ -100,7 +100,7 @@ def load_states(peer: LocalPeer) -> dict[str, NotifierState]:
     states = {}
     for address in sorted(peer.home.state.list_suffixes(NOTIFIER_STATE)):
         state = _load_state(peer, address)
-        signer = peer.home.state.get(NOTIFIER_SIGNER[address])
+        signer = peer.home.state.get(NOTIFIER_SIGNER[address]) or ""
         if (
             state is None
             or (address != peer.address and is_stolen_key(peer, address, signer))

@@ -171,7 +171,8 @@ def test_tick_with_the_token_reads_the_chat_while_the_service_lacks_it(
     with run_service(cli):
         wait_until(lambda: "notification" in cli("status", "attention", "--json").stdout)
         telegram.write("/help")
-        wait_until(lambda: cli("tick", env={"BOT_TOKEN": "1:madeup"}) and telegram.texts)
+        token = {"BOT_TOKEN": "1:madeup"}
+        wait_until(lambda: cli("tick", env=token).exit_code == 0 and telegram.texts)
 
 
 def test_change_of_settings_lets_a_slow_notification_finish(

@@ -3,7 +3,7 @@
 The check follows the teardown of the fixtures, and sees only processes with this run's tags.
 
 - Services, workers and turns are meant to outlive the command that starts them. They are ended
-  with all that they run, and fail no test.
+  with all that they run, and fail no test. So are the readers of a git remote that a test has open.
 - Any other process gets `--leftover-timeout` seconds to exit.
 - A module's fixture may hold a process that one of its tests has started, so such a module is
   checked after its last test. Until then, only the services, workers and turns of each test's
@@ -13,9 +13,11 @@ The check follows the teardown of the fixtures, and sees only processes with thi
 
 from __future__ import annotations
 
+import gc
 import os
 import re
 import shlex
+import sys
 from collections.abc import Generator
 from contextlib import suppress
 from typing import Any
@@ -111,6 +113,8 @@ class _LeftoverCheck:
         if not self._is_check_due:
             return
         self._is_check_due = False
+        if "peer.home.git_remote.mirror" in sys.modules and self._list_leftovers():
+            _close_git_readers()
         with suppress(WaitTimeoutError):
             wait_until(lambda: not self._list_leftovers(), timeout_s=self._timeout_s)
             return
@@ -146,6 +150,13 @@ class _LeftoverCheck:
         )
         leaders = {process.pid for process in trees}
         return trees + [process for process in processes if _get_session(process) in leaders]
+
+
+def _close_git_readers() -> None:
+    """End the `git cat-file` that an open git remote keeps until it is garbage collected."""
+    mirror_type = sys.modules["peer.home.git_remote.mirror"].RemoteMirror
+    for mirror in [each for each in gc.get_objects() if type(each) is mirror_type]:
+        mirror.close_readers()
 
 
 def _is_detached_peer(process: psutil.Process, argument: str) -> bool:
