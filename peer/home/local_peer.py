@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import field
 from functools import partial
 from typing import TYPE_CHECKING, Any
-from zlib import crc32
 
 from peer.home import keys
 from peer.home.agent_facts import find_host_folder
@@ -20,6 +19,7 @@ from peer.home.caller import Caller, get_agent_name
 from peer.home.clock import Clock, Entropy, SystemClock, SystemEntropy
 from peer.home.config.settings import SETTINGS_FILE, Settings, load_settings
 from peer.home.encryption.file_keys import PeerKeys
+from peer.home.marks import compute_jitter_ms
 from peer.home.shared_folder import (
     DeadlineShare,
     call_with_timeout,
@@ -28,7 +28,7 @@ from peer.home.shared_folder import (
     start_watchdog,
 )
 from peer.home.storage import Home, open_home_in, state_keys
-from peer.home.storage.paths import DATABASE_FILE, Identity, get_home_root, is_git_url
+from peer.home.storage.paths import DATABASE_FILE, Identity, get_home_root
 from soma_protocol import DAY_MS, HOUR_MS, canonical
 from soma_protocol.names import to_full_address, to_short_name
 from soma_protocol.records import record, replace
@@ -47,7 +47,6 @@ HealthCheck = Callable[[], Iterable["HealthIssue"]]
 POLL_THROTTLE_MS = 1_000
 MAX_OFFLINE_AGING_MS = 7 * DAY_MS  # The most that a home ages while its machine is off.
 _IDENTITY_FILES = (DATABASE_FILE, "key", "identity.json", SETTINGS_FILE)
-MAX_JITTER_MS = 60_000
 
 
 def _ignore_progress(done: int, total: int, label: str) -> None:
@@ -337,11 +336,3 @@ def load_announced_interval_ms(home: Home, default_ms: int = 6 * HOUR_MS) -> int
     """
     data = home.state.get(state_keys.HEARTBEAT)
     return default_ms if data is None else int(canonical.decode(data)["signed"]["next_tick_ms"])
-
-
-def compute_jitter_ms(identity: Identity) -> int:
-    """Return the fixed delay of a peer's scheduled ticks, which is 0 without a git remote.
-
-    It keeps the members from pushing at the same moment.
-    """
-    return crc32(identity.address.encode()) % MAX_JITTER_MS if is_git_url(identity.share) else 0

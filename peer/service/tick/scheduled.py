@@ -7,7 +7,7 @@ from contextlib import closing, suppress
 
 from peer.home import marks
 from peer.home.config.settings import load_settings
-from peer.home.local_peer import compute_jitter_ms
+from peer.home.marks import compute_jitter_ms
 from peer.home.schedule import Schedule
 from peer.home.storage import open_home_in, state_keys
 from peer.home.storage.paths import Identity
