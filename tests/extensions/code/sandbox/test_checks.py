@@ -178,7 +178,7 @@ def test_remote_task_waits_for_its_coordinator_and_its_worker(account: PeerCli) 
     """SETUP-3, SETUP-9."""
     join_squad(account)
     with serve_tcp() as port:
-        task_id = submit_with_port(account, port, "--squad", "dev")
+        task_id = submit_with_port(account, port, "--squad", "dev", "--on", "scout")
         approve_when_waiting(account, task_id, "core")
         approve_when_waiting(account, task_id, "scout")
         wait_for_result(account, task_id)
