@@ -1,1 +1,1 @@
-"""Whom a peer trusts: the `policy`, `approvals`, and the documents in effect (`governance`)."""
+"""The trust rules: the `policy`, `approvals`, and the documents in effect (`governance`)."""
