@@ -6,6 +6,8 @@ change it. `peer.home.agent_facts` reads the few fields that lower layers need.
 
 from __future__ import annotations
 
+from typing import Any
+
 from peer.home.agent_facts import may_read_linked
 from peer.home.storage import Home, state_keys
 from soma_protocol import canonical
@@ -32,6 +34,35 @@ class Routine:
 
 
 @record(kw_only=True)
+class Connection:
+    """A service that the host calls for an agent. One of `url`, `mcp_url` and `mcp_command` is set.
+
+    A value may name a secret as `${KEY}`.
+
+    Attributes:
+        name: Its name, which is unique for the agent.
+        description: The owner's advice to the agent on using it.
+        url: The base URL of an HTTP API.
+        mcp_url: The URL of a remote MCP server.
+        mcp_command: The program and arguments of a local MCP server.
+        headers: The name and value of each header that requests carry.
+        env: The name and value of each environment variable of a local server.
+        hosts: The hosts that a local server may reach, each as `HOST` or `HOST:PORT`.
+        allow: The patterns of the calls that need no approval: `METHOD PATH`, or a tool's name.
+    """
+
+    name: str
+    description: str = ""
+    url: str = ""
+    mcp_url: str = ""
+    mcp_command: tuple[str, ...] = ()
+    headers: tuple[tuple[str, str], ...] = ()
+    env: tuple[tuple[str, str], ...] = ()
+    hosts: tuple[str, ...] = ()
+    allow: tuple[str, ...] = ()
+
+
+@record(kw_only=True)
 class AgentConfig:
     """The options of `peer agent add`. Exactly one of `engines`, `command` and `function` is set.
 
@@ -44,6 +75,7 @@ class AgentConfig:
         every: The schedule of the routine `heartbeat`: an interval such as `6h`, a cron expression,
             `never`, or None for the default.
         routines: The routines that its owner has defined.
+        connections: The services that it may call.
         budget_micro_usd: The limit on the cost of any 24 hours, in millionths of a dollar.
         max_turns: The limit on the turns of any 24 hours.
         timeout_ms: The limit on the duration of one turn.
@@ -64,6 +96,7 @@ class AgentConfig:
     function: str = ""
     every: str | None = None
     routines: tuple[Routine, ...] = ()
+    connections: tuple[Connection, ...] = ()
     budget_micro_usd: int = 5_000_000
     max_turns: int = 100
     timeout_ms: int = 30 * 60_000
@@ -86,10 +119,17 @@ def load_agent_config(home: Home) -> AgentConfig:
     data = home.state.get(state_keys.AGENT_CONFIG)
     if data is None:
         raise ValueError("the peer is not an agent")
-    fields = canonical.decode(data)
-    fields["routines"] = [Routine(**routine) for routine in fields["routines"]]
-    fields |= {name: tuple(value) for name, value in fields.items() if isinstance(value, list)}
+    fields = _freeze(canonical.decode(data))
+    fields["routines"] = tuple(Routine(**routine) for routine in fields["routines"])
+    fields["connections"] = tuple(Connection(**entry) for entry in fields["connections"])
     return AgentConfig(**fields)
+
+
+def _freeze(value: Any) -> Any:
+    """Return a JSON value with a tuple in place of each list."""
+    if isinstance(value, dict):
+        return {name: _freeze(item) for name, item in value.items()}
+    return tuple(map(_freeze, value)) if isinstance(value, list) else value
 
 
 def save_agent_config(home: Home, config: AgentConfig) -> None:
@@ -99,8 +139,12 @@ def save_agent_config(home: Home, config: AgentConfig) -> None:
 
 def dump_agent_config(config: AgentConfig) -> dict[str, object]:
     """Return the fields of a configuration as values that JSON can represent."""
-    routines = [
-        {name: getattr(routine, name) for name in field_names(routine)}
-        for routine in config.routines
-    ]
-    return {name: getattr(config, name) for name in field_names(config)} | {"routines": routines}
+    return dump_fields(config) | {
+        "routines": list(map(dump_fields, config.routines)),
+        "connections": list(map(dump_fields, config.connections)),
+    }
+
+
+def dump_fields(value: AgentConfig | Routine | Connection) -> dict[str, object]:
+    """Return the fields of a part of a configuration by name."""
+    return {name: getattr(value, name) for name in field_names(value)}

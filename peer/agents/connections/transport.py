@@ -1,0 +1,92 @@
+"""The interface between the rules of calls and the code that reaches a service.
+
+A transport fills the secrets into its owner's templates, and sends each call at most once: it never
+retries. Permission, the journal and the masking of secrets are not its concern.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any, NamedTuple, Protocol
+
+from soma_protocol.errors import SomaError
+
+READING_METHODS = ("GET", "HEAD")
+
+
+class Call(NamedTuple):
+    """One request to a connection.
+
+    Attributes:
+        connection: The connection's name.
+        method: An HTTP method in upper case, or the name of an MCP tool.
+        path: For HTTP, the path below the base URL, with any query. For MCP, "".
+        data: For HTTP, the body. For MCP, the arguments as a JSON object.
+    """
+
+    connection: str
+    method: str
+    path: str = ""
+    data: str = ""
+
+
+class Reply(NamedTuple):
+    """A service's answer.
+
+    Attributes:
+        text: Its body. It says so if a part is left out.
+        is_error: Whether the service reports a failure.
+        status: The HTTP status code, or 0 for MCP.
+        images: The MCP content blocks of the type `image`.
+    """
+
+    text: str
+    is_error: bool = False
+    status: int = 0
+    images: Sequence[Mapping[str, Any]] = ()
+
+
+class Tool(NamedTuple):
+    """A tool of an MCP server. `is_read_only` is the server's own claim."""
+
+    name: str
+    description: str
+    input_schema: Mapping[str, Any]
+    is_read_only: bool = False
+
+
+class ToolListing(NamedTuple):
+    """The tools of an MCP server, and its advice on using them."""
+
+    tools: Sequence[Tool] = ()
+    instructions: str = ""
+
+
+class NotSentError(SomaError):
+    """The service has certainly not received the call. The hint is the fix, for the owner."""
+
+
+class NoReplyError(SomaError):
+    """The service may have received the call, but its reply has not arrived."""
+
+
+class Transport(Protocol):
+    """The way to one service. Several threads may use it at once."""
+
+    def connect(self) -> ToolListing:
+        """Check the secrets and start any server, unless that is done. HTTP has no tools.
+
+        Raises:
+            NotSentError: A secret or a login is missing, or the server does not start.
+        """
+
+    def send(self, call: Call, idempotency_key: str) -> Reply:
+        """Make a call after `connect`. The key is "" for a read.
+
+        Raises:
+            NotSentError: The service cannot be reached.
+            NoReplyError: The outcome is unknown.
+        """
+
+    def close(self) -> None:
+        """End any server."""
