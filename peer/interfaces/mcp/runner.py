@@ -8,7 +8,7 @@ kept short and does not list every argument.
 from __future__ import annotations
 
 import threading
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from functools import wraps
 from inspect import signature
 from typing import TYPE_CHECKING, Any
@@ -26,6 +26,7 @@ from peer.interfaces.locator import Locator
 from peer.service.daemon.upgrade import is_installation_replaced
 from peer.trust.governance.secret_screening import refuse_secrets
 from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.records import record
 
 if TYPE_CHECKING:
     from mcp.server.mcpserver.tools import Tool
@@ -41,6 +42,31 @@ POLL_INTERVAL_S = 0.5
 _LAST_POLL_TIMEOUT_S = 10
 MAX_ITEMS = 50
 _OMITTED_KEYS = ("title", "description", "$defs")
+
+
+@record
+class RawTool:
+    """A tool with a JSON Schema, whose function takes the arguments and returns an MCP result."""
+
+    name: str
+    description: str
+    input_schema: Mapping[str, Any]
+    call: Callable[[dict[str, Any]], dict[str, Any]]
+
+
+def make_raw_tool(raw: RawTool) -> Tool:
+    """Create a tool that passes its arguments and its result on unchecked."""
+    from anyio import to_thread
+    from mcp.server.mcpserver.tools import Tool
+    from mcp.types import CallToolResult
+
+    class UncheckedTool(Tool):
+        async def run(self, arguments: dict[str, Any], *args: Any, **kwargs: Any) -> Any:
+            return CallToolResult.model_validate(await to_thread.run_sync(raw.call, arguments))
+
+    tool = UncheckedTool.from_function(lambda: "", raw.name, None, raw.description)
+    tool.parameters = dict(raw.input_schema)
+    return tool
 
 
 def make_strict_tool(handler: Callable[..., Awaitable[str]]) -> Tool:

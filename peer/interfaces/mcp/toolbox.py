@@ -6,13 +6,15 @@ a function that takes the `Toolbox`. These run in the order of the manifests.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from functools import cached_property
 from inspect import iscoroutinefunction
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from peer.agents.definition.config import AgentConfig, load_agent_config
 from peer.home.version import VERSION
 from peer.interfaces.locator import Locator
-from peer.interfaces.mcp.runner import ToolRunner, make_strict_tool
+from peer.interfaces.mcp.runner import RawTool, ToolRunner, make_raw_tool, make_strict_tool
 
 if TYPE_CHECKING:
     from mcp.server import MCPServer
@@ -38,7 +40,13 @@ class Toolbox:
         self.instructions = ""
         self.finishers: list[Callable[[MCPServer], None]] = []
         self._handlers: dict[str, Callable[..., Any]] = {}
+        self._raw_tools: dict[str, RawTool] = {}
         self._shared: dict[type, Any] = {}
+
+    @cached_property
+    def agent_config(self) -> AgentConfig:
+        """The configuration of a turn's agent, whose grants decide which tools it is offered."""
+        return load_agent_config(self.runner.get_peer().local.home)
 
     def __getitem__(self, shared_type: type[T]) -> T:
         """Return this server's instance of a class, by which several tools share their state."""
@@ -55,6 +63,24 @@ class Toolbox:
         """
         self._handlers |= {handler.__name__: handler for handler in handlers}
 
+    def add_raw_tool(
+        self,
+        name: str,
+        description: str,
+        input_schema: Mapping[str, Any],
+        call: Callable[[dict[str, Any]], dict[str, Any]],
+    ) -> None:
+        """Add a tool of a turn whose arguments and result are passed on unchecked.
+
+        Args:
+            name: The tool's name.
+            description: Its description for the model.
+            input_schema: The JSON Schema of its arguments.
+            call: Takes the arguments, and returns an MCP result with `content` and `isError`. It
+                runs in a thread of its own, and must limit its own duration.
+        """
+        self._raw_tools[name] = RawTool(name, description, input_schema, call)
+
     def build_server(self) -> MCPServer:
         """Build the server. This imports the MCP SDK, which is slow."""
         from mcp.server import MCPServer
@@ -66,7 +92,7 @@ class Toolbox:
         server = MCPServer(
             self.name,
             instructions=self.instructions or None,
-            tools=tools,
+            tools=[*tools, *map(make_raw_tool, self._raw_tools.values())],
             version=VERSION,
             log_level=None,
         )
