@@ -71,7 +71,7 @@ class NoReplyError(SomaError):
 
 
 class Transport(Protocol):
-    """The way to one service. Several threads may use it at once."""
+    """The way to one service. One thread opens, uses and closes it, and owns its `LocalPeer`."""
 
     def connect(self) -> ToolListing:
         """Check the secrets and start any server, unless that is done. HTTP has no tools.
