@@ -61,6 +61,8 @@ def _build_request(host: LocalPeer, agent: LocalPeer, routine: StoredRoutine) ->
 class RoutineApprovals(ApprovalKind):
     """The recurring routines that a peer's agents have set. A denial removes the routine."""
 
+    is_shared = True
+
     def list_requests(self) -> Iterator[Approval]:
         """Yield a request for each routine that waits for one, or that the user has approved."""
         for _, routine, request in self._list_subjects():

@@ -381,6 +381,7 @@ CREATE TABLE approval (
     state   TEXT NOT NULL,
     reason  TEXT NOT NULL,
     at      TEXT NOT NULL,
+    is_lasting INTEGER NOT NULL DEFAULT 0,
     details TEXT NOT NULL,
     UNIQUE (kind, subject, digest)
 );

@@ -95,6 +95,7 @@ def decide(
     *,
     approve: bool,
     reason: str = "",
+    always: bool = False,
 ) -> Approval:
     """Approve or deny a request as the user, and return it with its new state.
 
@@ -103,10 +104,12 @@ def decide(
         approval: The result of `find_approval`.
         approve: False denies it, which also revokes an approval of its subject.
         reason: The explanation of a denial.
+        always: Approve for good all that the request's `details["lasting"]` describes.
 
     Raises:
         HumanNeededError: The caller is an agent.
-        UsageError: The request needs a steward's signature, or can only be denied.
+        UsageError: The request needs a steward's signature, can only be denied, or can only be
+            approved once.
     """
     require_user(peer.caller, "decide a request for approval")
     if approval.decider != "user":
@@ -115,7 +118,14 @@ def decide(
         )
     if approve and approval.obstacle:
         raise UsageError(approval.obstacle)
-    decided = replace(approval, state="approved" if approve else "denied", reason=reason)
+    if always and not (approve and approval.details.get("lasting")):
+        raise UsageError("this request cannot be approved for good; leave out --always")
+    decided = replace(
+        approval,
+        state="approved" if approve else "denied",
+        reason=reason,
+        is_lasting=always or (approval.is_lasting and approval.state == "approved"),
+    )
     kind = load_kind(peer, approval.kind)
     kind.decide(decided)
     kind.start_work()

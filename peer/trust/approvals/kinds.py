@@ -32,8 +32,11 @@ class ApprovalKind:
     """The subjects of one kind. A subclass overrides only the methods that it needs.
 
     Attributes:
+        is_shared: Whether the user's other machines also list and decide its open requests.
         warnings: The lines that `decide` has added, to be shown with the outcome.
     """
+
+    is_shared = False
 
     def __init__(self, peer: LocalPeer) -> None:
         self.peer = peer
@@ -47,7 +50,8 @@ class ApprovalKind:
         """Apply the user's decision, outside a transaction.
 
         Args:
-            approval: The request, with the state `approved` or `denied` and the user's reason.
+            approval: The request, with the state `approved` or `denied`, the user's reason, and
+                `is_lasting` if the approval is for good.
         """
         store_decision(self.peer, approval)
 
@@ -103,7 +107,8 @@ def build_request(
         summary: One line that agents may read, so it must not quote another peer.
         text: The content to show. Its first line also appears in the status and in notifications.
         content: Any JSON values besides `text` whose change needs a new decision.
-        details: JSON values to store with the decision.
+        details: JSON values to store with the decision. `lasting` offers an approval for good,
+            and says what that covers, such as "every POST /refunds to shop".
     """
     digest = hashlib.sha256(json.dumps([kind, subject, text, content], sort_keys=True).encode())
     id = canonical.encode_base32(digest.digest())[:ID_CHARS]

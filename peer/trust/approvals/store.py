@@ -10,7 +10,9 @@ from peer.home.storage.database import Store
 from peer.home.text import JsonModel, Row
 from soma_protocol.records import record
 
-_COLUMNS = "id, kind, subject, digest, summary, text, decider, state, reason, at, details"
+_COLUMNS = (
+    "id, kind, subject, digest, summary, text, decider, state, reason, at, is_lasting, details"
+)
 
 
 @record
@@ -30,7 +32,10 @@ class Approval(JsonModel):
             no person has decided is `shown`.
         reason: The reason for that state.
         at: The time of the request.
-        details: Further JSON values of its kind.
+        details: Further JSON values of its kind. `lasting` is a phrase that says what an approval
+            for good would cover. Without it, a request can only be approved once.
+        is_lasting: Whether the user has approved it for good. A denial that revokes such an
+            approval has it too.
         sender: The peer that asks. This and the following attributes are not stored.
         notes: Further lines to show with it.
         obstacle: The reason why it can only be denied, or "".
@@ -49,6 +54,7 @@ class Approval(JsonModel):
     reason: str = ""
     at: str = ""
     details: Row = field(default_factory=dict)
+    is_lasting: bool = False
     sender: str = ""
     notes: tuple[str, ...] = ()
     obstacle: str = ""
@@ -64,7 +70,7 @@ class ApprovalStore(Store):
         *values, _ = (getattr(approval, name) for name in _COLUMNS.split(", "))
         self._db.write(
             f"INSERT OR REPLACE INTO approval ({_COLUMNS})"
-            " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
+            " VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
             *values,
             json.dumps(approval.details),
         )
@@ -103,7 +109,7 @@ class ApprovalStore(Store):
         rows = read(
             f"SELECT {_COLUMNS} FROM approval WHERE {condition} ORDER BY at, rowid", *values
         )
-        return [Approval(*[*row[:-1], json.loads(row[-1])]) for row in rows]
+        return [Approval(*[*row[:-2], json.loads(row[-1]), bool(row[-2])]) for row in rows]
 
 
 def _match(values: dict[str, str]) -> str:

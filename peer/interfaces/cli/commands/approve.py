@@ -34,6 +34,7 @@ PREVIEW_LINES = 6
 )
 @click.argument("id", required=False)
 @click.option("--all", "include_all", is_flag=True, help="Also list decided and expired requests")
+@click.option("--always", is_flag=True, help="Approve for good, if the request offers that")
 @click.option("--deny", is_flag=True, help="Deny the request, or revoke its approval")
 @reason_option("The reason for a denial")
 @passphrase_option
@@ -41,6 +42,7 @@ def command(
     invocation: Invocation,
     id: str | None,
     include_all: bool,
+    always: bool,
     deny: bool,
     reason: str,
     passphrase_file: str | None,
@@ -54,10 +56,12 @@ def command(
     if id is not None:
         if reason and not deny:
             raise UsageError("--reason explains a denial; add --deny")
+        if always and deny:
+            raise UsageError("--always approves, and --deny denies; give only one of them")
         request = find_approval(peer, id.lower())
-        run_decision(invocation, peer, request, not deny, reason, passphrase_file)
-    elif deny or reason:
-        raise UsageError("--deny and --reason need the ID of a request; `peer approve` lists them")
+        run_decision(invocation, peer, request, not deny, reason, passphrase_file, always=always)
+    elif deny or reason or always:
+        raise UsageError("this option needs the ID of a request; `peer approve` lists them")
     else:
         list_requests(invocation, peer, include_all=include_all)
 
@@ -75,6 +79,9 @@ def list_requests(invocation: Invocation, peer: LocalPeer, *, include_all: bool)
             yield from format_approval(approval, is_preview=approval.decider == "steward")
             if approval.state == "open":
                 yield f"    {suggest_decision(approval)}"
+                if (scope := approval.details.get("lasting")) and not approval.obstacle:
+                    command = f"peer approve {approval.id} --always"
+                    yield f"    to approve {output.sanitize_line(scope)}, run `{command}`"
 
     output.print_result(invocation, approvals, format_lines)
 
@@ -89,7 +96,9 @@ def format_approval(approval: Approval, *, is_preview: bool = False) -> Iterator
             approval.text, PREVIEW_LINES if is_preview else None, full_text
         )
     reason = approval.reason and f"reason: {approval.reason}"
-    for note in filter(None, (reason, approval.signed, *approval.notes)):
+    scope = approval.is_lasting and approval.state == "approved" and approval.details.get("lasting")
+    lasting = scope and f"approved for good: {scope}; `peer approve {approval.id} --deny` ends that"
+    for note in filter(None, (reason, lasting, approval.signed, *approval.notes)):
         yield output.dim(f"    {output.sanitize_line(note)}")
 
 
@@ -100,6 +109,8 @@ def run_decision(
     approve: bool,
     reason: str = "",
     passphrase_file: str | None = None,
+    *,
+    always: bool = False,
 ) -> None:
     """Decide a request and print the outcome. A steward is shown it first, and signs.
 
@@ -110,13 +121,14 @@ def run_decision(
         approve: True to approve, False to deny.
         reason: The explanation of a denial.
         passphrase_file: A file with the passphrase of the steward's key.
+        always: Approve for good.
 
     Raises:
         HumanNeededError: The request needs a steward, and `peer` is not a steward's mailbox.
     """
     reason = parse_line(reason, "the reason")
-    if request.decider == "user":
-        decided = decide(peer, request, approve=approve, reason=reason)
+    if request.decider == "user" or always:
+        decided = decide(peer, request, approve=approve, reason=reason, always=always)
         output.print_committed(invocation, decided, lambda: format_approval(decided))
         return
     if not get_authorization(peer).is_mailbox:
