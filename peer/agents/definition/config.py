@@ -82,6 +82,8 @@ class AgentConfig:
         hosts: The hosts that an engine's commands may reach.
         ports: The local ports that they may reach.
         mcp_servers: The directory's MCP servers that an engine may use, each as `NAME:HASH`.
+        read_folders: The absolute paths, without links, of the folders that an engine may read.
+        reads_web: Whether it may read public web pages.
         repositories: The absolute paths of the repositories in which it may add tasks.
         is_unconfined: Whether the user has accepted that an engine runs without a sandbox.
         exports_insights: Whether its insights may cross links to other clusters.
@@ -103,6 +105,8 @@ class AgentConfig:
     hosts: tuple[str, ...] = ()
     ports: tuple[int, ...] = ()
     mcp_servers: tuple[str, ...] = ()
+    read_folders: tuple[str, ...] = ()
+    reads_web: bool = False
     repositories: tuple[str, ...] = ()
     is_unconfined: bool = False
     exports_insights: bool = True
