@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import closing, suppress
 
 from peer.agents.definition.config import dump_agent_config, load_agent_config
+from peer.agents.definition.connections import describe_missing_secret
 from peer.agents.definition.description import describe_grants, list_risks
 from peer.agents.definition.directory import find_pending_edit
 from peer.agents.definition.hooks import DefinitionHooks
@@ -26,6 +27,7 @@ from peer.bus.delivery.spending import list_remote_usage
 from peer.home.agent_facts import find_host_folder, is_agent_home, list_agent_folders
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.secret_files import load_connection_secrets
 from peer.home.storage.paths import read_identity
 from peer.home.storage.usage import UsageStore
 from peer.home.text import JsonModel, Row, format_timestamp
@@ -62,6 +64,8 @@ class AgentSummary(JsonModel):
             agent of another machine.
         pending_edit: The path of its `agent.toml` if that has an edit that is not in effect, or "".
             It is "" for an agent of another machine.
+        missing_secrets: The keys of the secrets that its connections lack. There are none for an
+            agent of another machine.
     """
 
     name: str
@@ -82,6 +86,7 @@ class AgentSummary(JsonModel):
     reads_linked_insights: bool = False
     guest_messages: int = 0
     pending_edit: str = ""
+    missing_secrets: Sequence[str] = ()
 
 
 @record
@@ -190,11 +195,16 @@ def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSumma
             direct = [message for message in unread if message.audience == agent.address]
             guest_count = len(direct) - len(find_allowed_ids(agent, Action.SHOW_TEXT, direct))
             pending_edit = find_pending_edit(agent.home)
+            missing = load_agent_config(agent.home).list_missing_keys(
+                load_connection_secrets(folder)
+            )
     except SomaError as error:
         status = AgentStatus(state="damaged", reason=str(error))
         return _summarize(name, host, status, is_local=True)
     summary = _summarize(name, host, status, is_local=True)
-    return replace(summary, guest_messages=guest_count, pending_edit=pending_edit)
+    return replace(
+        summary, guest_messages=guest_count, pending_edit=pending_edit, missing_secrets=missing
+    )
 
 
 def _summarize(name: str, machine: str, status: AgentStatus, *, is_local: bool) -> AgentSummary:
@@ -221,6 +231,7 @@ def explain_agent(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) -> R
         omissions.append(f"its directory is missing; restore it, or run `{command} DIR`")
     if summary.pending_edit:
         omissions.append(f"agent.toml has an edit that is not in effect; apply it with `{command}`")
+    omissions += (describe_missing_secret(agent.name, key) for key in summary.missing_secrets)
     for hooks in list_hooks(DefinitionHooks):
         omissions += hooks.list_omissions(agent.name, config)
     return dump_agent_config(config) | {

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import re
 from collections.abc import Mapping
@@ -12,6 +13,7 @@ from peer.home.storage.paths import get_home_root
 from peer.platform.encoding import decode_text
 
 _TOKEN_FILE_PREFIX = "key-"  # The name matches `agent_access.SECRET_FILES`.
+CONNECTION_SECRET_PREFIX = f"{_TOKEN_FILE_PREFIX}secret-"
 _TOKEN_FIELD = r'"token": "([^"]{20,})'  # A shorter value could occur in other text by chance.
 
 
@@ -52,6 +54,19 @@ def list_stored_tokens(folder: str | None) -> list[str]:
             ):
                 tokens += re.findall(_TOKEN_FIELD, file.read())
     return tokens
+
+
+def load_connection_secrets(folder: str | None) -> dict[str, str]:
+    """Return the secrets in an agent's directory by key. A damaged one counts as missing."""
+    secrets = {}
+    for path in list_token_files(folder, CONNECTION_SECRET_PREFIX) if folder else ():
+        with (
+            suppress(FileNotFoundError, PermissionError, ValueError, LookupError, TypeError),
+            open(path, "rb") as file,
+        ):
+            fields = json.load(file)
+            secrets[fields["key"]] = fields["value"]
+    return secrets
 
 
 def remove_stored_tokens(folder: str | None, environment: Mapping[str, str]) -> dict[str, str]:

@@ -9,6 +9,7 @@ A secret is one of these:
 4. The value of a credential in an environment file, such as `.env`, of the caller's repository or
    of a directory that the exit names. A value is public if the last commit has it in that file, or
    in a template next to it, such as `.env.example`.
+5. A stored secret of the calling agent's connections.
 
 A value counts as a credential by its variable's name, as the password of a URL, or because it looks
 random. It is also recognised in JSON, URL and base64 encoding. The detector prevents accidents; it
@@ -33,7 +34,7 @@ from peer.home.agent_access import list_identity_folders
 from peer.home.agent_facts import find_host_folder, get_agent_directory
 from peer.home.extension_points import list_hooks
 from peer.home.repository import list_working_trees, query_git
-from peer.home.secret_files import list_stored_tokens
+from peer.home.secret_files import list_stored_tokens, load_connection_secrets
 from peer.home.secret_formats import OWN_FORMAT, locate_formats
 from peer.home.storage.paths import get_home_root
 from soma_protocol import canonical
@@ -44,7 +45,7 @@ if TYPE_CHECKING:
 
 MASK = "[secret]"
 MIN_DISTINCT_CHARS = 8  # A shorter value needs a credential's name, and counts only as a word.
-_MIN_VALUE_CHARS = 4
+MIN_VALUE_CHARS = 4
 _MAX_FILE_BYTES = 1 << 20
 _MAX_FILES = 200  # For each working tree.
 _MAX_DIRECTORIES = 50_000  # For each working tree, starting at its top.
@@ -132,11 +133,11 @@ class SecretDetector:
 
     def mask(self, text: str) -> str:
         """Return a text in which each secret is replaced by `MASK`."""
-        return _mask_spans(text, self.locate(text))
+        return mask_spans(text, self.locate(text))
 
     def mask_own(self, text: str) -> str:
         """Mask only this software's keys, codes and tokens, in a text that may have others."""
-        return _mask_spans(text, self._locate_own(text))
+        return mask_spans(text, self._locate_own(text))
 
     def locate(self, text: str) -> Iterator[tuple[str, int, int]]:
         """Yield the description, start and end of each secret in a text. They may overlap."""
@@ -179,6 +180,9 @@ class SecretDetector:
     def _known_values(self) -> list[tuple[str, str, str, str]]:
         """Each form of each value, with the value, its description, and its file or ""."""
         sources = [(value, "a credential", "") for value in self._values if value]
+        folder = self._peer.folder if self._peer else None
+        for key, value in load_connection_secrets(folder).items():
+            sources += [(value, f"the secret {key}", "")] if len(value) >= MIN_VALUE_CHARS else []
         # A simulated peer has no home, and must not depend on the process that simulates it.
         for name, text in os.environ.items() if self._home or self._directories else ():
             values = list_credentials(name, text)
@@ -286,7 +290,7 @@ def list_credentials(name: str, value: str) -> list[str]:
     """Return the credentials in a variable: its value if the name says so, and URLs' passwords."""
     values = re.findall(_URL_PASSWORD, value) if "@" in value else []
     values += [_decode_percent(password) for password in values]
-    if len(value) >= _MIN_VALUE_CHARS and _is_credential_name(name):
+    if len(value) >= MIN_VALUE_CHARS and _is_credential_name(name):
         values += [value, *_split_value(value)]
     return list(filter(is_distinctive, values))
 
@@ -301,10 +305,11 @@ def list_labelled_values(text: str) -> list[str]:
 
 def is_distinctive(value: str) -> bool:
     """Return whether a value could be secret, unlike `true`, `localhost` or a placeholder."""
-    return len(value) >= _MIN_VALUE_CHARS and not re.fullmatch(_ORDINARY_VALUE, value)
+    return len(value) >= MIN_VALUE_CHARS and not re.fullmatch(_ORDINARY_VALUE, value)
 
 
-def _mask_spans(text: str, spans: Iterable[tuple[str, int, int]]) -> str:
+def mask_spans(text: str, spans: Iterable[tuple[str, int, int]]) -> str:
+    """Replace spans of a text, as `SecretDetector.locate` yields them, by `MASK`."""
     parts = []
     position = 0
     for start, end in sorted((start, end) for _, start, end in spans):

@@ -38,12 +38,14 @@ class Reply(NamedTuple):
         is_error: Whether the service reports a failure.
         status: The HTTP status code, or 0 for MCP.
         images: The MCP content blocks of the type `image`.
+        headers: The HTTP headers about paging and waiting, with names in lower case.
     """
 
     text: str
     is_error: bool = False
     status: int = 0
     images: Sequence[Mapping[str, Any]] = ()
+    headers: Sequence[tuple[str, str]] = ()
 
 
 class Tool(NamedTuple):

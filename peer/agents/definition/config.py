@@ -6,12 +6,17 @@ change it. `peer.home.agent_facts` reads the few fields that lower layers need.
 
 from __future__ import annotations
 
+import re
+from collections.abc import Collection
 from typing import Any
 
 from peer.home.agent_facts import may_read_linked
 from peer.home.storage import Home, state_keys
 from soma_protocol import canonical
 from soma_protocol.records import field_names, record
+
+SECRET_KEY = "[A-Za-z_][A-Za-z0-9_]{0,63}"
+SECRET_REFERENCE = rf"\$\{{({SECRET_KEY})\}}"
 
 
 @record(kw_only=True)
@@ -60,6 +65,12 @@ class Connection:
     env: tuple[tuple[str, str], ...] = ()
     hosts: tuple[str, ...] = ()
     allow: tuple[str, ...] = ()
+
+    @property
+    def secret_keys(self) -> list[str]:
+        """The keys of the secrets that it names."""
+        templates = [self.url, self.mcp_url, *(value for _, value in self.headers + self.env)]
+        return list(dict.fromkeys(re.findall(SECRET_REFERENCE, " ".join(templates))))
 
 
 @record(kw_only=True)
@@ -111,6 +122,11 @@ class AgentConfig:
     is_unconfined: bool = False
     exports_insights: bool = True
     linked_insights: bool | None = None
+
+    def list_missing_keys(self, stored_keys: Collection[str]) -> list[str]:
+        """Return the keys of the secrets that its connections name and that are not stored."""
+        keys = (key for connection in self.connections for key in connection.secret_keys)
+        return [key for key in dict.fromkeys(keys) if key not in stored_keys]
 
     @property
     def reads_linked_insights(self) -> bool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from peer.agents.definition.config import AgentConfig, Routine
+from peer.agents.definition.connections import describe_connection, list_connection_risks
 from peer.agents.definition.hooks import DefinitionHooks
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
@@ -29,6 +30,8 @@ def describe_grants(
         yield f"run {_quote_command(config.command or config.function)} for its turns"
     for hooks in list_hooks(DefinitionHooks):
         yield from hooks.describe(host, config)
+    for connection in config.connections:
+        yield from describe_connection(connection)
     yield from _describe_linked_sharing(host, config, previous)
     yield "wake it for messages from you and your team"
     cost = f"{format_usd(config.budget_micro_usd / 1e6)} and " if config.engines else ""
@@ -99,6 +102,8 @@ def list_risks(config: AgentConfig) -> Iterator[str]:
         yield f"the {runner} runs WITHOUT the sandbox, with all of your rights"
     if config.linked_insights and (config.is_unconfined or not config.engines):
         yield "it reads text from other clusters WITHOUT the sandbox, and may act on it"
+    for connection in config.connections:
+        yield from list_connection_risks(connection)
     for routine in config.routines:
         if routine.when:
             yield f"routine {routine.name} runs {_quote_command(routine.when)} WITHOUT the sandbox"

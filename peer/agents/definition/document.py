@@ -12,10 +12,17 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from difflib import get_close_matches
+from itertools import starmap
 from typing import Any
 
 from peer.agents.definition import paths
-from peer.agents.definition.config import AgentConfig, Routine
+from peer.agents.definition.config import AgentConfig, Connection, Routine
+from peer.agents.definition.connections import (
+    CONNECTION_KEYS,
+    MAX_CONNECTIONS,
+    dump_connection,
+    parse_connection_key,
+)
 from peer.agents.definition.directory import DEFINITION_FILE, check_size, read_definition
 from peer.agents.definition.hooks import AgentRequest, DefinitionHooks
 from peer.agents.definition.keys import list_keys
@@ -28,14 +35,15 @@ from soma_protocol.errors import UsageError
 from soma_protocol.records import record, replace
 
 MAX_ROUTINES = 50
-_ROUTINE_NAME = r"[a-z0-9][a-z0-9_-]{0,39}"
+_TABLE_NAME = r"[a-z0-9][a-z0-9_-]{0,39}"
 _ROUTINE_EXAMPLES = {
     "text": '"Report the sales."',
     "every": '"0 9 * * mon-fri"',
     "when": '"~/bin/new-orders"',
     "watch": '"~/Scans"',
 }
-_UNSUPPORTED_KEYS = ("connections", "read", "web")
+_UNSUPPORTED_KEYS = ("read", "web")
+_TABLES = ("routines", "connections")
 _HEADER = "# After editing this file, apply it with `peer agent add NAME`.\n"
 
 
@@ -119,6 +127,8 @@ class _Document:
             table["watch"] = paths.shorten_path(routine.watch, self._request.directory)
             tables = values.setdefault("routines", {})
             tables[routine.name] = {key: value for key, value in table.items() if value}
+        for connection in previous.connections:
+            values.setdefault("connections", {})[connection.name] = dump_connection(connection)
         return values
 
     @contextmanager
@@ -161,11 +171,12 @@ class _Document:
         return content
 
     def _add_new_keys(self, text: str) -> str:
-        """Add a line for each new key, which tomlkit would put below a routine's comment."""
-        if "routines" not in self._values:
+        """Add a line for each new key, which tomlkit would put below a table's comment."""
+        tables = [name for name in _TABLES if name in self._values]
+        if not tables:
             return text
         lines = text.split("\n")
-        index = find_line(self._source, ("routines",)) - 1
+        index = min(find_line(self._source, (name,)) for name in tables) - 1
         while index and lines[index - 1].lstrip()[:1] in ("", "#"):
             index -= 1
         known = parse_toml(self.path, self._source)
@@ -186,27 +197,36 @@ class _Document:
             for key in self._keys.values()
             if key.name not in given and getattr(previous, key.field) != getattr(config, key.field)
         ]
-        routines = {routine.name for routine in set(previous.routines) ^ set(config.routines)}
-        return names + [f"routines.{name}" for name in sorted(routines)]
+        for table in _TABLES:
+            changed = set(getattr(previous, table)) ^ set(getattr(config, table))
+            names += sorted({f"{table}.{entry.name}" for entry in changed})
+        return names
 
     def build_config(self, applied: bytes | None) -> AgentConfig:
         """Return the checked configuration. `applied` is as in `build_definition`."""
         request = self._request
-        self._check_key_names(self._values, [*self._keys, "routines"])
+        self._check_key_names(self._values, [*self._keys, *_TABLES])
         runners = [name for name in self._values if name in self._runner_keys]
         if len(runners) > 1:
             with self._locate_errors(runners[1]):
                 raise UsageError("an agent has one runner", f"keep {' or '.join(runners)}")
         fields = {}
-        for key in (self._keys[name] for name in self._values if name != "routines"):
+        for key in (self._keys[name] for name in self._values if name not in _TABLES):
             with self._locate_errors(key.name):
                 value = _check_type(self._values[key.name], key.annotation, key.name, key.example)
                 fields[key.field] = key.parse(value, request)
-        config = AgentConfig(directory=request.directory, routines=self._parse_routines(), **fields)
+        routines = self._list_tables("routines", MAX_ROUTINES)
+        connections = self._list_tables("connections", MAX_CONNECTIONS)
+        config = AgentConfig(
+            directory=request.directory,
+            routines=tuple(starmap(self._parse_routine, routines)),
+            connections=tuple(starmap(self._parse_connection, connections)),
+            **fields,
+        )
         if not runners:
             config = replace(config, engines=self._choose_engines(applied))
         is_moved = request.previous is not None and request.previous.directory != request.directory
-        for key in (self._keys[name] for name in self._values if name != "routines"):
+        for key in (self._keys[name] for name in self._values if name not in _TABLES):
             if request.changes(config, key.name, key.field) or (is_moved and key.name == "python"):
                 with self._locate_errors(key.name):
                     key.check(getattr(config, key.field), request)
@@ -224,7 +244,7 @@ class _Document:
                 if not location and name in _UNSUPPORTED_KEYS:
                     raise UsageError("this version does not support the key", "remove it")
                 if location and name in self._keys:
-                    raise UsageError("a routine has no such key", "move it above the first table")
+                    raise UsageError("this table has no such key", "move it above the first table")
                 choices = get_close_matches(name.lower(), known, 1) or known
                 raise UsageError("unknown key", f"use {', '.join(choices)}")
 
@@ -240,22 +260,40 @@ class _Document:
                 return engines
         raise UsageError("an agent needs a runner", "give --run COMMAND or --python FILE:FUNCTION")
 
-    def _parse_routines(self) -> tuple[Routine, ...]:
-        tables = self._values.get("routines", {})
-        with self._locate_errors("routines"):
+    def _list_tables(self, key: str, limit: int) -> Iterator[tuple[str, dict[str, Any]]]:
+        """Yield the name and the values of each routine or connection."""
+        tables = self._values.get(key, {})
+        wrong_type = UsageError("the type is wrong", f"start each one with [{key}.NAME]")
+        with self._locate_errors(key):
             if not isinstance(tables, dict):
-                raise UsageError("the type is wrong", "start each routine with [routines.NAME]")
-        for name in list(tables)[MAX_ROUTINES:]:
-            with self._locate_errors("routines", name):
-                raise UsageError(f"an agent can have {MAX_ROUTINES} routines", "combine some")
-        return tuple(self._parse_routine(name, table) for name, table in tables.items())
+                raise wrong_type
+        for index, (name, table) in enumerate(tables.items()):
+            with self._locate_errors(key, name):
+                if index == limit:
+                    raise UsageError(f"an agent can have {limit} {key}", "combine some")
+                if not isinstance(table, dict):
+                    raise wrong_type
+                if not re.fullmatch(_TABLE_NAME, name):
+                    raise UsageError("the name is invalid", "use up to 40 of a-z, 0-9, - and _")
+            yield name, table
 
-    def _parse_routine(self, name: str, table: object) -> Routine:
+    def _parse_connection(self, name: str, table: dict[str, Any]) -> Connection:
+        self._check_key_names(table, CONNECTION_KEYS, "connections", name)
+        with self._locate_errors("connections", name):
+            if ("url" in table) == ("mcp" in table):
+                raise UsageError(
+                    "a connection has one service", "set url for an HTTP API, or else mcp"
+                )
+        fields = {}
+        for key in sorted(table, key=list(CONNECTION_KEYS).index):
+            annotation, example = CONNECTION_KEYS[key]
+            with self._locate_errors("connections", name, key):
+                _check_type(table[key], annotation, key, example)
+                fields |= parse_connection_key(table, key)
+        return Connection(name=name, **fields)
+
+    def _parse_routine(self, name: str, table: dict[str, Any]) -> Routine:
         with self._locate_errors("routines", name):
-            if not isinstance(table, dict):
-                raise UsageError("the type is wrong", "start each routine with [routines.NAME]")
-            if not re.fullmatch(_ROUTINE_NAME, name):
-                raise UsageError("the name is invalid", "use up to 40 of a-z, 0-9, - and _")
             if name == "heartbeat":
                 raise UsageError(
                     "this routine is built in",
@@ -300,7 +338,8 @@ def _check_type(value: Any, annotation: Any, key: str, example: str) -> Any:
     """Return a value if it has a type and its texts are usable, or else raise `UsageError`."""
     from pydantic import TypeAdapter, ValidationError
 
-    for text in value if isinstance(value, list) else [value]:
+    texts = list(value.values()) if isinstance(value, dict) else value
+    for text in texts if isinstance(texts, list) else [texts]:
         if isinstance(text, str):
             check_utf8(text, "the value")
             if "\0" in text:

@@ -42,6 +42,10 @@ def list_agent_items(peer: LocalPeer, agents: Sequence[AgentSummary]) -> Iterato
             text = f"{name} is not shown {count} from untrusted peers"
             remedy = f"read with `peer inbox --as {name} --mark-read`"
             items.append(make_action_item(peer, "guest_mail", name, text, remedy, severity="warn"))
+        for key in agent.missing_secrets:
+            text = f"{name} cannot use a connection without the secret {key}"
+            remedy = f"store it with `peer agent secret {name} {key}`"
+            items.append(make_action_item(peer, "missing_secret", f"{name}:{key}", text, remedy))
         if agent.pending_edit:
             text = f"{name}'s agent.toml has an edit that is not in effect"
             remedy = f"review and apply it with `peer agent add {name}`"

@@ -8,6 +8,7 @@ from typing import Any
 import click
 
 from peer.agents.definition.config import dump_agent_config
+from peer.agents.definition.connections import describe_missing_secret, list_moved_secrets
 from peer.agents.definition.description import describe_grants, describe_routines, list_risks
 from peer.agents.definition.directory import DEFINITION_FILE
 from peer.agents.definition.hooks import DefinitionHooks
@@ -16,6 +17,7 @@ from peer.home.caller import require_user
 from peer.home.environment import record_user_environment
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
+from peer.home.secret_files import load_connection_secrets
 from peer.home.secret_formats import locate_formats
 from peer.home.storage.paths import list_identities
 from peer.home.text import format_count
@@ -100,6 +102,8 @@ def add_command(
     for hooks in list_hooks(DefinitionHooks):
         warnings += hooks.list_warnings(plan.config, plan.request)
         warnings += hooks.list_omissions(name, plan.config)
+    missing_keys = plan.config.list_missing_keys(load_connection_secrets(plan.folder))
+    warnings += (describe_missing_secret(name, key) for key in missing_keys)
     for warning in warnings:
         output.print_warning(warning)
     value = dump_agent_config(plan.config) | {
@@ -107,6 +111,7 @@ def add_command(
         "host": host.name,
         "reads_linked_insights": plan.config.reads_linked_insights,
         "changed": plan.config != plan.previous or not plan.is_admitted,
+        "missing_secrets": missing_keys,
         "admitted": added.admit_command is None,
         "admit_command": added.admit_command,
         "created_files": added.created_files,
@@ -198,6 +203,7 @@ def _list_plan_risks(plan: AgentPlan) -> Iterator[str]:
         yield f"the agent could have written {DEFINITION_FILE}; continue only if it is yours"
     if any(locate_formats(definition.content.decode(errors="replace"))):
         yield f"{DEFINITION_FILE} seems to hold a key; keep that in a file outside the directory"
+    yield from list_moved_secrets(plan.config, plan.previous, load_connection_secrets(plan.folder))
     yield from list_risks(plan.config)
 
 

@@ -1,0 +1,292 @@
+"""Send an agent's calls to an HTTP API.
+
+Each request has a connection of its own, which is opened before anything is written. A failure is
+therefore either certainly before the call (`NotSentError`) or possibly after it (`NoReplyError`).
+`http.client` suits that, because it never retries, redirects or keeps cookies by itself.
+"""
+
+from __future__ import annotations
+
+import base64
+import codecs
+import http.client
+import json
+import re
+import socket
+import ssl
+import threading
+import urllib.request
+from collections.abc import Iterator
+from contextlib import closing, contextmanager, suppress
+from functools import partial
+from http import HTTPStatus
+from typing import NamedTuple
+from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit
+
+from peer.agents.connections.paths import normalize_call, split_query
+from peer.agents.connections.secrets import fill_template, mask_secrets
+from peer.agents.connections.transport import (
+    READING_METHODS,
+    Call,
+    NoReplyError,
+    NotSentError,
+    Reply,
+    ToolListing,
+)
+from peer.agents.definition.config import Connection
+from peer.home import version
+from peer.home.local_peer import LocalPeer
+from soma_protocol.errors import UsageError
+
+__all__ = ["HttpTransport", "normalize_call"]
+
+TIMEOUT_S = 60.0  # For a whole call, including its redirects.
+MAX_REPLY_BYTES = 4 << 20
+_MAX_CONNECT_S = 15.0
+_MAX_REDIRECTS = 5
+_REDIRECTS = (301, 302, 303, 307, 308)
+_SHOWN_HEADERS = r"(?i)link|location|retry-after|x-(wp-)?(total.*|next-page)"
+_FORM = r"[\w.%\[\]-]+=[^\s&]*(&[\w.%\[\]-]+=[^\s&]*)*"
+
+
+class _Response(NamedTuple):
+    """A response. `omission` is the reason why the end of its body is missing, or ""."""
+
+    status: int
+    headers: http.client.HTTPMessage
+    body: bytes
+    omission: str
+
+
+class HttpTransport:
+    """The `Transport` of a connection that has a `url`. It reads the secrets for each call."""
+
+    def __init__(self, agent: LocalPeer, connection: Connection) -> None:
+        """Prepare the calls of an agent to one of its connections."""
+        self._agent = agent
+        self._connection = connection
+
+    def connect(self) -> ToolListing:
+        """Raise `NotSentError` if a secret is missing or unusable. Nothing is sent."""
+        self._fill_base()
+        self._fill_headers()
+        return ToolListing()
+
+    def close(self) -> None:
+        """Do nothing, because no connection outlives its request."""
+
+    def send(self, call: Call, idempotency_key: str) -> Reply:
+        """Make a call. A read follows the redirects that stay below the base URL.
+
+        Raises:
+            UsageError: `normalize_call` refuses the call.
+            NotSentError: A secret is missing, or no connection to the server was made.
+            NoReplyError: The request may have arrived, but no status came back.
+        """
+        call = normalize_call(self._connection, call)
+        base = self._fill_base()
+        headers = {"user-agent": version.NAME, "accept": "application/json, */*;q=0.8"}
+        if call.data:
+            headers["content-type"] = _guess_content_type(call.data)
+        if idempotency_key:
+            headers["idempotency-key"] = idempotency_key
+        headers |= self._fill_headers()
+        deadline_ms = self._agent.clock.monotonic_ms() + round(TIMEOUT_S * 1000)
+        for _ in range(_MAX_REDIRECTS + 1):
+            target = _join_target(base, call.path)
+            response = self._exchange(base, call._replace(path=target), headers, deadline_ms)
+            is_followed = response.status in _REDIRECTS and call.method in READING_METHODS
+            path = self._find_path(base, target, response.headers.get("location", ""))
+            if not is_followed or path is None:
+                break
+            call = call._replace(path=path)
+        return self._build_reply(base, target, response)
+
+    def _fill_base(self) -> SplitResult:
+        template = urlsplit(self._connection.url)
+        path = fill_template(self._agent, template.path, partial(quote, safe="/:@=+,"))
+        query = fill_template(self._agent, template.query, partial(quote, safe=""))
+        return template._replace(path=path, query=query)
+
+    def _fill_headers(self) -> dict[str, str]:
+        """Return the owner's headers by their names in lower case."""
+        headers = {}
+        url = urlsplit(self._connection.url)
+        if url.username is not None:
+            login = f"{unquote(url.username)}:{unquote(url.password or '')}"
+            headers["authorization"] = _format_basic(fill_template(self._agent, login))
+        for name, template in self._connection.headers:
+            headers[name.lower()] = fill_template(self._agent, template)
+            if re.search(r"[\x00-\x1f\x7f]", headers[name.lower()]):
+                raise NotSentError(
+                    f"the secret in the header {name} has a line break or a control character",
+                    f"store it again with `peer agent secret {self._agent.name} KEY`",
+                )
+        return headers
+
+    def _exchange(
+        self, base: SplitResult, call: Call, headers: dict[str, str], deadline_ms: int
+    ) -> _Response:
+        """Send one request, whose path is complete. Errors omit it, because it may be secret."""
+        try:
+            client = _open_connection(base)
+        except (OSError, ValueError, http.client.HTTPException) as error:
+            raise NotSentError(
+                f"{base.hostname} cannot be reached ({_describe_error(error)})",
+                f"check the service, and the url of [connections.{self._connection.name}]",
+            ) from None
+        encoded_headers = {name: value.encode() for name, value in headers.items()}
+        remaining_s = (deadline_ms - self._agent.clock.monotonic_ms()) / 1000
+        with closing(client), _interrupt_after(client.sock, remaining_s) as is_late:
+            try:
+                client.request(call.method, call.path, call.data.encode() or None, encoded_headers)
+                response = client.getresponse()
+            except (OSError, ValueError, http.client.HTTPException) as error:
+                reason = (
+                    f"in {TIMEOUT_S:g} s" if is_late.is_set() else f"({_describe_error(error)})"
+                )
+                raise NoReplyError(f"{base.hostname} did not reply {reason}") from None
+            with response:
+                body, omission = _read_body(response)
+            if is_late.is_set():
+                omission = f"it took more than {TIMEOUT_S:g} s"
+        return _Response(response.status, response.headers, body, omission)
+
+    def _find_path(self, base: SplitResult, target: str, link: str) -> str | None:
+        """Return the path by which the agent can read a link, or None if it is outside the base."""
+        with suppress(ValueError, UsageError):
+            url = urlsplit(urljoin(f"{base.scheme}://{base.netloc}{target}", link))
+            prefix = base.path.rstrip("/")
+            is_below = f"{url.path}/".startswith(f"{prefix}/")
+            if link and is_below and _get_origin(url) == _get_origin(base):
+                fixed = dict(split_query(base.query))
+                parts = url.query.split("&")
+                query = "&".join(
+                    part for part in parts if not fixed.keys() & dict(split_query(part))
+                )
+                call = Call(self._connection.name, "GET", f"{url.path[len(prefix) :]}?{query}")
+                return normalize_call(self._connection, call).path
+        return None
+
+    def _build_reply(self, base: SplitResult, target: str, response: _Response) -> Reply:
+        def shorten(link: str) -> str:
+            return self._find_path(base, target, link) or link
+
+        headers = {}
+        for name, value in response.headers.items():
+            if re.fullmatch(_SHOWN_HEADERS, name) and not response.omission:
+                text = re.sub("(?<=<)[^>]+", lambda match: shorten(match[0]), value)
+                text = shorten(value) if name.lower() == "location" else text
+                headers[name.lower()] = mask_secrets(self._agent, text)
+        text = self._decode_body(response)
+        if response.status in _REDIRECTS:
+            text = f"[a redirect to {headers.get('location', 'another URL')} was not followed]"
+        is_error = response.status >= HTTPStatus.MULTIPLE_CHOICES
+        # This is the usual reply to a form that has been accepted.
+        is_error &= response.status != HTTPStatus.SEE_OTHER
+        return Reply(text, is_error, response.status, headers=tuple(headers.items()))
+
+    def _decode_body(self, response: _Response) -> str:
+        try:
+            encoding = codecs.lookup(response.headers.get_content_charset("utf-8")).name
+            text = response.body.decode(encoding, "replace").removeprefix("\ufeff")
+        except (LookupError, ValueError):
+            text = response.body.decode(errors="replace")
+        size = f"{'at least ' if response.omission else ''}{len(response.body)} bytes"
+        # A wrong charset would turn a secret into characters that masking does not recognise.
+        raw = response.body.decode(errors="replace")
+        if mask_secrets(self._agent, raw) != raw:
+            text = raw
+        if "\0" in text or text.count("\ufffd") > 1 + len(text) // 10:
+            return f"[{size} of the type {response.headers.get_content_type()} are not shown]"
+        text = mask_secrets(self._agent, text, is_cut=bool(response.omission))
+        return f"{text}\n[the rest is missing: {response.omission}]" if response.omission else text
+
+
+def _join_target(base: SplitResult, path: str) -> str:
+    """Return the path and query that the server gets."""
+    path, _, query = path.partition("?")
+    path = (base.path or "/") if path == "/" else base.path.rstrip("/") + path
+    query = "&".join(filter(None, (base.query, query)))
+    return f"{path}?{query}" if query else path
+
+
+def _get_origin(url: SplitResult) -> tuple[str, str, int]:
+    return url.scheme, url.hostname or "", url.port or (443 if url.scheme == "https" else 80)
+
+
+def _format_basic(login: str) -> str:
+    return f"Basic {base64.b64encode(login.encode()).decode()}"
+
+
+def _guess_content_type(body: str) -> str:
+    with suppress(ValueError, RecursionError):
+        json.loads(body)
+        return "application/json"
+    is_form = re.fullmatch(_FORM, body)
+    return "application/x-www-form-urlencoded" if is_form else "text/plain; charset=utf-8"
+
+
+def _open_connection(base: SplitResult) -> http.client.HTTPConnection:
+    """Connect to a server. Only HTTPS uses the user's proxy, which then sees no secret."""
+    scheme, host, port = _get_origin(base)
+    proxy_url = urllib.request.getproxies().get("https")
+    if scheme == "http":
+        client = http.client.HTTPConnection(host, port, timeout=_MAX_CONNECT_S)
+    elif not proxy_url or urllib.request.proxy_bypass(host):
+        client = http.client.HTTPSConnection(host, port, timeout=_MAX_CONNECT_S)
+    else:
+        proxy = urlsplit(proxy_url if "://" in proxy_url else f"http://{proxy_url}")
+        client = http.client.HTTPSConnection(*_get_origin(proxy)[1:], timeout=_MAX_CONNECT_S)
+        login = _format_basic(unquote(f"{proxy.username}:{proxy.password or ''}"))
+        client.set_tunnel(host, port, {"Proxy-Authorization": login} if proxy.username else {})
+    try:
+        client.connect()
+    except BaseException:
+        client.close()
+        raise
+    return client
+
+
+@contextmanager
+def _interrupt_after(connection: socket.socket, delay_s: float) -> Iterator[threading.Event]:
+    """Shut a socket down after a delay, which also stops a server that drips its reply."""
+    is_late = threading.Event()
+
+    def interrupt() -> None:
+        is_late.set()
+        with suppress(OSError):
+            socket.socket.shutdown(connection, socket.SHUT_RDWR)  # This leaves TLS's state alone.
+
+    connection.settimeout(TIMEOUT_S + _MAX_CONNECT_S)
+    timer = threading.Timer(delay_s, interrupt)
+    timer.daemon = True
+    timer.start()
+    try:
+        yield is_late
+    finally:
+        timer.cancel()
+
+
+def _read_body(response: http.client.HTTPResponse) -> tuple[bytes, str]:
+    """Return as much of a body as arrives and fits, and the reason if that is not all of it."""
+    body = bytearray()
+    with suppress(OSError, ValueError, http.client.HTTPException):
+        while chunk := response.read1(1 << 16):
+            body += chunk
+            if len(body) > MAX_REPLY_BYTES:
+                return bytes(body[:MAX_REPLY_BYTES]), f"it exceeds {MAX_REPLY_BYTES >> 20} MiB"
+        if not response.length:
+            return bytes(body), ""
+    return bytes(body), "the connection broke"
+
+
+def _describe_error(error: Exception) -> str:
+    """Describe a failure without its message, which may quote the request or the reply."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"its certificate is invalid: {error.verify_message}"
+    if isinstance(error, http.client.RemoteDisconnected):
+        return "it closed the connection"
+    if isinstance(error, TimeoutError):
+        return "timed out"
+    return getattr(error, "strerror", None) or type(error).__name__

@@ -1,0 +1,100 @@
+"""Bring an HTTP call into the one form that permission, the journal and the server all see.
+
+Servers and their proxies disagree about dot segments, encoded separators and parameters that
+replace the method. Anything that they could read differently from `allow` is refused.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import unicodedata
+from contextlib import suppress
+from urllib.parse import quote, unquote, unquote_plus, urlsplit
+
+from peer.agents.connections.transport import READING_METHODS, Call
+from peer.agents.definition.config import Connection
+from peer.home.validation import check_utf8
+from soma_protocol.errors import UsageError
+
+METHODS = (*READING_METHODS, "POST", "PUT", "PATCH", "DELETE")
+_MAX_PATH_CHARS = 8_000
+_MAX_BODY_BYTES = 1 << 20
+_PATH_PUNCTUATION = "!$&'()+,=:@"  # With `*` or `[`, an approved path would become a pattern.
+_CONTROL = r"[\x00-\x1f\x7f-\x9f]"
+# Rails, Laravel and WordPress let these replace the method or the path. PHP reads `.` as `_`.
+_OVERRIDE = r"(?i) *([_.]method|rest[_. \[]route)(\W.*)?"
+_PATH_REMEDY = "give a plain path below the connection's URL, such as /orders?page=2"
+
+
+def normalize_call(connection: Connection, call: Call) -> Call:
+    """Return an HTTP call with its method in upper case and its path in canonical form.
+
+    The path starts with `/`, which by itself stands for the base URL. Normalizing is idempotent.
+
+    Raises:
+        UsageError: The call is invalid, could leave the base URL, or could be read as another one.
+    """
+    method = call.method.upper()
+    if method not in METHODS:
+        raise UsageError("the method is unknown", f"use one of {', '.join(METHODS)}")
+    check_utf8(call.path + call.data, "the call")
+    if call.data and method in READING_METHODS:
+        raise UsageError(f"{method} takes no body", "put the parameters in the path, after `?`")
+    if len(call.data.encode()) > _MAX_BODY_BYTES:
+        raise UsageError(f"the body exceeds {_MAX_BODY_BYTES >> 20} MiB", "send less at once")
+    if re.search(rf"{_CONTROL}|#", call.path):
+        raise UsageError("the path contains `#` or a control character", _PATH_REMEDY)
+    path, _, query = call.path.partition("?")
+    _check_parameters(connection, method, query, call.data)
+    path = _normalize_path(path, is_read=method in READING_METHODS)
+    if query:
+        path += "?" + quote(query, safe=_PATH_PUNCTUATION + "%/?*[]")
+    if len(path) > _MAX_PATH_CHARS:
+        raise UsageError(f"the path exceeds {_MAX_PATH_CHARS} characters", "shorten it")
+    return call._replace(method=method, path=path)
+
+
+def _normalize_path(path: str, *, is_read: bool) -> str:
+    if re.match(r"[A-Za-z][\w+.-]*:/", path) or "//" in path:
+        raise UsageError("the path is a URL, or has an empty part", _PATH_REMEDY)
+    segments = [unquote(segment) for segment in path.removeprefix("/").split("/")]
+    for segment in segments:
+        folded = unicodedata.normalize("NFKC", segment)  # Some servers read wide dots as dots.
+        # A read is not matched against `allow`, and GitLab's names need an encoded slash.
+        separators = r"[\\;]" if is_read else r"[\\;/?#]"
+        is_ambiguous = re.search(rf"{separators}|{_CONTROL}|\ufffd|%(u|[0-9A-Fa-f]{{2}})", folded)
+        if is_ambiguous or any(re.fullmatch(r"[.\s]+", part) for part in re.split("[/?#]", folded)):
+            raise UsageError("the path has `..`, or a character that servers misread", _PATH_REMEDY)
+    return "/" + "/".join(quote(segment, safe=_PATH_PUNCTUATION) for segment in segments)
+
+
+def _check_parameters(connection: Connection, method: str, query: str, body: str) -> None:
+    """Refuse parameters that replace the method, the path or a parameter of the base URL."""
+    fixed = {name.lower() for name, _ in split_query(urlsplit(connection.url).query)}
+    for name, value in split_query(query):
+        is_other_method = "method" in name.lower() and value.strip().upper() in {*METHODS} - {
+            method
+        }
+        if is_other_method or re.split(r"[\[\0]", name)[0].strip().lower() in fixed:
+            raise _make_override_error(name)
+    names = [name for name, _ in split_query(query) + split_query(body)]
+    names += re.findall(r"(?i)form-data;\s*name=[\"']?([^\"'\s;]+)", body)
+    with suppress(ValueError, RecursionError):
+        fields = json.loads(body)
+        names += fields if isinstance(fields, dict) else ()
+    for name in names:
+        if re.fullmatch(_OVERRIDE, name, re.DOTALL):
+            raise _make_override_error(name)
+
+
+def _make_override_error(name: str) -> UsageError:
+    return UsageError(
+        f"the parameter {name[:40]!r} could replace the method or a part of the URL", "leave it out"
+    )
+
+
+def split_query(query: str) -> list[tuple[str, str]]:
+    """Return the decoded name and value of each parameter, as the most lenient server reads it."""
+    parameters = (part.partition("=") for part in re.split("[&;]", query) if part)
+    return [(unquote_plus(name), unquote_plus(value)) for name, _, value in parameters]

@@ -1,0 +1,166 @@
+"""Store the secrets of an agent's connections, fill them into templates, and mask them.
+
+Each secret is a private file beside the agent's key. No agent may read such files, and the copy of
+the database that precedes a migration does not include them. They go when the agent is removed.
+
+A template is a value in the owner's `agent.toml`, which names a secret as `${KEY}`. Any other key,
+such as `oauth:mail`, is for this program's own use: it is masked, but no template can name it.
+
+Masking recognises the encodings in which services echo a request. It cannot recognise a secret that
+a service reverses, splits or encrypts on request.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import json
+import os
+import re
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from functools import lru_cache
+from html.entities import html5
+
+from peer.agents.connections.transport import NotSentError
+from peer.agents.definition.config import SECRET_REFERENCE, Connection
+from peer.home.local_peer import LocalPeer
+from peer.home.secret_files import CONNECTION_SECRET_PREFIX, load_connection_secrets
+from peer.home.secrets import MIN_DISTINCT_CHARS, MIN_VALUE_CHARS, mask_spans
+from peer.home.storage.paths import write_private
+
+_MAX_CHARS_PER_BYTE = 12  # No encoding that is recognised, and that services use, is longer.
+_LINE_BREAK = r"(?:\r?\n|(?:\\+r)?\\+n)"
+_WRAPPED_BLOCK = rf"(?<![A-Za-z0-9+/])(?:[A-Za-z0-9+/]{{60,76}}{_LINE_BREAK})+[A-Za-z0-9+/=]*"
+_SYNONYMS = {"+": "+- ", "/": "/_", " ": " +"}  # In the base64 of URLs, and in forms.
+
+
+def save_secret(agent: LocalPeer, key: str, value: str) -> None:
+    """Store or replace one of an agent's secrets, or raise `HomeError`."""
+    write_private(_get_path(agent, key), json.dumps({"key": key, "value": value}).encode())
+
+
+def load_secret(agent: LocalPeer, key: str) -> str | None:
+    """Return one of an agent's secrets, or None if it is not stored."""
+    return load_connection_secrets(agent.folder).get(key)
+
+
+def delete_secret(agent: LocalPeer, key: str) -> bool:
+    """Delete one of an agent's secrets, and return whether it was stored."""
+    with suppress(FileNotFoundError):
+        os.unlink(_get_path(agent, key))
+        return True
+    return False
+
+
+def _get_path(agent: LocalPeer, key: str) -> str:
+    assert agent.folder is not None
+    digest = hashlib.sha256(key.encode()).hexdigest()[:16]  # File systems may ignore case.
+    return os.path.join(agent.folder, f"{CONNECTION_SECRET_PREFIX}{digest}.json")
+
+
+def list_missing_secrets(agent: LocalPeer, connection: Connection) -> list[str]:
+    """Return the keys that a connection names and that are not stored."""
+    stored = load_connection_secrets(agent.folder)
+    return [key for key in connection.secret_keys if key not in stored]
+
+
+def fill_template(agent: LocalPeer, text: str, encode: Callable[[str], str] = str) -> str:
+    """Replace each `${KEY}` in a text of the owner. Never pass a text of the agent.
+
+    Args:
+        agent: The agent whose secrets are used.
+        text: The template.
+        encode: Converts each secret to the form that its place needs.
+
+    Raises:
+        NotSentError: A secret is not stored.
+    """
+    stored = load_connection_secrets(agent.folder)
+    for key in re.findall(SECRET_REFERENCE, text):
+        if key not in stored:
+            raise NotSentError(
+                f"the secret {key} is not stored", f"run `peer agent secret {agent.name} {key}`"
+            )
+    return re.sub(SECRET_REFERENCE, lambda match: encode(stored[match[1]]), text)
+
+
+def mask_secrets(agent: LocalPeer, text: str, *, is_cut: bool = False) -> str:
+    """Replace each of an agent's secrets in a text by `[secret]`. Mask before shortening a text.
+
+    Args:
+        agent: The agent.
+        text: A service's reply or error.
+        is_cut: Whether the text's end is missing. The rest of its end is then dropped too, as far
+            as it could be the beginning of a secret.
+    """
+    values = load_connection_secrets(agent.folder).values()
+    text = mask_spans(text, [("", *span) for value in values for span in _locate(value, text)])
+    if is_cut and values:
+        return text[: -_MAX_CHARS_PER_BYTE * max(len(value.encode()) or 1 for value in values)]
+    return text
+
+
+def _locate(value: str, text: str) -> Iterator[tuple[int, int]]:
+    """Yield the start and end of each occurrence of a secret, in any encoding."""
+    if len(value) < MIN_DISTINCT_CHARS:
+        if len(value) >= MIN_VALUE_CHARS:
+            word = rf"(?<![^\W_]){_build_pattern(value)}(?![^\W_])"
+            yield from (match.span() for match in re.finditer(word, text))
+        return
+    yield from _locate_forms(value, text)
+    for block in re.finditer(_WRAPPED_BLOCK, text):
+        if any(_locate_forms(value, re.sub(_LINE_BREAK, "", block[0]))):
+            yield block.span()
+
+
+def _locate_forms(value: str, text: str) -> Iterator[tuple[int, int]]:
+    lowered = text.lower()
+    for form, longest_word in _list_forms(value):
+        if longest_word in lowered:  # Compiling the pattern of a long token is slow.
+            matches = re.finditer(_build_pattern(form), text, re.IGNORECASE)
+            yield from (match.span() for match in matches)
+
+
+@lru_cache(maxsize=64)
+def _list_forms(value: str) -> list[tuple[str, str]]:
+    """Return the encodings of a secret, each with its longest word in lower case."""
+    forms = {value, value.encode().decode("latin-1")}
+    for _ in range(2):  # A service may encode a header of HTTP Basic, which is encoded already.
+        forms |= {encoded for form in forms for encoded in _encode(form.encode())}
+    return [(form, max(re.split("[^A-Za-z0-9]", form), key=len).lower()) for form in forms]
+
+
+def _encode(data: bytes) -> Iterator[str]:
+    """Yield the hexadecimal form of data, and its base64 at each alignment in a longer text."""
+    yield data.hex()
+    for offset, start in enumerate((0, 2, 3)):
+        encoded = base64.b64encode(bytes(offset) + data).decode()
+        yield encoded[start : (offset + len(data)) * 4 // 3]
+
+
+def _build_pattern(form: str) -> str:
+    """Return a pattern for a text in which any character but a letter or digit may be escaped."""
+    return re.sub(
+        "[^A-Za-z0-9]",
+        lambda match: f"(?:{'|'.join(map(_build_escapes, _SYNONYMS.get(match[0], match[0])))})",
+        form,
+    )
+
+
+@lru_cache(maxsize=256)
+def _build_escapes(char: str) -> str:
+    """Return alternatives for a character and its escapes in JSON, URLs and HTML, even nested."""
+    backslash = r"(?:\\|%5C){1,8}"
+    units = re.findall("....", char.encode("utf-16-be").hex())
+    names = [name[:-1] for name, text in html5.items() if text == char and name.endswith(";")]
+    entity = "|".join([f"#0*{ord(char)}", f"#x0*{ord(char):x}", *names])
+    return "|".join(
+        [
+            rf"(?:&|\\{{1,8}}u0026)(?:amp;)?(?:{entity});",
+            "".join(f"{backslash}u{unit}" for unit in units),
+            "".join(f"(?:%(?:25){{0,2}}|{backslash}x){byte:02x}" for byte in char.encode()),
+            backslash + re.escape(json.dumps(char)[-2] if char < " " else char),
+            re.escape(char),
+        ]
+    )

@@ -1,0 +1,215 @@
+"""Check the `[connections.NAME]` tables of `agent.toml`, and describe what they grant.
+
+No error quotes a value, because it may be a secret that was pasted into the wrong place.
+"""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import suppress
+from typing import Any
+from urllib.parse import parse_qsl, urlsplit
+
+from peer.agents.definition.config import SECRET_REFERENCE, AgentConfig, Connection
+from peer.home.secret_formats import locate_formats
+from peer.home.secrets import MIN_DISTINCT_CHARS, list_credentials
+from peer.home.validation import validate_text
+from peer.platform.shell import join_posix
+from soma_protocol.errors import UsageError
+
+MAX_CONNECTIONS = 20
+# The type of each key, for pydantic, and an example.
+CONNECTION_KEYS: Mapping[str, tuple[Any, str]] = {
+    "url": (str, '"https://shop.example.org/api"'),
+    "mcp": (list[str] | str, '["uvx", "mail-server"] or "https://example.org/mcp"'),
+    "description": (str, '"The orders of the shop"'),
+    "headers": (dict[str, str], '{ Authorization = "Bearer ${SHOP_TOKEN}" }'),
+    "env": (dict[str, str], '{ PASSWORD = "${MAIL_PASSWORD}" }'),
+    "hosts": (list[str], '["imap.example.org:993"]'),
+    "allow": (list[str], '["POST /notes", "PUT /orders/*"], or ["list_*"] for MCP'),
+}
+_MAX_DESCRIPTION_CHARS = 2_000
+_MAX_PORT = 65_535
+_CONTROL = r"[\x00-\x1f\x7f-\x9f]"
+_HOST = r"(?:(?:\*\.)?[a-z0-9_]([a-z0-9_.-]*[a-z0-9])?|\[[0-9a-f:]+\])(?::(?P<port>\d{1,5}))?"
+_RESERVED_HEADERS = r"(?i)connection|content-length|transfer-encoding|idempotency-key|range"
+
+
+def parse_connection_key(table: Mapping[str, Any], key: str) -> dict[str, Any]:
+    """Return the field of `Connection` that one key sets, or raise `UsageError`.
+
+    Args:
+        table: A table that has `url` or `mcp`, and whose values have the right types.
+        key: One of its keys.
+    """
+    value = table[key]
+    is_local = isinstance(table.get("mcp"), list)
+    if key == "description":
+        if len(value) > _MAX_DESCRIPTION_CHARS:
+            raise UsageError(
+                f"it exceeds {_MAX_DESCRIPTION_CHARS} characters", "put the rest in AGENTS.md"
+            )
+        return {key: validate_text(value).strip()}
+    if key == "url" or (key == "mcp" and not is_local):
+        return {"url" if key == "url" else "mcp_url": _parse_url(value)}
+    if key == "mcp":
+        return {"mcp_command": _parse_command(value)}
+    if key == "allow":
+        return {key: tuple(_parse_pattern(text, is_http="url" in table) for text in value)}
+    if is_local and key == "headers":
+        raise UsageError("a local server gets no headers", "use env")
+    if not is_local and key != "headers":
+        raise UsageError("only a local MCP server has this key", "remove it")
+    return {key: tuple(map(_parse_host, value)) if key == "hosts" else _parse_pairs(key, value)}
+
+
+def _check_template(name: str, text: str) -> None:
+    """Raise `UsageError` unless a value is one line that has references in place of secrets."""
+    literal = re.sub(SECRET_REFERENCE, "", text)
+    if re.search(_CONTROL, text):
+        raise UsageError("a value contains a control character", "remove it")
+    if "${" in literal:
+        raise UsageError("a reference to a secret is invalid", "use the form ${SHOP_TOKEN}")
+    # A short value may be a setting, as in `AUTH = "plain"`.
+    may_be_secret = literal == text and (len(text) >= MIN_DISTINCT_CHARS or "passw" in name.lower())
+    has_password = re.search(r"://[^\s:/@]*:[^\s/]+@", literal)
+    if (
+        has_password
+        or any(locate_formats(literal))
+        or (may_be_secret and list_credentials(name, text))
+    ):
+        raise UsageError(
+            "it seems to hold a secret, which the agent could read in this file",
+            "write ${KEY} in its place, and store it with `peer agent secret NAME KEY`",
+        )
+
+
+def _parse_url(text: str) -> str:
+    try:
+        url = urlsplit(text)
+        host = url.netloc.rpartition("@")[2].lower()
+        is_valid = url.scheme in ("http", "https") and url.port != 0 and re.fullmatch(_HOST, host)
+    except ValueError:
+        is_valid = False
+    if not is_valid or re.search(r"[^!-~]|[#\\]|//\*", text):
+        raise UsageError(
+            "the URL is invalid, or its host is not written out",
+            'use the form "https://shop.example.org/api", or a list for a command',
+        )
+    for name, value in [("", text), *parse_qsl(url.query)]:
+        _check_template(name, value)
+    return text
+
+
+def _parse_command(words: list[str]) -> tuple[str, ...]:
+    if not words or not words[0].strip():
+        raise UsageError("the command is empty", 'use the form ["uvx", "mail-server"]')
+    for previous, word in zip(["", *words], words, strict=False):
+        if re.search(SECRET_REFERENCE, word):
+            raise UsageError("other programs can read a command line", "pass the secret in env")
+        name, has_value, value = word.partition("=")
+        _check_template("", word)
+        if has_value:
+            _check_template(name, value)
+        elif previous.startswith("-") and "=" not in previous and not word.startswith("-"):
+            _check_template(previous, word)
+    return tuple(words)
+
+
+def _parse_pairs(key: str, values: Mapping[str, str]) -> tuple[tuple[str, str], ...]:
+    for name, text in values.items():
+        if not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*" if key == "env" else "[A-Za-z0-9_.-]+", name):
+            raise UsageError("a name is invalid", f"use the form {CONNECTION_KEYS[key][1]}")
+        if key == "headers" and re.fullmatch(_RESERVED_HEADERS, name):
+            raise UsageError(f"the header {name} cannot be set", "remove it")
+        _check_template(name, text)
+    return tuple(values.items())
+
+
+def _parse_host(text: str) -> str:
+    match = re.fullmatch(_HOST, text.lower())
+    if not match or not 0 < int(match["port"] or 1) <= _MAX_PORT:
+        raise UsageError("a host is invalid", 'use the form "example.org" or "example.org:993"')
+    return text.lower()
+
+
+def _parse_pattern(text: str, *, is_http: bool) -> str:
+    if not is_http:
+        if not re.fullmatch("[!-~]+", text):
+            raise UsageError("a pattern is invalid", 'name a tool, as in "send_mail" or "list_*"')
+        return text
+    match = re.fullmatch(r"(?i)(GET|HEAD|POST|PUT|PATCH|DELETE|\*) +([/*][!-~]*)", text)
+    if not match:
+        raise UsageError(
+            "a pattern is invalid", 'give a method and a path, as in "POST /orders/*/notes"'
+        )
+    return f"{match[1].upper()} {match[2]}"
+
+
+def dump_connection(connection: Connection) -> dict[str, Any]:
+    """Return the table that yields a connection."""
+    table = {
+        "url": connection.url,
+        "mcp": connection.mcp_url or list(connection.mcp_command),
+        "description": connection.description,
+        "headers": dict(connection.headers),
+        "env": dict(connection.env),
+        "hosts": list(connection.hosts),
+        "allow": list(connection.allow),
+    }
+    return {key: value for key, value in table.items() if value}
+
+
+def describe_connection(connection: Connection) -> Iterator[str]:
+    """Yield an imperative phrase for a connection, its secrets and the calls that it allows."""
+    name = connection.name
+    kind = "API" if connection.url else "MCP server"
+    yield f"connect it to {name}, the {kind} {_describe_destination(connection)}"
+    if keys := connection.secret_keys:
+        yield f"give {name} the secret{'s' if keys[1:] else ''} {', '.join(keys)}"
+    free = [*(["any GET"] if connection.url else []), *connection.allow]
+    if free:
+        yield f"let it call {name} unasked with {', '.join(free)}; ask you about other calls"
+    else:
+        yield f"ask you before each call to {name}"
+
+
+def _describe_destination(connection: Connection) -> str:
+    if not connection.mcp_command:
+        return f"at {connection.url or connection.mcp_url}"
+    hosts = f", which may reach {', '.join(connection.hosts)}" if connection.hosts else ""
+    return f"`{join_posix(connection.mcp_command)}`{hosts}"
+
+
+def list_connection_risks(connection: Connection) -> Iterator[str]:
+    """Yield a warning if a connection's requests cross a network without encryption."""
+    url = urlsplit(connection.url or connection.mcp_url)
+    is_local = url.hostname == "localhost"
+    with suppress(ValueError):
+        is_local = ipaddress.ip_address(url.hostname or "").is_loopback
+    if url.scheme == "http" and not is_local:
+        yield f"calls to {connection.name} and their secrets travel UNENCRYPTED; prefer https"
+
+
+def describe_missing_secret(name: str, key: str) -> str:
+    """Return the problem of an agent's missing secret, and its fix."""
+    return f"the secret {key} is missing; store it with `peer agent secret {name} {key}`"
+
+
+def list_moved_secrets(
+    config: AgentConfig, previous: AgentConfig | None, stored_keys: Collection[str]
+) -> Iterator[str]:
+    """Yield a warning for each stored secret that a new configuration sends to a new place."""
+    earlier = previous.connections if previous else ()
+    for connection in config.connections:
+        destination = _describe_destination(connection)
+        for key in (key for key in connection.secret_keys if key in stored_keys):
+            # A variable can name the host of a local server, or change the code that it runs.
+            if not any(
+                key in old.secret_keys
+                and (_describe_destination(old), old.env) == (destination, connection.env)
+                for old in earlier
+            ):
+                yield f"the stored secret {key} goes to a NEW place: the server {destination}"

@@ -1,0 +1,101 @@
+"""`peer agent secret`: store or delete a secret that an agent's connections use."""
+
+from __future__ import annotations
+
+import re
+import sys
+from contextlib import closing
+
+import click
+
+from peer.agents.connections.secrets import delete_secret, save_secret
+from peer.agents.definition.config import SECRET_KEY, load_agent_config
+from peer.agents.status import open_local_agents
+from peer.home.caller import require_user
+from peer.home.secrets import MIN_DISTINCT_CHARS
+from peer.home.storage.paths import expand_user_path
+from peer.home.validation import check_utf8
+from peer.interfaces.cli.commands.agent import group
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.formatting import output
+from peer.interfaces.parameters import parse_name
+from peer.platform.encoding import decode_text
+from peer.platform.terminal import is_terminal
+from soma_protocol.errors import NotFoundError, UsageError
+
+_MAX_FILE_BYTES = 16 * 1024
+
+
+@group.command(
+    "secret",
+    short_help="Store a secret for an agent's connections.",
+    examples=[
+        "peer agent secret clerk SHOP_TOKEN",
+        "peer agent secret clerk SHOP_TOKEN --file ~/token.txt",
+        "peer agent secret clerk SHOP_TOKEN --delete",
+    ],
+)
+@click.argument("name")
+@click.argument("key")
+@click.option(
+    "--file", metavar="F", type=expand_user_path, help="Read it from this file; - is stdin"
+)
+@click.option("--delete", is_flag=True, help="Delete it instead")
+def secret_command(
+    invocation: Invocation, *, name: str, key: str, file: str | None, delete: bool
+) -> None:
+    """Store the secret that the connections of the agent NAME call ${KEY}.
+
+    You are asked for the value, which is not shown. It stays on this machine, and is masked in the
+    replies that the agent gets. Repeat the command to replace it.
+    """
+    name = parse_name(name)
+    if not re.fullmatch(SECRET_KEY, key):
+        raise UsageError("the key is invalid", "give only its name, such as SHOP_TOKEN")
+    if delete and file is not None:
+        raise UsageError("--delete and --file cannot be combined", "use only one")
+    host = invocation.open_context()
+    require_user(host.caller, "change an agent's secrets")
+    (agent,) = open_local_agents(host, host.folder, name)
+    with closing(agent.home):
+        connections = load_agent_config(agent.home).connections
+        users = [connection.name for connection in connections if key in connection.secret_keys]
+        if not delete:
+            value = _read_value(key, file)
+            save_secret(agent, key, value)
+            _warn(name, key, value, users)
+        elif not delete_secret(agent, key):
+            raise NotFoundError(f"{name} has no secret {key}", f"see `peer agent show {name}`")
+    state = "deleted" if delete else "stored"
+    result = {"name": name, "key": key, "stored": not delete, "connections": users}
+    output.print_committed(invocation, result, lambda: [f"{key} of {output.bold(name)} is {state}"])
+
+
+def _read_value(key: str, path: str | None) -> str:
+    if path in (None, "-") and is_terminal(sys.stdin):
+        value = str(click.prompt(f"Value of {key} (not shown)", hide_input=True, err=True))
+    elif path is None:
+        raise UsageError("the secret cannot be asked for", "run this at a terminal, or give --file")
+    else:
+        try:
+            with click.open_file(path, "rb") as file:
+                data = file.read(_MAX_FILE_BYTES + 1)
+        except OSError as error:
+            raise UsageError(f"cannot read {path} ({error.strerror})", "check the path") from error
+        if len(data) > _MAX_FILE_BYTES:
+            raise UsageError(f"the secret exceeds {_MAX_FILE_BYTES >> 10} KiB", "check the path")
+        value = decode_text(data, "replace")
+    check_utf8(value, "the secret")
+    if not value.strip() or re.search("[\0\ufffd]", value):
+        raise UsageError("the secret is empty, or is not text", "give its value as text")
+    return value.strip()
+
+
+def _warn(name: str, key: str, value: str, users: list[str]) -> None:
+    if len(value) < MIN_DISTINCT_CHARS:
+        output.print_warning(
+            f"a secret of under {MIN_DISTINCT_CHARS} characters cannot be masked reliably, so "
+            f"{name} may see it if the service repeats it"
+        )
+    if not users:
+        output.print_warning(f"no connection of {name} names ${{{key}}} yet")
