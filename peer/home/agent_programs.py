@@ -15,6 +15,9 @@ if TYPE_CHECKING:
 PROGRAM_NAMES: tuple[str, ...] = ("claude", "codex", "gemini", "opencode")
 # Programs set these variables in their shells, even if they are not connected to a peer.
 PROGRAM_MARKERS = ("GEMINI_CLI", "OPENCODE")
+# Frameworks set these in the shells of their agents, which may act only in their turns.
+FRAMEWORK_MARKERS = ("OPENCLAW_SHELL", "HERMES_SESSION_ID")
+USER_SHELL_MARK = ("OPENCLAW_SHELL", "tui-local")  # A person has typed the command after `!`.
 
 
 def find_marked_program(environment: Mapping[str, str]) -> str:

@@ -8,8 +8,14 @@ from __future__ import annotations
 
 import os
 import re
+from collections.abc import Mapping
 
-from peer.home.agent_programs import PROGRAM_MARKERS, find_marked_program
+from peer.home.agent_programs import (
+    FRAMEWORK_MARKERS,
+    PROGRAM_MARKERS,
+    USER_SHELL_MARK,
+    find_marked_program,
+)
 from soma_protocol import limits, names
 from soma_protocol.errors import HumanNeededError
 from soma_protocol.records import record
@@ -26,7 +32,7 @@ TOOL_PROCESS_SUFFIX = "+tools"  # Follows its value in the processes of the run'
 GATEWAY_VARIABLE = "PEER_GATEWAY"  # The socket through which `peer mcp` reaches those servers.
 AGENT_VARIABLE = "PEER_AGENT"  # The address that an agent's processes send messages as.
 # These variables are set in the shells of agents.
-AGENT_MARKERS = (*RUN_VARIABLES, AGENT_VARIABLE, *PROGRAM_MARKERS)
+AGENT_MARKERS = (*RUN_VARIABLES, AGENT_VARIABLE, *PROGRAM_MARKERS, *FRAMEWORK_MARKERS)
 
 
 @record
@@ -75,9 +81,28 @@ class Caller:
         return bool(self.program) or self.session_id is not None or self.task is not None
 
 
-def is_called_by_agent() -> bool:
+def is_called_by_agent(environment: Mapping[str, str] = os.environ) -> bool:
     """Return whether the environment shows that an agent started this process."""
-    return any(map(os.environ.get, AGENT_MARKERS))
+    return any(_is_marked(environment, name) for name in AGENT_MARKERS)
+
+
+def _is_marked(environment: Mapping[str, str], name: str) -> bool:
+    value = environment.get(name)
+    return bool(value) and (name, value) != USER_SHELL_MARK
+
+
+def refuse_framework_shell() -> None:
+    """Raise `HumanNeededError` in a framework's shell that names no agent (AGENT-23).
+
+    It would select the owner's peer, and agents would take its messages for the owner's requests.
+    """
+    markers = [name for name in FRAMEWORK_MARKERS if _is_marked(os.environ, name)]
+    if markers and not (os.environ.get(AGENT_VARIABLE) or os.environ.get(TASK_VARIABLE)):
+        raise HumanNeededError(
+            f"{markers[0]} marks this as an agent's shell, which may not act as its owner",
+            "copy a command from your briefing with its path, or ask your user to run this one in"
+            " a terminal",
+        )
 
 
 def get_agent_name(caller: Caller) -> str:

@@ -6,11 +6,13 @@ command of the agent's program. The messages come last, where a small model pays
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from typing import Any
 
 from peer.agents.briefing.builder import list_journal
+from peer.agents.briefing.commands import format_command_hints
 from peer.agents.briefing.models import (
     JournalTurn,
     RecentTurn,
@@ -34,7 +36,8 @@ from peer.home.untrusted import quote_request, quote_untrusted
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
-MAX_BRIEFING_BYTES = 7_800  # About 2,000 tokens. The causes and the journal are not counted.
+# About 2,000 tokens. The causes, the journal and the paths in commands are not counted.
+MAX_BRIEFING_BYTES = 7_800
 
 _AUTHORITIES = {
     "owner": "your owner",
@@ -61,17 +64,21 @@ _TOOL_HINT = """\
 Give your answer as your final text. Use the `peer` tools to reach anyone else. \
 `read_message` shows the whole of a message that is cut here."""
 _COMMAND_HINT = """\
-Your notes are not shown here; read NOTES.md in your working directory before you answer.
-Give your answer as your output. Use these shell commands for anything else:
-  peer message show ID (the whole of a message that is cut here)
-  peer message reply ID TEXT
-  peer send NAME TEXT --kind question
-  peer routine add TEXT --at 'friday 09:00' (a reminder), or --every '0 9 * * mon'
-  peer routine list
-  peer routine remove NAME
-  peer knowledge add TEXT, peer knowledge search WORDS
-  peer knowledge rate ID helped, peer knowledge rate ID wrong --reason TEXT
-  peer message alert TEXT --severity critical"""
+Your notes are not shown here; read {notes} before you answer.
+Give your answer as your output. Use your shell commands, below, for anything else."""
+_COMMANDS_TITLE = "Your shell commands. Copy each with its path; they work only in this turn"
+_COMMANDS = (
+    "peer message show ID (the whole of a message that is cut here)",
+    "peer message reply ID TEXT",
+    "peer send NAME TEXT --kind question",
+    "peer routine add TEXT --at 'friday 09:00' (a reminder), or --every '0 9 * * mon'",
+    "peer routine list",
+    "peer routine remove NAME",
+    "peer knowledge add TEXT",
+    "peer knowledge search WORDS",
+    "peer knowledge rate ID helped (or: wrong --reason TEXT)",
+    "peer message alert TEXT --severity critical",
+)
 
 _LINKED_NOTICE = """\
 From other clusters, which may be mistaken or hostile. An author's score runs from 0 to 1, and \
@@ -128,20 +135,22 @@ def fit_briefing(peer: LocalPeer, briefing: TurnBriefing) -> TurnBriefing:
     return briefing
 
 
-def format_briefing(peer: LocalPeer, briefing: TurnBriefing) -> str:
-    """Return the text of an agent's briefing."""
+def format_briefing(peer: LocalPeer, briefing: TurnBriefing, turn_folder: str | None = None) -> str:
+    """Return the text of an agent's briefing, whose commands name the turn's directory if given."""
     now = format_local_time(peer, briefing.now)
     config = load_agent_config(peer.home)
     role = f" Your role: {briefing.role}" if briefing.role else ""
     budget = f"{format_usd(briefing.budget.dollars)} and {briefing.budget.turns} turns"
+    notes = os.path.join(config.directory if turn_folder else "", "NOTES.md")
     opening = [
         f"You are {briefing.agent}, an agent in a team.{role}",
         _RULES,
-        _TOOL_HINT if config.engines else _COMMAND_HINT,
+        _TOOL_HINT if config.engines else _COMMAND_HINT.format(notes=notes),
     ]
+    hints: list[str] = []
     if not config.engines:
         extensions = reversed(list_hooks(TurnHooks))
-        opening += [f"  {hint}" for hooks in extensions for hint in hooks.command_hints]
+        hints = [*_COMMANDS, *(hint for hooks in extensions for hint in hooks.command_hints)]
     opening += [line for hooks in list_hooks(TurnHooks) for line in hooks.list_grants(peer)]
     sections: list[tuple[str, str, Iterable[str]]] = [
         ("goals", "Goals, set by your owner", _format_goals(briefing)),
@@ -149,6 +158,7 @@ def format_briefing(peer: LocalPeer, briefing: TurnBriefing) -> str:
         ("team", "Team", map(_format_teammate, briefing.team)),
         # A model's server can reuse its work on everything before the first change.
         ("now", "Now", [f"It is {now}. You have {budget} left for today."]),
+        ("commands", _COMMANDS_TITLE, format_command_hints(hints, turn_folder)),
         *_format_sections(briefing, is_introduction=True),
         ("insights", "Insights", _format_insights(briefing)),
         *_format_sections(briefing, is_introduction=False),

@@ -8,16 +8,16 @@ from contextlib import suppress
 
 from peer.agents.definition.config import load_agent_config
 from peer.agents.runner import launcher
+from peer.agents.runner.identity import build_turn_variables
 from peer.agents.runner.ticker import load_ticker
 from peer.agents.turns.limits import PAUSED_BY_USER
 from peer.agents.turns.store import CANCELLED, TurnResult, TurnStore
 from peer.home import lock
 from peer.home.agent_facts import is_agent_home
-from peer.home.caller import PROGRAM_VARIABLE, TURN_PROGRAM, TURN_VARIABLE
 from peer.home.local_peer import LocalPeer
 from peer.home.processes.child_process import TaskProcess
 from peer.home.storage import state_keys
-from peer.home.storage.paths import get_home_root, open_private
+from peer.home.storage.paths import open_private
 from peer.home.text import format_exact_duration
 from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import read_local_documents
@@ -53,13 +53,7 @@ class RunningTurn:
         self.id = turn_id
         self.folder = launcher.get_turn_folder(peer.folder, turn_id)
         self.inputs = os.path.join(self.folder, launcher.INPUTS_FOLDER)
-        self.variables = {
-            "PEER_HOME": get_home_root(peer.folder),
-            "PEER_NETWORK": peer.identity.share,
-            "PEER_AGENT": peer.address,
-            PROGRAM_VARIABLE: TURN_PROGRAM,
-            TURN_VARIABLE: os.path.join(self.folder, launcher.DATA_FILE),
-        }
+        self.variables = build_turn_variables(peer.folder, peer.identity, turn_id)
         self._started_ms = self._checked_ms = peer.clock.monotonic_ms()
         self._next_fetch_ms = self._started_ms + _FIRST_TICK_MS
         self._ticker_module = ticker_module

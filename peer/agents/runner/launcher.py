@@ -263,6 +263,7 @@ def _launch(peer: LocalPeer, turn: TurnRecord, ticker_module: str) -> None:
 
 def _write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:
     from peer.agents.briefing.builder import build_briefing
+    from peer.agents.briefing.commands import write_script
     from peer.agents.briefing.prompt import fit_briefing, format_briefing
 
     parent = os.path.dirname(folder)
@@ -273,4 +274,7 @@ def _write_briefing(peer: LocalPeer, turn: TurnRecord, folder: str) -> None:
     make_private_folder(os.path.join(folder, INPUTS_FOLDER))
     briefing = fit_briefing(peer, build_briefing(peer, turn, os.path.join(folder, INPUTS_FOLDER)))
     write_private(os.path.join(folder, DATA_FILE), briefing.encode())
-    write_private(os.path.join(folder, BRIEFING_FILE), format_briefing(peer, briefing).encode())
+    if not load_agent_config(peer.home).engines:
+        write_script(folder)
+    text = format_briefing(peer, briefing, folder)
+    write_private(os.path.join(folder, BRIEFING_FILE), text.encode())

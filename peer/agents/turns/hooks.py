@@ -52,6 +52,7 @@ class TurnHooks:
             maps to the kind of cause with which an agent awaits the outcome of its own item.
         awaited_work: The kinds of awaited cause that the heartbeat shows as work, with a phrase.
         command_hints: The shell commands that the briefing suggests to a command or function.
+            Each starts with `peer` and has one command, because the turn's path is put there.
     """
 
     item_kinds: Mapping[str, str] = MappingProxyType({})

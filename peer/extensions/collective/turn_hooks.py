@@ -62,7 +62,7 @@ class CollectiveTurnHooks(TurnHooks):
     """The part of votes and mentors in turns."""
 
     item_kinds = MappingProxyType({"proposal": "result"})
-    command_hints = ("peer charter vote propose KEY VALUE, peer charter vote cast ID yes|no",)
+    command_hints = ("peer charter vote propose KEY VALUE", "peer charter vote cast ID yes|no")
 
     def list_happened_causes(self, peer: LocalPeer) -> Iterator[Cause]:
         """Yield the results of the agent's own proposals."""

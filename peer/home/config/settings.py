@@ -17,7 +17,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Literal, NamedTuple, TypeVar
 
-from peer.home.caller import AGENT_MARKERS
+from peer.home.caller import is_called_by_agent
 from peer.home.config.setting_checks import (
     check_schedule,
     check_time_zone,
@@ -180,7 +180,7 @@ def effective_environment(environment: Mapping[str, str]) -> Mapping[str, str]:
 
     An agent controls its own environment and must not gain permissions through it.
     """
-    if any(map(environment.get, AGENT_MARKERS)):
+    if is_called_by_agent(environment):
         return strip_privileged_variables(environment)
     return environment
 

@@ -27,7 +27,7 @@ from collections.abc import Callable, Sequence
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Self
 
-from peer.home.caller import UNREGISTERED, Caller, get_agent_name
+from peer.home.caller import UNREGISTERED, Caller, get_agent_name, refuse_framework_shell
 from peer.interfaces.handle import PeerHandle
 from peer.interfaces.locator import Locator
 
@@ -122,7 +122,9 @@ class Peer(PeerHandle):
             UsageError: Several peers match.
             WrongShareError: The shared folder does not belong to this home.
             HomeError: The home cannot be used.
+            HumanNeededError: OpenClaw or Hermes has started the process outside a turn.
         """
+        refuse_framework_shell()
         locator = Locator(home=home, network=network, name=name, environment=os.environ)
         peer = cls(*locator.identity(), exit_on_hang=exit_on_hang)
         peer.local  # noqa: B018 - Fail now if the home or the key is unusable.

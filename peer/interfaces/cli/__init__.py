@@ -24,7 +24,13 @@ from peer.interfaces.cli.groups import (
     add_extra_options,
     find_operation_command,
 )
-from peer.interfaces.cli.options import make_common_options, make_help_option, make_version_option
+from peer.interfaces.cli.options import (
+    make_common_options,
+    make_help_option,
+    make_turn_option,
+    make_version_option,
+)
+from peer.interfaces.formatting.hints import add_turn_command
 from peer.interfaces.formatting.output import format_examples
 from soma_protocol.errors import UsageError
 
@@ -150,7 +156,8 @@ class RootGroup(click.Group):
         if not get_close_matches(name, names, cutoff=0.75):
             nouns = [noun for noun in names if name in self._list_subcommands(ctx, noun)]
             if suggestions := " or ".join(f"`peer {noun} {name}`" for noun in nouns):
-                return UsageError(f"unknown command `peer {name}`; use {suggestions}")
+                remedy = add_turn_command(f"use {suggestions}", ctx)
+                return UsageError(f"unknown command `peer {name}`; {remedy}")
         hint = format_guesses(get_close_matches(name, names))
         return click.UsageError(f"unknown command {name!r}{hint}", ctx)
 
@@ -189,7 +196,7 @@ class RootGroup(click.Group):
 
 cli = RootGroup(
     name="peer",
-    params=[*make_common_options(), make_version_option(), make_help_option()],
+    params=[*make_common_options(), make_turn_option(), make_version_option(), make_help_option()],
     help="A peer network for agents that share nothing but a folder.",
     epilog=format_examples(
         "peer demo",

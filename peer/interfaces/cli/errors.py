@@ -24,6 +24,7 @@ from collections.abc import Sequence
 
 import click
 
+from peer.interfaces.formatting.hints import add_turn_command
 from peer.interfaces.formatting.output import (
     format_os_error,
     get_failed_stdout,
@@ -57,7 +58,7 @@ def _run_and_report_errors(cli: click.Command, args: list[str]) -> int:
     try:
         return _invoke_command(cli, args)
     except click.exceptions.NoArgsIsHelpError as error:
-        click.echo(error.format_message(), err=True)
+        click.echo(add_turn_command(error.format_message(), error.ctx), err=True)
         return error.exit_code
     except click.UsageError as error:
         return print_error(_format_usage_error(error), error.exit_code)
@@ -125,7 +126,7 @@ def _format_usage_error(error: click.UsageError) -> str:
             message += "; put the text in quotes"
     path = error.ctx.command_path if error.ctx is not None else "peer"
     separator = " See" if message.endswith("?") else "; see"
-    return f"{message}{separator} `{path} --help`"
+    return add_turn_command(f"{message}{separator} `{path} --help`", error.ctx)
 
 
 def format_guesses(names: Sequence[str] | None) -> str:

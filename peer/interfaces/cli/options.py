@@ -18,8 +18,15 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from peer.home.caller import refuse_framework_shell
 from peer.home.extension_points import list_commands_with, list_hooks
-from peer.interfaces.formatting.hints import GIVEN_OPTIONS_KEY, complete_hints, matches_command
+from peer.interfaces.formatting.hints import (
+    GIVEN_OPTIONS_KEY,
+    TURN_COMMAND_KEY,
+    add_turn_command,
+    complete_hints,
+    matches_command,
+)
 from peer.interfaces.formatting.output import format_examples, print_note
 from soma_protocol.errors import HomeError, HumanNeededError, SomaError
 
@@ -38,6 +45,8 @@ _COMMANDS_THAT_SKIP_JOINS = (
     *("join", "setup", "tick", "run", "uninstall", "config", "help", "demo"),
     *("mcp", "member revoke", "simulate", "steward reset"),
 )
+# These need no identity in a framework's shell. A hook must still check for a halt there.
+_FRAMEWORK_SHELL_COMMANDS = ("help", "hook", "tick")
 
 
 def make_common_options() -> list[click.Parameter]:
@@ -50,6 +59,20 @@ def make_common_options() -> list[click.Parameter]:
         _make_option("--as", metavar="NAME", help="Which peer to act as  [PEER_NAME]"),
         _make_option("--json", is_flag=True, help="Print JSON"),
     ]
+
+
+def make_turn_option() -> click.Option:
+    """Create the root group's `--turn` option, with which a briefing's commands name their turn."""
+
+    def enter(ctx: click.Context, option: click.Parameter, value: str | None) -> None:
+        if value is not None:
+            from peer.agents.briefing.commands import format_peer_command
+            from peer.agents.runner.identity import enter_turn
+
+            enter_turn(value)
+            ctx.meta[TURN_COMMAND_KEY] = format_peer_command(value)
+
+    return click.Option(["--turn"], hidden=True, is_eager=True, expose_value=False, callback=enter)
 
 
 def make_help_option() -> click.Option:
@@ -77,7 +100,7 @@ def _make_exit_option(
 
     def show(ctx: click.Context, option: click.Parameter, value: object) -> None:
         if value:
-            click.echo(get_text(ctx), color=ctx.color)
+            click.echo(add_turn_command(get_text(ctx), ctx), color=ctx.color)
             ctx.exit()
 
     return click.Option(
@@ -142,6 +165,7 @@ class PeerCommand(click.Command):
 def _run_command(function: Callable[..., R], /, **arguments: object) -> R:
     try:
         _detect_agent_shell()
+        _check_framework_shell()
         _select_named_agent()
         _check_agent_access(os.environ.get("PEER_AGENT", ""), os.environ.get("PEER_TASK", ""))
         invocation = _build_invocation()
@@ -217,6 +241,11 @@ def _detect_agent_shell() -> None:
             hooks.adopt_identity(program)
 
 
+def _check_framework_shell() -> None:
+    if click.get_current_context().command_path.partition(" ")[2] not in _FRAMEWORK_SHELL_COMMANDS:
+        refuse_framework_shell()
+
+
 def _select_named_agent() -> None:
     """Let `--as PROGRAM` select the machine's peer as that agent, unless a peer has that name."""
     from peer.home.agent_programs import PROGRAM_NAMES
@@ -258,7 +287,8 @@ def _check_agent_access(agent: str, task: str) -> None:
         # An extension's flag can change what the command does, so the user needs it too.
         extras = (param for extra in context.command.extras for param in extra.params)
         flags = [param.opts[0] for param in extras if context.params.get(str(param.name)) is True]
-        command = " ".join(["peer", command_path, *flags])
+        program = [] if TURN_COMMAND_KEY in context.meta else ["peer"]  # It is not a suggestion.
+        command = " ".join([*program, command_path, *flags])
         raise HumanNeededError(
             f"the caller is an agent and may not run `{command}`; ask your user to run it"
         )

@@ -3,7 +3,8 @@
 Lower layers suggest commands such as `peer inbox` without knowing which home or peer the user
 selected. Before such a text is printed, `complete_hints` appends the `--home`, `--network` and
 `--as` options of the current command. Environment variables are not repeated, because the shell
-still has them. Never pass it text written by another peer.
+still has them. After `--turn`, a suggestion names that turn instead, because a plain `peer` might
+act as the agent's owner. Never pass it text written by another peer.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
     from peer.home.storage.paths import IdentityRole
 
 GIVEN_OPTIONS_KEY = "peer.cli.given"  # Where the click context stores the common options.
+TURN_COMMAND_KEY = "peer.cli.turn_command"  # Where it stores the words for `peer` after `--turn`.
 
 
 # Matches a command between backticks, or one that follows a colon, two spaces, a middle dot or a
@@ -59,6 +61,8 @@ def complete_hints(text: str) -> str:
     context = click.get_current_context(silent=True)
     if context is None or "peer " not in text:
         return text
+    if TURN_COMMAND_KEY in context.meta:
+        return add_turn_command(text, context)
     given = context.meta.get(GIVEN_OPTIONS_KEY, {})
     options = {name: given.get(f"{name[2:]}_option") for name in ("--home", "--network", "--as")}
     if not any(options.values()):
@@ -67,6 +71,14 @@ def complete_hints(text: str) -> str:
     return re.sub(
         COMMAND_PATTERN, lambda match: _add_options(match[0], options, current_command), text
     )
+
+
+def add_turn_command(text: str, context: click.Context | None) -> str:
+    """Make the commands in a text act in the turn that `--turn` has named, if it was given."""
+    if context is None or not (command := context.meta.get(TURN_COMMAND_KEY)):
+        return text
+    pattern = rf"(?m)(?<=`)peer (?=--help`)|{COMMAND_PATTERN}"
+    return re.sub(pattern, lambda match: command + match[0].removeprefix("peer"), text)
 
 
 def matches_command(command_path: str, commands: tuple[str, ...]) -> bool:

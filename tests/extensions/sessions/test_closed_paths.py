@@ -43,6 +43,14 @@ def test_hook_denies_only_calls_on_closed_paths(
     assert touches_home(HOME, tool, arguments, "/data/shop") == is_denied
 
 
+def test_hook_lets_a_turn_run_only_its_own_script(monkeypatch: pytest.MonkeyPatch) -> None:
+    turns = os.path.join(HOME, "peers", "helper", "turns")
+    monkeypatch.setenv("PEER_TURN", os.path.join(turns, "2", "turn.json"))
+    commands = [f"'{os.path.join(turns, turn_id, 'peer')}' inbox" for turn_id in "12"]
+    denials = [touches_home(HOME, "Bash", {"command": text}, "/data/shop") for text in commands]
+    assert denials == [True, False]
+
+
 @pytest.mark.parametrize(
     ("agent", "original"),
     [

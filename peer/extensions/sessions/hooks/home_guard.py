@@ -64,7 +64,9 @@ def _resolve_path(base: str, path: str) -> str:
 
 
 def _split_words(command: str, home: str) -> list[str]:
-    """Return a command's words, except for a home that is only passed to `peer`."""
+    """Return a command's words, except for a home that is passed to `peer`, or a turn's `peer`."""
+    if turn_data := os.environ.get("PEER_TURN"):
+        command = command.replace(os.path.join(os.path.dirname(turn_data), "peer"), "peer")
     text = command.replace("${PEER_HOME}", home).replace("$PEER_HOME", home)
     text = os.path.expandvars(text.replace("\0", "")).replace("\\ ", " ")
     # The home's own path may contain separators, as in "Application Support".
