@@ -1,0 +1,206 @@
+"""Ask the owner about held and unknown calls, and report connections that do not work.
+
+A request is stored in the home of the agent's host, as which the user runs `peer approve`. The
+decision is stored with the call, so that it goes when the agent is removed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+
+from peer.agents.connections.permissions import format_target, list_lasting_approvals
+from peer.agents.connections.states import (
+    find_withdrawal_reason,
+    format_call,
+    is_unannounced,
+    save_call,
+)
+from peer.agents.connections.store import CALL, CallStore, StoredCall
+from peer.agents.final_text import find_owner
+from peer.agents.journal.mail import attach_journal
+from peer.agents.peers import iter_hosted_agents, open_host
+from peer.bus.mail.send import send_items
+from peer.home.agent_facts import find_host_folder
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.text import one_line, truncate
+from peer.trust.approvals.kinds import ApprovalKind, build_request, require_approval
+from peer.trust.approvals.store import Approval, ApprovalStore
+from soma_protocol.errors import SomaError, UsageError
+from soma_protocol.messages import Note
+from soma_protocol.records import replace
+
+MAX_HELD_CHARS = 16_000  # Of a call that a person must read, and that must fit into a message.
+_MAX_NOTICE_CHARS = 500
+
+
+def announce_calls(agent: LocalPeer) -> None:
+    """Ask the owner about each call that has come to wait, once. The next tick repeats a failure."""
+    for call in filter(is_unannounced, agent.home[CallStore].list_open()):
+        with suppress(SomaError):
+            if find_host_folder(agent.folder):
+                with open_host(agent) as host:
+                    require_approval(host, _build_request(host, agent, call))
+            mark = partial(_mark_announced, agent, call)
+            if call.state == "unknown":
+                _notify_owner(agent, _format_doubt(agent, call), mark)
+            else:
+                with agent.home.transaction():
+                    mark()
+
+
+def _mark_announced(agent: LocalPeer, call: StoredCall) -> None:
+    if agent.home[CallStore].find(call.id) != call:
+        raise SomaError("another process has changed this call")  # This takes a message back.
+    agent.home[CallStore].save(call._replace(is_announced=True))
+
+
+def _format_doubt(agent: LocalPeer, call: StoredCall) -> str:
+    advice = (
+        "It is not sent again."
+        if find_withdrawal_reason(agent, call)
+        else "If it has not, approve it with `peer approve` to send it again. Otherwise deny it."
+    )
+    return (
+        f"{agent.name} does not know whether this call has taken effect, because {call.reason}:\n"
+        f"{truncate(format_call(call.call), _MAX_NOTICE_CHARS)}\n"
+        f"Check in {call.connection} whether it has. {advice}"
+    )
+
+
+def _notify_owner(agent: LocalPeer, text: str, commit: partial[None]) -> None:
+    attach_journal(agent)
+    # `is_interim` keeps the notice out of the journal of a turn that is running.
+    note = Note(text=text)
+    send_items(agent, [find_owner(agent)], [note], depth=1, is_interim=False, in_transaction=commit)
+
+
+def report_problem(agent: LocalPeer, connection: str, error: SomaError) -> bool:
+    """Tell the owner that a connection does not work, once for each remedy (CALL-7).
+
+    Returns:
+        Whether the owner has been told, now or earlier.
+    """
+    key = state_keys.CONNECTION_PROBLEM[connection]
+    remedy = error.remedy or "check that the service is running"
+    if (agent.home.state.get(key) or "").endswith(remedy):
+        return True
+    problem = f"{one_line(error.problem, _MAX_NOTICE_CHARS)}; {remedy}"
+    text = f"{agent.name} cannot use its connection {connection}: {problem}"
+    try:
+        _notify_owner(agent, text, partial(agent.home.state.put, key, problem))
+    except SomaError:
+        return False
+    return True
+
+
+def clear_problem(agent: LocalPeer, connection: str) -> None:
+    """Record that a connection works, so that its next failure is reported."""
+    if agent.home.state.has(key := state_keys.CONNECTION_PROBLEM[connection]):
+        with agent.home.transaction(durable=False):
+            agent.home.state.delete(key)
+
+
+def decide_call(
+    agent: LocalPeer, call: StoredCall, *, approve: bool, is_lasting: bool = False, reason: str = ""
+) -> None:
+    """Apply the owner's decision about a held or unknown call.
+
+    Args:
+        agent: The agent.
+        call: The call as the owner was shown it.
+        approve: True lets the host send it once, and False denies it.
+        is_lasting: Whether the approval also covers later calls with its method and path.
+        reason: The explanation of a denial, for the agent.
+
+    Raises:
+        UsageError: The call does not wait for this decision any more.
+    """
+    with agent.home.transaction():
+        current = agent.home[CallStore].find(call.id)
+        if current is None or (current.state, current.send_count) != (call.state, call.send_count):
+            raise UsageError("this call has already been decided", "see `peer approve`")
+        decided = current._replace(state="approved" if approve else "denied", reason=reason)
+        save_call(agent, decided._replace(is_approved=approve, is_lasting=approve and is_lasting))
+
+
+def _describe_scope(call: StoredCall) -> str:
+    return f"every {format_target(call.call)} on {call.connection}"
+
+
+def _build_request(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Approval:
+    text = format_call(call.call)
+    if len(text) > MAX_HELD_CHARS:  # Only a call that needed no approval at first can be so long.
+        text = f"{text[:MAX_HELD_CHARS]}\n[{len(text) - MAX_HELD_CHARS} more characters]"
+    summary = f"{agent.name} wants to change something in {call.connection}"
+    if call.is_in_doubt:
+        summary = f"{agent.name} got no reply from {call.connection}; send the call AGAIN?"
+    request = build_request(
+        host,
+        CALL,
+        f"{agent.name}/{call.id}",
+        summary,
+        text,
+        content=[call.connection_digest, call.send_count],
+        details={} if call.reason else {"lasting": _describe_scope(call)},
+    )
+    if call.is_in_doubt:
+        note = f"it may have taken effect; check in {call.connection}, and deny this if it has"
+        return replace(request, notes=(note,))
+    return replace(request, notes=(call.reason,) if call.reason else ())
+
+
+def _build_lasting_approval(host: LocalPeer, agent: LocalPeer, call: StoredCall) -> Approval:
+    summary = f"{agent.name} may change something in {call.connection} without asking"
+    subject = f"{agent.name}/{call.id}/lasting"
+    return replace(
+        build_request(host, CALL, subject, summary, _describe_scope(call)), state="approved"
+    )
+
+
+class CallApprovals(ApprovalKind):
+    """The calls of a peer's agents that wait for the owner, and the approvals for good."""
+
+    is_shared = True
+
+    def list_requests(self) -> Iterator[Approval]:
+        """Yield a request for each held or unknown call, and each approval for good."""
+        return (request for _, _, request in self._list_subjects())
+
+    def decide(self, approval: Approval) -> None:
+        """Let the host send a call, deny it, or revoke an approval for good."""
+        for agent, call, request in self._list_subjects():
+            if request.id != approval.id:
+                continue
+            approve = approval.state == "approved"
+            if request.state == "open":
+                decide_call(
+                    agent,
+                    call,
+                    approve=approve,
+                    is_lasting=approval.is_lasting,
+                    reason=approval.reason,
+                )
+                with self.peer.home.transaction():
+                    self.peer.home[ApprovalStore].delete(id=approval.id)
+            elif not approve:
+                _revoke_approval(agent, call)
+            return
+        raise UsageError("this call does not wait any more", "see `peer approve`")
+
+    def _list_subjects(self) -> Iterator[tuple[LocalPeer, StoredCall, Approval]]:
+        for agent in iter_hosted_agents(self.peer):
+            for call in agent.home[CallStore].list_open():
+                if call.state in ("held", "unknown") and not find_withdrawal_reason(agent, call):
+                    yield agent, call, _build_request(self.peer, agent, call)
+            for call in {_describe_scope(call): call for call in list_lasting_approvals(agent)}.values():
+                yield agent, call, _build_lasting_approval(self.peer, agent, call)
+
+
+def _revoke_approval(agent: LocalPeer, approved: StoredCall) -> None:
+    with agent.home.transaction():
+        for call in agent.home[CallStore].list_lasting():
+            if _describe_scope(call) == _describe_scope(approved):
+                agent.home[CallStore].save(call._replace(is_lasting=False))

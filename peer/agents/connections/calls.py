@@ -1,0 +1,437 @@
+"""Make the calls of one connection: the only place that applies permission, journal and masking.
+
+A read is sent as it is. A changing call is first compared with the stored ones (CALL-3):
+
+1. If an identical call is open, in any journal, the caller gets its state.
+2. If an earlier attempt has made an identical one, the caller gets its result, once.
+3. It is held if the owner has not permitted it, or if it could repeat an earlier call in other
+   words.
+4. Otherwise it is committed as `sending`, and then sent. So a kill at any point leaves a call that
+   is done, unknown, or was never sent.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+from peer.agents.connections.approvals import (
+    MAX_HELD_CHARS,
+    announce_calls,
+    clear_problem,
+    report_problem,
+)
+from peer.agents.connections.http import HttpTransport, normalize_call
+from peer.agents.connections.permissions import find_connection, hash_connection, is_permitted
+from peer.agents.connections.secrets import mask_secrets
+from peer.agents.connections.states import (
+    INTERRUPTED,
+    describe_outcome,
+    find_withdrawal_reason,
+    format_call,
+    format_failure,
+    mark_unknown,
+    may_send,
+    save_call,
+    update_calls,
+)
+from peer.agents.connections.store import CALL, OPEN_STATES, CallStore, StoredCall
+from peer.agents.connections.transport import (
+    READING_METHODS,
+    Call,
+    NoReplyError,
+    NotSentError,
+    Reply,
+    Tool,
+    ToolListing,
+    Transport,
+)
+from peer.agents.definition.config import Connection
+from peer.agents.journal.store import JournalStore
+from peer.agents.turns.states import TRANSITIONS, apply_event
+from peer.agents.turns.store import TurnRecord, TurnStore
+from peer.home.extension_points import ExtensionPoint
+from peer.home.local_peer import LocalPeer
+from peer.home.secrets import mask_own_secrets
+from peer.home.text import truncate
+from peer.trust.governance.refresh import read_local_documents
+from soma_protocol import canonical
+from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
+
+MAX_DATA_CHARS = 1_000_000
+MAX_OPEN_CALLS = 50  # For each agent, so that it cannot bury its owner in requests.
+_MAX_JOURNAL_CHARS = 2_000
+_UNAUTHORIZED = 401
+_REWORDED = "it could repeat an earlier call of this request in other words"
+_TRANSPORTS = ExtensionPoint[Callable[[LocalPeer, LocalPeer, Connection], Transport]]("transports")
+
+TransportOpener = Callable[[Connection], Transport]
+
+
+class CallResult(NamedTuple):
+    """The outcome of a call, without secrets.
+
+    Attributes:
+        state: `done` if the service has replied, or else another `CallState`.
+        text: The body of a successful reply, or else the description of the error or the state.
+        id: The id of a changing call, or "" for a read.
+        status: The HTTP status code, or 0.
+        is_error: Whether the service reports a failure.
+        is_replayed: Whether it is the result of an earlier, identical call.
+        is_awaited: Whether a continuation of this turn gets the result of an open call.
+        images: The images in the reply of an MCP server, as content blocks.
+    """
+
+    state: str
+    text: str
+    id: str = ""
+    status: int = 0
+    is_error: bool = False
+    is_replayed: bool = False
+    is_awaited: bool = False
+    images: Sequence[Mapping[str, Any]] = ()
+
+
+@dataclass
+class Attempt:
+    """One run of a command, a function or an engine in a turn.
+
+    Attributes:
+        turn_id: The turn.
+        session: The id of the engine's conversation, if it has resumed one.
+        matched_ids: The changing calls whose results or states it has been given.
+    """
+
+    turn_id: int
+    session: str = ""
+    matched_ids: set[str] = field(default_factory=set)
+
+
+def open_transport(agent: LocalPeer, host: LocalPeer, connection: Connection) -> Transport:
+    """Return the transport of a real connection, or raise `NotSentError` if none is installed."""
+    if connection.url:
+        return HttpTransport(agent, connection)
+    if open_mcp := _TRANSPORTS.load("mcp"):
+        return open_mcp(agent, host, connection)
+    raise NotSentError("no installed extension reaches MCP servers", "install `engines`")
+
+
+class ConnectionClient:
+    """The calls to one connection, for one thread. Its transport is opened on first use."""
+
+    def __init__(self, agent: LocalPeer, connection: Connection, opener: TransportOpener) -> None:
+        self._agent = agent
+        self._connection = connection
+        self._opener = opener
+        self._transport: Transport | None = None
+
+    def close(self) -> None:
+        """End any server."""
+        if self._transport is not None:
+            self._transport.close()
+
+    def connect(self) -> ToolListing:
+        """Check the connection, and return its tools.
+
+        Raises:
+            NotSentError: It does not work. The owner has been told.
+        """
+        try:
+            self._transport = self._transport or self._opener(self._connection)
+            listing = self._transport.connect()
+        except NotSentError as error:
+            raise self._report(error) from None
+        if listing.tools:
+            clear_problem(self._agent, self._connection.name)
+        tools = [Tool(*self._mask_values(list(tool))) for tool in listing.tools]
+        return ToolListing(tools, self._mask(listing.instructions))
+
+    def make_call(self, call: Call, attempt: Attempt) -> CallResult:
+        """Make, replay or hold a turn's call. The caller adds the result's id to the attempt.
+
+        Raises:
+            UsageError: The call is invalid, or the turn has ended.
+            NotFoundError: The server has no such tool.
+            HumanNeededError: The agent is paused or halted.
+        """
+        agent = self._agent
+        call = self._normalize(call)
+        try:
+            is_read = call.method in READING_METHODS if call.path else False
+            with agent.home.transaction(durable=False):
+                earlier = None if is_read else self._replay(call, attempt)
+            if earlier is not None:
+                return earlier
+            if self._is_read_only_tool(call) or is_read:
+                self._require_turn(attempt)
+                reply = self._send(call, "")
+                text = format_failure(reply.status, reply.text) if reply.is_error else reply.text
+                return CallResult("done", text, "", reply.status, reply.is_error, images=reply.images)
+        except (NotSentError, NoReplyError) as error:
+            return CallResult("failed", str(error))
+        _read_orders(agent)
+        with agent.home.transaction():
+            stored = self._store_call(call, attempt)
+        images: Sequence[Mapping[str, Any]] = ()
+        if stored.state == "sending":
+            stored, images = self._send_stored(stored)
+        announce_calls(agent)
+        return _build_result(stored, stored.journal_id)._replace(images=images)
+
+    def send_approved(self, call_id: str) -> None:
+        """Send an approved call, unless it is deferred or obsolete. Requires `SENDER_LOCK`."""
+        agent = self._agent
+        problem = ""
+        try:
+            self.connect()
+        except NotSentError as error:
+            problem = str(error)
+        _read_orders(agent)
+        with agent.home.transaction():
+            call = agent.home[CallStore].find(call_id)
+            if call is None or call.state != "approved" or not may_send(agent):
+                return
+            if call.connection_digest != hash_connection(self._connection):
+                return
+            if find_withdrawal_reason(agent, call):
+                return
+            if problem:
+                self._record_not_sent(call, problem)
+                return
+            call = save_call(agent, call._replace(state="sending", send_count=call.send_count + 1))
+        self._send_stored(call)
+
+    def _normalize(self, call: Call) -> Call:
+        """Return a call in the one form that is matched, shown to the owner and sent."""
+        if len(call.path) + len(call.data) > MAX_DATA_CHARS:
+            raise UsageError(f"the call has over {MAX_DATA_CHARS:,} characters", "send less")
+        try:
+            "".join(call).encode()
+        except UnicodeEncodeError as error:
+            raise UsageError("the call is not valid Unicode", "encode binary data") from error
+        if self._connection.url:
+            return normalize_call(self._connection, call)
+        try:
+            arguments = json.loads(call.data or "{}")
+            data = json.dumps(arguments, ensure_ascii=False, sort_keys=True, allow_nan=False)
+            data.encode()
+        except (ValueError, RecursionError):
+            arguments = None
+        if call.path or not isinstance(arguments, dict):
+            raise UsageError(
+                f"{call.connection} is an MCP server",
+                "give a tool's name without a path, and its arguments as a JSON object",
+            )
+        return call._replace(data=data)
+
+    def _is_read_only_tool(self, call: Call) -> bool:
+        """Connect, and return whether a tool is both marked as read-only and permitted."""
+        tools = {tool.name: tool for tool in self.connect().tools}
+        if call.path or not tools:
+            return False
+        if call.method not in tools:
+            raise NotFoundError(
+                f"{call.connection} has no tool {call.method[:80]}", f"use {', '.join(tools)}"
+            )
+        return tools[call.method].is_read_only and is_permitted(self._agent, self._connection, call)
+
+    def _require_turn(self, attempt: Attempt) -> TurnRecord:
+        agent = self._agent
+        turn = agent.home[TurnStore].get_running_turn()
+        if turn is None or turn.id != attempt.turn_id or agent.home[TurnStore].is_cancelled(turn.id):
+            raise UsageError("the turn has ended, so nothing more can be done in it")
+        if not may_send(agent):
+            raise HumanNeededError(f"{agent.name} is paused or halted, so the call was not made")
+        current = find_connection(agent, self._connection.name)
+        if current is None or hash_connection(current) != hash_connection(self._connection):
+            raise UsageError(
+                f"the owner has changed {self._connection.name}, so the call was not made",
+                "make it in a later turn",
+            )
+        self._connection = current  # A pattern that was removed allows nothing from now on.
+        return turn
+
+    def _replay(self, call: Call, attempt: Attempt) -> CallResult | None:
+        """Return the state or the result of an identical call, or None if this one is new."""
+        agent = self._agent
+        store = agent.home[CallStore]
+        turn = self._require_turn(attempt)
+        update_calls(agent)
+        identical = [
+            stored
+            for stored in (*store.list_open(), *store.list_in_journal(turn.journal_id))
+            if stored.call == call and self._may_replay(stored, turn, attempt)
+        ]
+        if not identical:
+            return None
+        # A loop that made the same call three times gets the results in their order.
+        unmatched = [stored for stored in identical if stored.id not in attempt.matched_ids]
+        stored = min(unmatched or identical, key=lambda entry: entry.entry_id)
+        if stored.journal_id == turn.journal_id:
+            agent.home[JournalStore].mark_replayed(stored.entry_id, turn.id)
+        if stored.state not in OPEN_STATES:
+            store.save(stored._replace(turn_id=turn.id))
+            cause = agent.home[TurnStore].find_cause(CALL, stored.id)
+            if cause and cause.turn_id is None and "settle" in TRANSITIONS[cause.state]:
+                apply_event(agent, cause, "settle")  # No continuation has to deliver it.
+        return _build_result(stored, turn.journal_id)._replace(is_replayed=True)
+
+    def _may_replay(self, stored: StoredCall, turn: TurnRecord, attempt: Attempt) -> bool:
+        if stored.state in (*OPEN_STATES, "denied") or stored.is_in_doubt:
+            return True
+        if stored.state != "done" or stored.id in attempt.matched_ids:
+            return False
+        # Another part of a split batch, which has succeeded, keeps its calls for itself.
+        return turn.is_continuation or stored.is_approved or not self._has_succeeded(stored)
+
+    def _has_succeeded(self, stored: StoredCall) -> bool:
+        turn = self._agent.home[TurnStore].find_turn(stored.turn_id)
+        return turn is not None and turn.outcome == "done"
+
+    def _could_repeat(self, call: Call, turn: TurnRecord, attempt: Attempt) -> bool:
+        """Return whether a call could be an earlier one of its journal in other words."""
+        for stored in self._agent.home[CallStore].list_in_journal(turn.journal_id):
+            if stored.connection != call.connection:
+                continue
+            if stored.is_in_doubt and stored.call._replace(data=call.data) == call:
+                return True
+            is_matched = stored.id in attempt.matched_ids or self._has_succeeded(stored)
+            is_remembered = attempt.session and stored.session == attempt.session
+            has_effect = stored.send_count or stored.state in OPEN_STATES
+            if has_effect and not (is_matched or is_remembered):
+                return True
+        return False
+
+    def _store_call(self, call: Call, attempt: Attempt) -> StoredCall:
+        """Record a new changing call as `held` or as `sending`."""
+        agent = self._agent
+        turn = self._require_turn(attempt)
+        is_allowed = is_permitted(agent, self._connection, call)
+        reason = _REWORDED if self._could_repeat(call, turn, attempt) else ""
+        is_held = bool(reason) or not is_allowed
+        if is_held and len(format_call(call)) > MAX_HELD_CHARS:
+            raise UsageError(
+                f"the call needs approval, but has over {MAX_HELD_CHARS:,} characters",
+                "make it shorter, or tell your owner",
+            )
+        if is_held and len(agent.home[CallStore].list_open()) >= MAX_OPEN_CALLS:
+            raise UsageError(
+                f"the call needs approval, but {MAX_OPEN_CALLS} already wait for that",
+                "end your turn, and make it when they are decided",
+            )
+        text = truncate(format_call(call), _MAX_JOURNAL_CHARS)
+        stored = StoredCall(
+            canonical.encode_base32(agent.entropy.random_bytes(16)),
+            turn.journal_id,
+            agent.home[JournalStore].add_entry(turn.id, CALL, text=text),
+            *call,
+            hash_connection(self._connection),
+            turn.id,
+            "held" if is_held else "sending",
+            reason,
+            send_count=0 if is_held else 1,
+        )
+        return save_call(agent, stored)
+
+    def _send_stored(self, call: StoredCall) -> tuple[StoredCall, Sequence[Mapping[str, Any]]]:
+        """Send a call that is committed as `sending`. Return it with its outcome, and any images."""
+        agent = self._agent
+        try:
+            reply = self._send(call.call, call.id)
+        except NotSentError as error:
+            with agent.home.transaction():
+                unsent = call._replace(send_count=call.send_count - 1)
+                return self._record_not_sent(unsent, str(error)), ()
+        except NoReplyError as error:
+            with agent.home.transaction():
+                return mark_unknown(agent, call, error.problem), ()
+        done = call._replace(state="done", reason="", reply=reply.text, status=reply.status)
+        with agent.home.transaction():
+            return save_call(agent, done._replace(is_error=reply.is_error)), reply.images
+
+    def _record_not_sent(self, call: StoredCall, problem: str) -> StoredCall:
+        if call.is_in_doubt:  # The repeat has failed, which says nothing about the first time.
+            again = call._replace(send_count=call.send_count + 1)  # This makes a new request.
+            return mark_unknown(self._agent, again, f"it could not be sent again: {problem}")
+        return save_call(self._agent, call._replace(state="failed", reason=problem))
+
+    def _send(self, call: Call, idempotency_key: str) -> Reply:
+        assert self._transport is not None
+        name = self._connection.name
+        try:
+            reply = self._transport.send(call, idempotency_key)
+        except NotSentError as error:
+            raise self._report(error) from None
+        except NoReplyError as error:
+            raise NoReplyError(self._mask(error.problem)) from None
+        if reply.status == _UNAUTHORIZED:
+            remedy = f"replace its secret with `peer agent secret {self._agent.name} KEY`"
+            self._report(SomaError("the service rejects its credentials (HTTP 401)", remedy))
+        else:
+            clear_problem(self._agent, name)
+        return reply._replace(text=self._mask(reply.text))
+
+    def _report(self, error: SomaError) -> NotSentError:
+        """Tell the owner about a problem, and return the error for the agent."""
+        name = self._connection.name
+        masked = SomaError(self._mask(error.problem), self._mask(error.remedy))
+        is_told = report_problem(self._agent, name, masked)
+        advice = "your owner has been told" if is_told else "tell your owner"
+        remedy = f"{advice}: {masked.remedy}" if masked.remedy else advice
+        return NotSentError(f"{name} does not work: {masked.problem}", remedy)
+
+    def _mask(self, text: str) -> str:
+        masked = mask_own_secrets(mask_secrets(self._agent, text))
+        return masked.encode(errors="replace").decode()
+
+    def _mask_values(self, value: Any) -> Any:
+        text = json.dumps(value)
+        try:
+            return json.loads(self._mask(text))
+        except ValueError:  # The mask has replaced a part of the syntax.
+            return [self._mask(value[0]), "", {"type": "object"}]
+
+
+def _read_orders(agent: LocalPeer) -> None:
+    """Apply a halt that has arrived since the last tick."""
+    try:
+        read_local_documents(agent)
+    except SomaError:
+        return  # Work continues during an outage of the shared folder.
+
+
+def _build_result(call: StoredCall, journal_id: int) -> CallResult:
+    return CallResult(
+        call.state,
+        describe_outcome(call),
+        call.id,
+        call.status,
+        bool(call.is_error),
+        is_awaited=call.state in OPEN_STATES and call.journal_id == journal_id,
+    )
+
+
+def send_approved_calls(agent: LocalPeer, opener: TransportOpener) -> None:
+    """Send each approved call once, and store the results. The caller holds `SENDER_LOCK`."""
+    store = agent.home[CallStore]
+    with agent.home.transaction():
+        for call in store.list_open():
+            if call.state == "sending" and call.is_approved:  # An earlier holder has died.
+                mark_unknown(agent, call, INTERRUPTED)
+    clients: dict[str, ConnectionClient] = {}
+    tried_ids: set[str] = set()
+    try:
+        while calls := [
+            call for call in store.list_open() if call.state == "approved" if call.id not in tried_ids
+        ]:
+            call = calls[0]
+            tried_ids.add(call.id)
+            if (connection := find_connection(agent, call.connection)) and may_send(agent):
+                client = ConnectionClient(agent, connection, opener)
+                clients.setdefault(hash_connection(connection) , client).send_approved(call.id)
+    finally:
+        for client in clients.values():
+            client.close()
+    announce_calls(agent)

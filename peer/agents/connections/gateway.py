@@ -1,0 +1,201 @@
+"""Make a turn's calls in its own process, for the command, function or engine that it runs.
+
+So no process of the agent holds a secret, an MCP server keeps its state for the whole turn, and a
+call is completed even if its caller is killed. Each connection has one thread, which makes its
+calls in order. A client finds the address and a token in the turn's private directory.
+"""
+
+from __future__ import annotations
+
+import hmac
+import json
+import os
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import partial
+from multiprocessing.connection import Client, Listener
+from multiprocessing.connection import Connection as Channel
+from queue import SimpleQueue
+from threading import Thread
+from typing import Any
+
+from peer.agents.connections.calls import (
+    MAX_DATA_CHARS,
+    Attempt,
+    CallResult,
+    ConnectionClient,
+    open_transport,
+)
+from peer.agents.connections.store import CallStore
+from peer.agents.connections.transport import Call, NotSentError, Tool, ToolListing
+from peer.agents.definition.config import Connection
+from peer.agents.peers import open_host
+from peer.home.local_peer import LocalPeer, open_peer
+from peer.home.storage.paths import write_private
+from peer.platform.unix_sockets import open_private_address
+from soma_protocol.errors import HumanNeededError, NotFoundError, SomaError, UsageError
+
+_ADDRESS_FILE = "gateway.json"
+_MAX_REQUEST_BYTES = 16 * MAX_DATA_CHARS  # JSON may need twelve bytes for a character.
+_BACKLOG = 64
+_REQUEST_TIMEOUT_S = 10
+_STOP_TIMEOUT_S = 6
+_ERRORS = {kind.__name__: kind for kind in (UsageError, NotFoundError, HumanNeededError, NotSentError)}
+
+_Request = tuple[Channel, Call]  # A call without a method asks for the connection's tools.
+
+
+class Gateway:
+    """The connections of a running turn.
+
+    Attributes:
+        attempt: The present run of its command, function or engine.
+    """
+
+    def __init__(self, agent: LocalPeer, turn_id: int, connections: Sequence[Connection]) -> None:
+        self.attempt = Attempt(turn_id)
+        self._agent = agent
+        self._token = agent.entropy.random_bytes(16).hex()
+        self._connections = {connection.name: connection for connection in connections}
+        self._workers: dict[str, tuple[Thread, SimpleQueue[_Request | None]]] = {}
+        self._is_closing = False
+
+    @contextmanager
+    def serve(self, turn_folder: str) -> Iterator[None]:
+        """Accept calls during a block, and then wait for the reply to any that has been sent.
+
+        Raises:
+            OSError: The socket cannot be created.
+        """
+        with open_private_address() as address, Listener(address, backlog=_BACKLOG) as listener:
+            data = json.dumps([address, self._token]).encode()
+            write_private(os.path.join(turn_folder, _ADDRESS_FILE), data)
+            acceptor = Thread(target=self._accept_requests, args=(listener,), daemon=True)
+            acceptor.start()
+            try:
+                yield
+            finally:
+                self._is_closing = True
+                with suppress(OSError):
+                    Client(address).close()  # Closing a listener does not wake its thread.
+                acceptor.join(_REQUEST_TIMEOUT_S)
+                self._stop_workers()
+
+    def begin_attempt(self, session: str) -> None:
+        """Start an engine's run, in the conversation with an id, or with "" in a new one."""
+        self.attempt = Attempt(self.attempt.turn_id, session)
+
+    def record_result(self, session: str, text: str) -> None:
+        """Note the calls whose results are part of a text in an engine's conversation."""
+        store = self._agent.home[CallStore]
+        for call_id in [each for each in tuple(self.attempt.matched_ids) if each[:8] in text]:
+            with self._agent.home.transaction(durable=False):
+                if call := store.find(call_id):
+                    store.save(call._replace(session=session))
+
+    def _accept_requests(self, listener: Listener) -> None:
+        while not self._is_closing:
+            with suppress(OSError, EOFError, ValueError, TypeError), ExitStack() as stack:
+                channel = stack.enter_context(listener.accept())
+                if not channel.poll(_REQUEST_TIMEOUT_S):
+                    continue
+                token, *fields = json.loads(channel.recv_bytes(_MAX_REQUEST_BYTES))
+                call = Call(*map(str, fields))
+                if hmac.compare_digest(token, self._token) and call.connection in self._connections:
+                    self._get_queue(call.connection).put((channel, call))
+                    stack.pop_all()
+
+    def _get_queue(self, name: str) -> SimpleQueue[_Request | None]:
+        if name not in self._workers or not self._workers[name][0].is_alive():
+            queue = SimpleQueue[_Request | None]()
+            thread = Thread(target=self._work, args=(self._connections[name], queue), daemon=True)
+            self._workers[name] = (thread, queue)
+            thread.start()
+        return self._workers[name][1]
+
+    def _work(self, connection: Connection, queue: SimpleQueue[_Request | None]) -> None:
+        with ExitStack() as stack:
+            stack.callback(_drop_requests, queue)
+            assert self._agent.folder is not None
+            agent = open_peer(self._agent.folder, self._agent.identity, defer_key=True)
+            stack.enter_context(closing(agent.home))
+            opener = partial(open_transport, agent, stack.enter_context(open_host(agent)))
+            client = stack.enter_context(closing(ConnectionClient(agent, connection, opener)))
+            while (request := queue.get()) is not None:
+                with request[0] as channel, suppress(OSError, EOFError):
+                    # A caller that has given up may try again, so its call must not be made.
+                    if not (self._is_closing or channel.poll()):
+                        self._answer(client, channel, request[1])
+
+    def _answer(self, client: ConnectionClient, channel: Channel, call: Call) -> None:
+        attempt = self.attempt
+        try:
+            value = client.make_call(call, attempt) if call.method else client.connect()
+        except SomaError as error:
+            reply = {"error": [type(error).__name__, error.problem, error.remedy]}
+            channel.send_bytes(json.dumps(reply).encode())
+            return
+        channel.send_bytes(json.dumps({"value": value}).encode())
+        if isinstance(value, CallResult) and value.id:  # Only a delivered result counts.
+            attempt.matched_ids.add(value.id)
+
+    def _stop_workers(self) -> None:
+        for _, queue in self._workers.values():
+            queue.put(None)
+        store = self._agent.home[CallStore]
+        for name, (thread, _) in self._workers.items():
+            thread.join(_STOP_TIMEOUT_S)
+            # The transport limits this wait. Leaving now would make the outcome unknown.
+            while thread.is_alive() and any(
+                (call.connection, call.state, call.is_approved) == (name, "sending", False)
+                for call in store.list_open()
+            ):
+                thread.join(_STOP_TIMEOUT_S)
+
+
+def _drop_requests(queue: SimpleQueue[_Request | None]) -> None:
+    while not queue.empty():
+        if request := queue.get():
+            request[0].close()
+
+
+def request_call(turn_folder: str, call: Call) -> CallResult:
+    """Have the gateway of the turn in a directory make a call.
+
+    Raises:
+        UsageError: The call is invalid, or the turn has ended.
+        NotFoundError: The server has no such tool.
+        HumanNeededError: The agent is paused or halted.
+        SomaError: The gateway has failed, so that the outcome is unknown.
+    """
+    if not call.method:
+        raise UsageError("the call has no method or tool", "name one")
+    return CallResult(*_request(turn_folder, call))
+
+
+def request_tools(turn_folder: str, connection: str) -> ToolListing:
+    """Return a connection's tools, or raise `NotSentError` if it does not work."""
+    tools, instructions = _request(turn_folder, Call(connection, ""))
+    return ToolListing([Tool(*tool) for tool in tools], instructions)
+
+
+def _request(turn_folder: str, call: Call) -> Any:
+    try:
+        with open(os.path.join(turn_folder, _ADDRESS_FILE), "rb") as file:
+            address, token = json.load(file)
+        channel = Client(address)
+    except OSError as error:
+        raise UsageError("this turn has no gateway, so the call was not made") from error
+    try:
+        with channel:
+            channel.send_bytes(json.dumps([token, *call]).encode())
+            reply = json.loads(channel.recv_bytes())
+    except (OSError, EOFError) as error:
+        raise SomaError(
+            "the turn's gateway gave no reply, so the call may or may not have been made",
+            "repeat it unchanged to learn its state",
+        ) from error
+    if "error" in reply:
+        kind, problem, remedy = reply["error"]
+        raise _ERRORS.get(kind, SomaError)(problem, remedy)
+    return reply["value"]

@@ -1,0 +1,134 @@
+"""Move a changing call from state to state, together with its journal entry and its cause.
+
+A call that cannot be answered at once is an outcome that its turn awaits, like a question. All
+functions that change a call require a transaction.
+"""
+
+from __future__ import annotations
+
+from peer.agents.connections.permissions import format_target, is_connection_unchanged
+from peer.agents.connections.store import CALL, OPEN_STATES, CallState, CallStore, StoredCall
+from peer.agents.connections.transport import Call
+from peer.agents.journal.store import JournalStore
+from peer.agents.turns.states import apply_event
+from peer.agents.turns.store import Cause, TurnStore
+from peer.home import lock
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.text import truncate
+from peer.trust.governance.authorization import get_authorization
+
+SENDER_LOCK = "calls.lock"  # Held by the process that sends the approved calls.
+RESTART_DELAY_MS = 12_000  # The time that such a process has to take its lock.
+INTERRUPTED = "its process ended before the reply came"
+_MAX_JOURNAL_CHARS = 2_000
+_DESCRIPTIONS: dict[CallState, str] = {
+    "held": "It has not been made, and waits for the owner's approval",
+    "approved": "The owner has approved it, and it is about to be made",
+    "sending": "It has been sent, and the reply has not come yet",
+    "unknown": "Its outcome is unknown, and the owner decides whether it is sent again",
+    "failed": "It could not be sent",
+    "denied": "The owner has denied it",
+    "withdrawn": "It was withdrawn",
+}
+
+
+def format_call(call: Call) -> str:
+    """Return a call as text, with its data on the following lines."""
+    return f"{format_target(call)} on {call.connection}\n{call.data}".removesuffix("\n")
+
+
+def format_failure(status: int, body: str) -> str:
+    """Return the text of a reply that reports an error. `status` is 0 for MCP."""
+    code = f" (HTTP {status})" if status else ""
+    return f"The service reports an error{code}: {body}"
+
+
+def describe_outcome(call: StoredCall) -> str:
+    """Return the body of a successful call's reply, or else a description of its state."""
+    if call.state == "done":
+        return format_failure(call.status, call.reply) if call.is_error else call.reply
+    description = ": ".join(filter(None, [_DESCRIPTIONS[call.state], call.reason]))
+    if call.is_in_doubt and call.state not in OPEN_STATES:
+        description = f"It was sent before and MAY HAVE TAKEN EFFECT. As for a repeat: {description}"
+    return f"{description.removesuffix('.')}."
+
+
+def save_call(agent: LocalPeer, call: StoredCall) -> StoredCall:
+    """Store a call in its new state, let its turn wait for it or continue, and return it."""
+    home = agent.home
+    home[CallStore].save(call)
+    if call.state != "sending":  # Without a result, the entry reads as unknown.
+        result = truncate(describe_outcome(call), _MAX_JOURNAL_CHARS)
+        home[JournalStore].set_result(call.entry_id, result)
+    cause = home[TurnStore].find_cause(CALL, call.id)
+    if cause is None and call.state in ("held", "unknown"):
+        # The owner's decision starts a new chain, so the depth is 0.
+        cause = Cause(CALL, call.id, "awaited", agent.clock.wall_ms(), f"call {call.id[:8]}")
+        home[TurnStore].add_cause(
+            cause._replace(parent_turn=call.turn_id, journal_id=call.journal_id)
+        )
+    elif cause is not None and cause.state == "awaited" and call.state not in OPEN_STATES:
+        apply_event(agent, cause, "arrive")
+    return call
+
+
+def mark_unknown(agent: LocalPeer, call: StoredCall, reason: str) -> StoredCall:
+    """Leave a call that may have reached its service to the owner (CALL-4), and return it."""
+    return save_call(agent, call._replace(state="unknown", reason=reason, is_announced=False))
+
+
+def find_withdrawal_reason(agent: LocalPeer, call: StoredCall) -> str:
+    """Return why an open call must not be sent any more, or ""."""
+    if not agent.home[TurnStore].list_requests(call.journal_id):
+        return "its request was cancelled"
+    return "" if is_connection_unchanged(agent, call) else "its connection has changed"
+
+
+def is_abandoned(agent: LocalPeer, call: StoredCall) -> bool:
+    """Return whether the process that was sending a call has died."""
+    if call.state != "sending":
+        return False
+    if call.is_approved:
+        return not lock.is_held(agent.folder, SENDER_LOCK)
+    turn = agent.home[TurnStore].get_running_turn()
+    return turn is None or turn.id != call.turn_id
+
+
+def is_unannounced(call: StoredCall) -> bool:
+    """Return whether a call waits for the owner, who has not been told."""
+    return call.state in ("held", "unknown") and not call.is_announced
+
+
+def update_calls(agent: LocalPeer) -> None:
+    """Mark the abandoned calls as unknown, and withdraw the obsolete ones (CALL-5)."""
+    for call in agent.home[CallStore].list_open():
+        if is_abandoned(agent, call):
+            mark_unknown(agent, call, INTERRUPTED)
+        elif call.state == "sending" or (call.is_in_doubt and is_unannounced(call)):
+            continue  # The owner must hear of it even if it is obsolete.
+        elif reason := find_withdrawal_reason(agent, call):
+            save_call(agent, call._replace(state="withdrawn", reason=reason))
+
+
+def may_send(agent: LocalPeer) -> bool:
+    """Return whether the agent is neither paused, halted nor removed."""
+    state = agent.home.state
+    is_stopped = state.get(state_keys.AGENT_PAUSED_AT) or state.has(state_keys.HAS_LEFT)
+    return not is_stopped and get_authorization(agent).may_act
+
+
+def list_due_calls(agent: LocalPeer) -> list[StoredCall]:
+    """Return the approved calls for which a process must start now."""
+    calls = [call for call in agent.home[CallStore].list_open() if call.state == "approved"]
+    if not calls or lock.is_held(agent.folder, SENDER_LOCK) or not may_send(agent):
+        return []
+    # A time that is too far ahead dates from before the clock was set back.
+    now_ms = agent.clock.wall_ms()
+    return [call for call in calls if not 0 < call.due_at - now_ms <= RESTART_DELAY_MS]
+
+
+def needs_tick(agent: LocalPeer) -> bool:
+    """Return whether a tick has work to do for an agent's calls."""
+    calls = agent.home[CallStore].list_open()
+    return any(is_abandoned(agent, call) for call in calls) or bool(list_due_calls(agent))
