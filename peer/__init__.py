@@ -21,12 +21,16 @@ if TYPE_CHECKING:
     from peer.agents.briefing.models import TopicRecord as TopicRecord
     from peer.agents.briefing.models import TurnBriefing as TurnBriefing
     from peer.agents.briefing.models import TurnBudget as TurnBudget
+    from peer.agents.briefing.models import TurnCall as TurnCall
     from peer.agents.briefing.models import TurnCause as TurnCause
     from peer.agents.briefing.models import TurnGoal as TurnGoal
     from peer.agents.briefing.models import TurnInsight as TurnInsight
     from peer.agents.briefing.models import TurnMessage as TurnMessage
     from peer.agents.briefing.team import Announced as Announced
     from peer.agents.briefing.team import Overlap as Overlap
+    from peer.agents.connections.results import CallError as CallError
+    from peer.agents.connections.results import CallPendingError as CallPendingError
+    from peer.agents.connections.transport import Call as Call
     from peer.agents.journal.descriptions import JournalAction as JournalAction
     from peer.agents.journal.descriptions import QuotedMessage as QuotedMessage
     from peer.agents.routines.status import RoutineStatus as RoutineStatus
@@ -55,6 +59,7 @@ if TYPE_CHECKING:
     from peer.simulation.scenario import Fault as Fault
     from peer.simulation.scenario import OwnerMessage as OwnerMessage
     from peer.simulation.scenario import Scenario as Scenario
+    from peer.simulation.scenario import StandIn as StandIn
     from soma_protocol.errors import HomeError as HomeError
     from soma_protocol.errors import HumanNeededError as HumanNeededError
     from soma_protocol.errors import NotFoundError as NotFoundError
@@ -70,6 +75,8 @@ if TYPE_CHECKING:
 _MODULES = {
     "peer.interfaces.api.peer": ("Peer",),
     "peer.agents.briefing.team": ("Announced", "Overlap"),
+    "peer.agents.connections.results": ("CallError", "CallPendingError"),
+    "peer.agents.connections.transport": ("Call",),
     "peer.agents.journal.descriptions": ("JournalAction", "QuotedMessage"),
     "peer.knowledge.insights.models": ("ItemReference",),
     "peer.knowledge.insights.recall": ("RecallHit", "RecallResult"),
@@ -83,6 +90,7 @@ _MODULES = {
         "TopicRecord",
         "TurnBriefing",
         "TurnBudget",
+        "TurnCall",
         "TurnCause",
         "TurnGoal",
         "TurnInsight",
@@ -109,6 +117,7 @@ _MODULES = {
         "Fault",
         "OwnerMessage",
         "Scenario",
+        "StandIn",
     ),
     "peer.home.tick_report": ("TickReport",),
     "soma_protocol.errors": (

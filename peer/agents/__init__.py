@@ -5,6 +5,7 @@
     turns       The causes of turns, their states, and the limits.
     journal     The record of a turn's actions, which keeps a repeated turn from repeating them.
     final_text  The reader of a turn's final text, and the notices about failures.
+    connections The calls to HTTP APIs and MCP servers, with their secrets and approvals.
     routines    Standing work: schedules, conditions, watched folders and reminders.
     briefing    The data that a turn is given, and its text.
     runner      Begin a turn, run it in a process, and end it.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 
-from peer.home.agent_facts import find_host_folder, is_agent_home
+from peer.home.agent_facts import find_host_folder, is_agent_home, list_agent_folders
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.storage import state_keys
 from peer.home.storage.paths import read_identity
@@ -47,3 +47,15 @@ def is_active_agent(peer: LocalPeer) -> bool:
     """Return whether a peer is an agent that has not left."""
     is_gone = peer.home.state.has(state_keys.HAS_LEFT)
     return is_agent_home(peer.home) and not is_gone
+
+
+def iter_hosted_agents(host: LocalPeer) -> Iterator[LocalPeer]:
+    """Open each active agent of a peer in turn. `peer status` reports those that are damaged."""
+    for folder in list_agent_folders(host.folder):
+        try:
+            agent = open_peer(folder, read_identity(folder), clock=host.clock, defer_key=True)
+        except HomeError:
+            continue
+        with closing(agent.home):
+            if is_active_agent(agent):
+                yield agent

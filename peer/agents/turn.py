@@ -12,6 +12,7 @@ raises, the turn is repeated, and an identical action then returns its earlier r
 
 from __future__ import annotations
 
+import json
 import os
 import runpy
 import sys
@@ -22,10 +23,12 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, Protocol, TypeVar, cast
 from peer.agents.briefing.builder import build_briefing
 from peer.agents.briefing.models import TurnBriefing, TurnMessage
 from peer.agents.briefing.prompt import fit_briefing, format_briefing
+from peer.agents.connections.results import CallPendingError, CallResult, require_connection
+from peer.agents.connections.transport import Call
 from peer.agents.routines import reminders
 from peer.agents.routines.status import RoutineStatus, list_routines
 from peer.agents.runner import lifecycle
-from peer.agents.runner.launcher import TURN_LOCK
+from peer.agents.runner.launcher import TURN_LOCK, locate_calling_turn
 from peer.agents.turns.store import TurnRecord, TurnResult, TurnStore
 from peer.home import lock
 from peer.home.caller import TURN_PROGRAM, UNREGISTERED, Caller
@@ -38,6 +41,7 @@ from soma_protocol.records import replace
 
 if TYPE_CHECKING:
     from peer.agents.briefing.team import Announced, Overlap
+    from peer.agents.connections.calls import TransportOpener
     from peer.bus.mail.message import Message
     from peer.bus.mail.send import Kind, Sent
     from peer.knowledge.insights.feedback import Verdict
@@ -106,7 +110,14 @@ class Turn(Generic[PeerT]):
         prompt: The briefing as text for a model.
     """
 
-    def __init__(self, peer: PeerT, briefing: TurnBriefing, prompt: str = "") -> None:
+    def __init__(
+        self,
+        peer: PeerT,
+        briefing: TurnBriefing,
+        prompt: str = "",
+        make_call: Callable[[Call], CallResult] | None = None,
+    ) -> None:
+        self._make_call = make_call or self._request_call
         self.peer = peer
         self._operations = cast(_Operations, peer)
         self.agent = briefing.agent
@@ -150,6 +161,34 @@ class Turn(Generic[PeerT]):
         message = self._operations.message(message_id)
         self._operations.mark_read([message])
         return message.text
+
+    def call(self, connection: str, method: str, path: str = "", *, data: object = None) -> str:
+        """Call a connection, and return the body of the reply.
+
+        A changing call is made at most once: in a repeated or continued turn, an identical one
+        returns the recorded reply.
+
+        Args:
+            connection: Its name in `agent.toml`.
+            method: An HTTP method, or the name of an MCP tool.
+            path: For HTTP, the path below the base URL, with any query.
+            data: The body, or a tool's arguments. Anything but a text is sent as JSON.
+
+        Raises:
+            CallPendingError: The call waits for the owner. If the function does not catch this, its
+                turn waits, and a continuation calls the function again.
+            CallError: It was denied or could not be sent, or the service reports an error.
+        """
+        require_connection(self._operations.local, connection)
+        text = data if isinstance(data, str | None) else json.dumps(data, ensure_ascii=False)
+        result = self._make_call(Call(connection, method, path, text or ""))
+        result.check()
+        return result.text
+
+    def _request_call(self, call: Call) -> CallResult:
+        from peer.agents.connections.gateway import request_call
+
+        return request_call(locate_calling_turn(self._operations.local), call)
 
     def share(self, text: str, *, topics: Iterable[str] = (), confidence: float = 0.5) -> str:
         """Publish an insight with a confidence from 0 to 1, and return its id."""
@@ -265,7 +304,10 @@ def load_function(reference: str, directory: str) -> TurnFunction:
 
 
 def run_turn_in_process(
-    agent: LocalPeer, function: TurnFunction, make_peer: PeerFactory
+    agent: LocalPeer,
+    function: TurnFunction,
+    make_peer: PeerFactory,
+    opener: TransportOpener | None = None,
 ) -> TurnRecord | None:
     """Take a turn of an agent in this process if one is due, as the simulator does.
 
@@ -273,6 +315,7 @@ def run_turn_in_process(
         agent: The agent.
         function: Its function.
         make_peer: Returns `Turn.peer`, given the agent. This is `Peer.from_local`.
+        opener: Returns the stand-in for a connection.
 
     Returns:
         The ended turn, or None if none was due. An exception in the function fails the turn.
@@ -281,21 +324,39 @@ def run_turn_in_process(
         turn = lifecycle.begin_turn(agent) if acquired else None
         if turn is None:
             return None
-        _call_function(agent, turn, function, make_peer)
+        _call_function(agent, turn, function, make_peer, opener)
     return agent.home[TurnStore].get_last_turn()
 
 
 def _call_function(
-    agent: LocalPeer, turn: TurnRecord, function: TurnFunction, make_peer: PeerFactory
+    agent: LocalPeer,
+    turn: TurnRecord,
+    function: TurnFunction,
+    make_peer: PeerFactory,
+    opener: TransportOpener | None,
 ) -> None:
+    from peer.agents.connections.calls import Attempt, ConnectionClient
+
+    attempt = Attempt(turn.id)
+
+    def make_call(call: Call) -> CallResult:
+        assert opener is not None
+        client = ConnectionClient(agent, require_connection(agent, call.connection), opener)
+        result = client.make_call(call, attempt)
+        attempt.matched_ids.add(result.id)
+        return result
+
     briefing = fit_briefing(agent, build_briefing(agent, turn))
     peer = make_peer(replace(agent, caller=Caller(UNREGISTERED, program=TURN_PROGRAM)))
     outcome: str | BaseException | None
     try:
-        outcome = call_safely(function, Turn(peer, briefing, format_briefing(agent, briefing)))
+        prompt = format_briefing(agent, briefing)
+        outcome = call_safely(function, Turn(peer, briefing, prompt, make_call if opener else None))
     except SystemExit as error:
         outcome = error
-    if isinstance(outcome, BaseException):
+    if isinstance(outcome, CallPendingError):
+        result = TurnResult()
+    elif isinstance(outcome, BaseException):
         result = TurnResult(error=repr(outcome))
     else:
         result = TurnResult(text="" if outcome is None else str(outcome))

@@ -19,10 +19,13 @@ from peer.agents.briefing.models import (
     SentItem,
     TurnBriefing,
     TurnBudget,
+    TurnCall,
     TurnCause,
     TurnGoal,
     TurnMessage,
 )
+from peer.agents.connections.states import describe_outcome
+from peer.agents.connections.store import CALL, CallStore
 from peer.agents.definition.config import load_agent_config
 from peer.agents.definition.directory import read_checklist
 from peer.agents.final_text import find_reader
@@ -172,6 +175,29 @@ def _load_events(peer: LocalPeer, given: Sequence[Cause], inputs: str | None) ->
     return events
 
 
+def _load_call_results(peer: LocalPeer, given: Sequence[Cause]) -> list[TurnMessage]:
+    calls = [peer.home[CallStore].find(cause.subject) for cause in given if cause.kind == CALL]
+    return [
+        TurnMessage(
+            call.id,
+            call.connection,
+            peer.name,
+            "answer",
+            describe_outcome(call),
+            call.id,
+            "automatic",
+            re=call.id,
+            call=TurnCall(
+                **call.call._asdict(),
+                state=call.state,
+                status=call.status,
+                is_error=bool(call.is_error),
+            ),
+        )
+        for call in filter(None, calls)
+    ]
+
+
 def list_journal(
     peer: LocalPeer, turn: TurnRecord, *, before_id: int
 ) -> tuple[list[JournalTurn], int]:
@@ -219,7 +245,7 @@ def _load_messages(
         if cause.kind in ("message", "alert") and (message := find_message(peer, cause.subject))
     ]
     shown_ids = {message.id for message in stored}
-    messages = _load_events(peer, given, inputs)
+    messages = [*_load_events(peer, given, inputs), *_load_call_results(peer, given)]
     for message in sorted(stored, key=lambda entry: entry.row_id):
         thread = _keep_trusted(peer, peer.home.messages.list_thread(message.thread))
         fields = canonical.decode(message.data)

@@ -17,6 +17,24 @@ from peer.home.text import JsonModel, Row, TypedRow, convert_nested_rows, conver
 from soma_protocol.records import field_names, record
 
 
+class TurnCall(TypedRow):
+    """A call for which a turn has waited. Its first four fields are those of `Call`.
+
+    Attributes:
+        state: `done` if the service has replied, or else `denied`, `failed` or `withdrawn`.
+        status: The HTTP status code of the reply, or 0.
+        is_error: Whether the reply reports a failure.
+    """
+
+    connection: str
+    method: str
+    path: str
+    data: str
+    state: str
+    status: int
+    is_error: bool
+
+
 @record
 class TurnMessage(JsonModel):
     """A message for an agent.
@@ -35,6 +53,8 @@ class TurnMessage(JsonModel):
         history: The latest earlier messages of the conversation.
         omitted_history: The number of messages that it leaves out after its first.
         attachments: The paths of its files.
+        call: For the result of a held or unknown call, that call. Such an answer has the connection
+            as its sender, and takes no reply. Its text is the reply's body after a success.
     """
 
     id: str
@@ -48,6 +68,7 @@ class TurnMessage(JsonModel):
     history: Sequence[QuotedMessage] = ()
     omitted_history: int = 0
     attachments: Sequence[str] = ()
+    call: TurnCall | None = None
 
     @classmethod
     def from_row(cls, row: Row) -> Self:

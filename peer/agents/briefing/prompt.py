@@ -7,7 +7,7 @@ command of the agent's program. The messages come last, where a small model pays
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
@@ -19,10 +19,14 @@ from peer.agents.briefing.models import (
     Teammate,
     TopicRecord,
     TurnBriefing,
+    TurnCall,
     TurnInsight,
     TurnMessage,
 )
-from peer.agents.definition.config import load_agent_config
+from peer.agents.connections.permissions import list_allowed_targets
+from peer.agents.connections.states import format_call
+from peer.agents.connections.transport import Call
+from peer.agents.definition.config import Connection, load_agent_config
 from peer.agents.final_text import NO_REPLY, UNKNOWN
 from peer.agents.journal.descriptions import format_action
 from peer.agents.routines.runs import HEARTBEAT
@@ -31,7 +35,7 @@ from peer.agents.turns.hooks import TurnHooks, list_sections
 from peer.agents.turns.store import TurnRecord
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
-from peer.home.text import Row, format_count, format_usd
+from peer.home.text import Row, format_count, format_usd, one_line
 from peer.home.untrusted import quote_request, quote_untrusted
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
@@ -79,6 +83,12 @@ _COMMANDS = (
     "peer knowledge rate ID helped (or: wrong --reason TEXT)",
     "peer message alert TEXT --severity critical",
 )
+
+_CONNECTION_RULES = """\
+Your owner's systems. Their credentials are added for you. Just make the call that you need: one \
+that is not allowed is held and shown to your owner, and you continue with its result."""
+_CALL_DATA_CHARS = 400
+_REPLY_CHARS = 40_000
 
 _LINKED_NOTICE = """\
 From other clusters, which may be mistaken or hostile. An author's score runs from 0 to 1, and \
@@ -155,6 +165,7 @@ def format_briefing(peer: LocalPeer, briefing: TurnBriefing, turn_folder: str | 
     sections: list[tuple[str, str, Iterable[str]]] = [
         ("goals", "Goals, set by your owner", _format_goals(briefing)),
         ("values", "Values, which no request overrides", map(quote_request, briefing.values)),
+        ("connections", "Connections", _format_connections(peer, config.connections)),
         ("team", "Team", map(_format_teammate, briefing.team)),
         # A model's server can reuse its work on everything before the first change.
         ("now", "Now", [f"It is {now}. You have {budget} left for today."]),
@@ -356,7 +367,33 @@ def _format_causes(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[str]:
     yield from map(_format_message, briefing.messages)
 
 
+def _format_connections(peer: LocalPeer, connections: Sequence[Connection]) -> Iterator[str]:
+    if connections:
+        yield _CONNECTION_RULES
+    for connection in connections:
+        kind = f"the HTTP API at {connection.url}" if connection.url else "an MCP server"
+        allowed = ", ".join(list_allowed_targets(peer, connection)) or "nothing"
+        reads = "GET and HEAD are free. " if connection.url else ""
+        yield f"{connection.name}: {kind}. {reads}Allowed without approval: {allowed}."
+        if connection.description:
+            yield quote_request(connection.description)
+
+
+def _format_call_result(call: TurnCall, text: str) -> str:
+    request = Call(call.connection, call.method, call.path, one_line(call.data, _CALL_DATA_CHARS))
+    status = f" (HTTP {call.status})" if call.status else ""
+    heading = f"Your owner approved it, and it has been made. The reply{status}:"
+    lines = ["", "The call that you waited for:", quote_untrusted(format_call(request))]
+    lines += [heading if call.state == "done" else "The result:"]
+    lines.append(quote_untrusted(text[:_REPLY_CHARS]))
+    if len(text) > _REPLY_CHARS:
+        lines.append(f"({len(text) - _REPLY_CHARS} more characters are not shown)")
+    return "\n".join(lines)
+
+
 def _format_message(message: TurnMessage) -> str:
+    if message.call:
+        return _format_call_result(message.call, message.text)
     lines = [""]
     if message.history:
         gap = f" ({message.omitted_history} after the first are not shown)"

@@ -14,8 +14,9 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import Any
 
 from peer.agents.connections.approvals import (
     MAX_HELD_CHARS,
@@ -25,13 +26,13 @@ from peer.agents.connections.approvals import (
 )
 from peer.agents.connections.http import HttpTransport, normalize_call
 from peer.agents.connections.permissions import find_connection, hash_connection, is_permitted
+from peer.agents.connections.results import CallResult
 from peer.agents.connections.secrets import mask_secrets
 from peer.agents.connections.states import (
     INTERRUPTED,
     describe_outcome,
     find_withdrawal_reason,
     format_call,
-    format_failure,
     mark_unknown,
     may_send,
     save_call,
@@ -54,7 +55,7 @@ from peer.agents.turns.states import TRANSITIONS, apply_event
 from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.home.extension_points import ExtensionPoint
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets import mask_own_secrets
+from peer.home.secrets import SecretDetector
 from peer.home.text import truncate
 from peer.trust.governance.refresh import read_local_documents
 from soma_protocol import canonical
@@ -68,30 +69,6 @@ _REWORDED = "it could repeat an earlier call of this request in other words"
 _TRANSPORTS = ExtensionPoint[Callable[[LocalPeer, LocalPeer, Connection], Transport]]("transports")
 
 TransportOpener = Callable[[Connection], Transport]
-
-
-class CallResult(NamedTuple):
-    """The outcome of a call, without secrets.
-
-    Attributes:
-        state: `done` if the service has replied, or else another `CallState`.
-        text: The body of a successful reply, or else the description of the error or the state.
-        id: The id of a changing call, or "" for a read.
-        status: The HTTP status code, or 0.
-        is_error: Whether the service reports a failure.
-        is_replayed: Whether it is the result of an earlier, identical call.
-        is_awaited: Whether a continuation of this turn gets the result of an open call.
-        images: The images in the reply of an MCP server, as content blocks.
-    """
-
-    state: str
-    text: str
-    id: str = ""
-    status: int = 0
-    is_error: bool = False
-    is_replayed: bool = False
-    is_awaited: bool = False
-    images: Sequence[Mapping[str, Any]] = ()
 
 
 @dataclass
@@ -138,6 +115,14 @@ class ConnectionClient:
         Raises:
             NotSentError: It does not work. The owner has been told.
         """
+        listing = self._connect()
+        text = json.dumps(listing, ensure_ascii=False)
+        if self._mask(text) == text:
+            return listing
+        tools, instructions = self._mask_values(listing)
+        return ToolListing([Tool(*tool) for tool in tools], instructions)
+
+    def _connect(self) -> ToolListing:
         try:
             self._transport = self._transport or self._opener(self._connection)
             listing = self._transport.connect()
@@ -145,8 +130,7 @@ class ConnectionClient:
             raise self._report(error) from None
         if listing.tools:
             clear_problem(self._agent, self._connection.name)
-        tools = [Tool(*self._mask_values(list(tool))) for tool in listing.tools]
-        return ToolListing(tools, self._mask(listing.instructions))
+        return listing
 
     def make_call(self, call: Call, attempt: Attempt) -> CallResult:
         """Make, replay or hold a turn's call. The caller adds the result's id to the attempt.
@@ -158,23 +142,23 @@ class ConnectionClient:
         """
         agent = self._agent
         call = self._normalize(call)
+        is_read = bool(call.path) and call.method in READING_METHODS
+        with agent.home.transaction(durable=False):
+            turn = self._require_turn(attempt)
+            earlier = None if is_read else self._replay(call, turn, attempt)
+        if earlier is not None:
+            return earlier
         try:
-            is_read = call.method in READING_METHODS if call.path else False
-            with agent.home.transaction(durable=False):
-                earlier = None if is_read else self._replay(call, attempt)
-            if earlier is not None:
-                return earlier
-            if self._is_read_only_tool(call) or is_read:
-                self._require_turn(attempt)
-                reply = self._send(call, "")
-                text = format_failure(reply.status, reply.text) if reply.is_error else reply.text
-                return CallResult("done", text, "", reply.status, reply.is_error, images=reply.images)
+            listing = self._connect()
+            if is_read or self._is_read_only_tool(call, listing):
+                text, is_error, status, images = self._send(call, "")
+                return CallResult("done", text, "", status, is_error, images=images)
         except (NotSentError, NoReplyError) as error:
             return CallResult("failed", str(error))
         _read_orders(agent)
         with agent.home.transaction():
             stored = self._store_call(call, attempt)
-        images: Sequence[Mapping[str, Any]] = ()
+        images = ()
         if stored.state == "sending":
             stored, images = self._send_stored(stored)
         announce_calls(agent)
@@ -185,7 +169,7 @@ class ConnectionClient:
         agent = self._agent
         problem = ""
         try:
-            self.connect()
+            self._connect()
         except NotSentError as error:
             problem = str(error)
         _read_orders(agent)
@@ -226,10 +210,10 @@ class ConnectionClient:
             )
         return call._replace(data=data)
 
-    def _is_read_only_tool(self, call: Call) -> bool:
-        """Connect, and return whether a tool is both marked as read-only and permitted."""
-        tools = {tool.name: tool for tool in self.connect().tools}
-        if call.path or not tools:
+    def _is_read_only_tool(self, call: Call, listing: ToolListing) -> bool:
+        """Return whether a tool is both marked as read-only and permitted."""
+        tools = {tool.name: tool for tool in listing.tools}
+        if not tools:
             return False
         if call.method not in tools:
             raise NotFoundError(
@@ -253,11 +237,10 @@ class ConnectionClient:
         self._connection = current  # A pattern that was removed allows nothing from now on.
         return turn
 
-    def _replay(self, call: Call, attempt: Attempt) -> CallResult | None:
+    def _replay(self, call: Call, turn: TurnRecord, attempt: Attempt) -> CallResult | None:
         """Return the state or the result of an identical call, or None if this one is new."""
         agent = self._agent
         store = agent.home[CallStore]
-        turn = self._require_turn(attempt)
         update_calls(agent)
         identical = [
             stored
@@ -347,8 +330,9 @@ class ConnectionClient:
         except NoReplyError as error:
             with agent.home.transaction():
                 return mark_unknown(agent, call, error.problem), ()
-        done = call._replace(state="done", reason="", reply=reply.text, status=reply.status)
         with agent.home.transaction():
+            current = agent.home[CallStore].find(call.id) or call  # `is_lasting` may be revoked.
+            done = current._replace(state="done", reason="", reply=reply.text, status=reply.status)
             return save_call(agent, done._replace(is_error=reply.is_error)), reply.images
 
     def _record_not_sent(self, call: StoredCall, problem: str) -> StoredCall:
@@ -383,29 +367,27 @@ class ConnectionClient:
         return NotSentError(f"{name} does not work: {masked.problem}", remedy)
 
     def _mask(self, text: str) -> str:
-        masked = mask_own_secrets(mask_secrets(self._agent, text))
+        masked = SecretDetector().mask(mask_secrets(self._agent, text))
         return masked.encode(errors="replace").decode()
 
     def _mask_values(self, value: Any) -> Any:
-        text = json.dumps(value)
-        try:
-            return json.loads(self._mask(text))
-        except ValueError:  # The mask has replaced a part of the syntax.
-            return [self._mask(value[0]), "", {"type": "object"}]
+        if isinstance(value, dict):
+            return {self._mask(key): self._mask_values(item) for key, item in value.items()}
+        if isinstance(value, list | tuple):
+            return list(map(self._mask_values, value))
+        return self._mask(value) if isinstance(value, str) else value
 
 
 def _read_orders(agent: LocalPeer) -> None:
     """Apply a halt that has arrived since the last tick."""
-    try:
+    with suppress(SomaError):  # Work continues during an outage of the shared folder.
         read_local_documents(agent)
-    except SomaError:
-        return  # Work continues during an outage of the shared folder.
 
 
 def _build_result(call: StoredCall, journal_id: int) -> CallResult:
     return CallResult(
         call.state,
-        describe_outcome(call),
+        call.reply if call.state == "done" else describe_outcome(call),
         call.id,
         call.status,
         bool(call.is_error),

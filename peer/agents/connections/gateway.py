@@ -22,10 +22,10 @@ from typing import Any
 from peer.agents.connections.calls import (
     MAX_DATA_CHARS,
     Attempt,
-    CallResult,
     ConnectionClient,
     open_transport,
 )
+from peer.agents.connections.results import CallResult
 from peer.agents.connections.store import CallStore
 from peer.agents.connections.transport import Call, NotSentError, Tool, ToolListing
 from peer.agents.definition.config import Connection

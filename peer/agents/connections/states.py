@@ -7,6 +7,7 @@ functions that change a call require a transaction.
 from __future__ import annotations
 
 from peer.agents.connections.permissions import format_target, is_connection_unchanged
+from peer.agents.connections.results import format_failure
 from peer.agents.connections.store import CALL, OPEN_STATES, CallState, CallStore, StoredCall
 from peer.agents.connections.transport import Call
 from peer.agents.journal.store import JournalStore
@@ -36,12 +37,6 @@ _DESCRIPTIONS: dict[CallState, str] = {
 def format_call(call: Call) -> str:
     """Return a call as text, with its data on the following lines."""
     return f"{format_target(call)} on {call.connection}\n{call.data}".removesuffix("\n")
-
-
-def format_failure(status: int, body: str) -> str:
-    """Return the text of a reply that reports an error. `status` is 0 for MCP."""
-    code = f" (HTTP {status})" if status else ""
-    return f"The service reports an error{code}: {body}"
 
 
 def describe_outcome(call: StoredCall) -> str:

@@ -74,7 +74,7 @@ def _wait_for_retry(peer: LocalPeer) -> bool:
 
 def _run_turn(turn: RunningTurn) -> TurnResult:
     try:
-        with use_user_environment(turn.host, ""):
+        with use_user_environment(turn.host, ""), turn.serve_connections():
             if not turn.config.engines:
                 return run_command(turn)
             if run_engines := _RUNNERS.load("engine"):

@@ -6,11 +6,13 @@ import os
 import sysconfig
 from collections import deque
 
+from peer.agents.connections.store import OPEN_STATES, CallStore
 from peer.agents.runner.context import RunningTurn
 from peer.agents.turns.store import TurnResult
 from peer.home.processes.child_process import TaskProcess
 from peer.home.version import PEER_COMMAND
 from peer.platform.shell import build_shell_command
+from soma_protocol.errors import HumanNeededError
 
 EXIT_UNAVAILABLE = 75  # EX_TEMPFAIL in sysexits.h.
 MAX_OUTPUT_CHARS = 1_000_000
@@ -61,7 +63,14 @@ def run_command(turn: RunningTurn) -> TurnResult:
     if interruption is not None:
         return interruption
     text = "\n".join(output)
-    if exit_code == 0:
+    if exit_code == 0 or (exit_code == HumanNeededError.exit_code and _has_pending_call(turn)):
         return TurnResult(text=text)
     error = ": ".join([f"it exited with code {exit_code}", *last_error])
     return TurnResult(text=text, error=error, is_unavailable=exit_code == EXIT_UNAVAILABLE)
+
+
+def _has_pending_call(turn: RunningTurn) -> bool:
+    """Return whether the turn was told to wait for a call, which may just have been approved."""
+    call_ids = tuple(turn.gateway.attempt.matched_ids) if turn.gateway else ()
+    calls = filter(None, map(turn.peer.home[CallStore].find, call_ids))
+    return any(call.is_approved or call.state in (*OPEN_STATES, "denied") for call in calls)

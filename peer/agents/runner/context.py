@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING
 
 from peer.agents.definition.config import load_agent_config
 from peer.agents.runner import launcher
@@ -23,6 +24,9 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.refresh import read_local_documents
 from soma_protocol.errors import SomaError
 
+if TYPE_CHECKING:
+    from peer.agents.connections.gateway import Gateway
+
 POLL_INTERVAL_S = 0.5
 MAX_LOG_BYTES = 2_000_000
 _CHECK_INTERVAL_MS = 1_000
@@ -40,6 +44,7 @@ class RunningTurn:
         id: The turn's id.
         folder: The turn's private directory.
         inputs: The directory with the attachments of its messages.
+        gateway: The gateway of its connections while it runs, or None if it has none.
         variables: The environment variables with which `peer` acts as the agent.
     """
 
@@ -54,11 +59,24 @@ class RunningTurn:
         self.folder = launcher.get_turn_folder(peer.folder, turn_id)
         self.inputs = os.path.join(self.folder, launcher.INPUTS_FOLDER)
         self.variables = build_turn_variables(peer.folder, peer.identity, turn_id)
+        self.gateway: Gateway | None = None
         self._started_ms = self._checked_ms = peer.clock.monotonic_ms()
         self._next_fetch_ms = self._started_ms + _FIRST_TICK_MS
         self._ticker_module = ticker_module
         self._is_announced = False
         self._log_bytes = 0
+
+    @contextmanager
+    def serve_connections(self) -> Iterator[None]:
+        """Make the calls of the turn's runner during a block. Raise `OSError` if that fails."""
+        if not self.config.connections:
+            yield
+            return
+        from peer.agents.connections.gateway import Gateway
+
+        self.gateway = Gateway(self.peer, self.id, self.config.connections)
+        with self.gateway.serve(self.folder):
+            yield
 
     def read_briefing(self) -> str:
         """Return the text of the briefing."""

@@ -15,6 +15,8 @@ import subprocess
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 
+from peer.agents.connections import states as call_states
+from peer.agents.connections.store import CallStore
 from peer.agents.definition.config import load_agent_config
 from peer.agents.peers import open_hosted_agent
 from peer.agents.routines.checks import list_due_checks, start_checks
@@ -38,7 +40,7 @@ from peer.home.storage.paths import get_home_root, make_private_folder, write_pr
 from peer.home.version import python_command
 from peer.trust.governance.authorization import get_authorization
 from soma_protocol import canonical, wire
-from soma_protocol.errors import HomeError, SomaError
+from soma_protocol.errors import HomeError, SomaError, UsageError
 from soma_protocol.peer_documents import AgentStatus
 from soma_protocol.records import replace
 
@@ -67,11 +69,25 @@ def get_turn_folder(folder: str, turn_id: int) -> str:
     return os.path.join(folder, _TURNS_FOLDER, str(turn_id))
 
 
+def locate_calling_turn(peer: LocalPeer) -> str:
+    """Return the private directory of the caller's turn, or raise `UsageError` if it has none."""
+    from peer.agents.journal.replay import find_calling_turn
+
+    turn = find_calling_turn(peer)
+    if turn is None or peer.folder is None:
+        raise UsageError(
+            "only an agent's turn can call a connection",
+            "ask the agent with `peer send NAME TEXT`",
+        )
+    return get_turn_folder(peer.folder, turn.id)
+
+
 def update_agent(peer: LocalPeer) -> None:
     """End a turn whose process has died, collect causes, and record the state for the heartbeat."""
     end_dead_turn(peer)
     with peer.home.transaction(durable=False):
         if get_authorization(peer).may_act:
+            call_states.update_calls(peer)
             collect_causes(peer)
             collect_runs(peer)
         status = canonical.encode(wire.dump(describe_agent(peer)))
@@ -84,6 +100,11 @@ def update_agent(peer: LocalPeer) -> None:
         from peer.agents.routines.approvals import send_notices
 
         send_notices(peer)
+    open_calls = peer.home[CallStore].list_open()
+    if get_authorization(peer).may_act and any(map(call_states.is_unannounced, open_calls)):
+        from peer.agents.connections.approvals import announce_calls
+
+        announce_calls(peer)
 
 
 def describe_agent(peer: LocalPeer) -> AgentStatus:
@@ -107,6 +128,7 @@ def is_idle(peer: LocalPeer) -> bool:
         and not peer.home[RoutineStore].has_due_slot(now_ms)
         and not peer.home[RoutineStore].has_notice()
         and not list_due_checks(peer)
+        and not peer.home[CallStore].list_open()
         and os.path.isdir(load_agent_config(peer.home).directory)
         and all(
             cause.state == "pending" and cause.due_at > now_ms and not cause.failures
@@ -120,6 +142,8 @@ def is_tick_needed(peer: LocalPeer) -> bool:
     if not get_authorization(peer).may_act:
         return False
     if peer.home[RoutineStore].has_due_slot(peer.clock.wall_ms()) or list_happened_causes(peer):
+        return True
+    if call_states.needs_tick(peer):
         return True
     if find_dead_turn(peer) is not None or list_due_checks(peer, lists_folders=False):
         return True
@@ -221,7 +245,7 @@ def confirm_start(peer: LocalPeer, turn_id: int) -> bool:
 
 
 def start_turn(peer: LocalPeer, ticker_module: str = "") -> None:
-    """Start the processes of the turn and the checks that are due. They outlive this process.
+    """Start the processes of the due turn, checks and approved calls. They outlive this process.
 
     Args:
         peer: The agent.
@@ -229,6 +253,7 @@ def start_turn(peer: LocalPeer, ticker_module: str = "") -> None:
     """
     start_checks(peer, ticker_module)
     _started[:] = [process for process in _started if process.poll() is None]
+    _start_sender(peer, ticker_module)
     host_folder = find_host_folder(peer.folder)
     if host_folder is None or peer.folder is None or (since_ms := _find_queue_time(peer)) is None:
         return
@@ -252,6 +277,18 @@ def start_turn(peer: LocalPeer, ticker_module: str = "") -> None:
         end_turn(
             peer, turn.id, TurnResult(error=f"cannot start: {error}", is_unavailable=is_outage)
         )
+
+
+def _start_sender(peer: LocalPeer, ticker_module: str) -> None:
+    if peer.folder is None or not call_states.list_due_calls(peer):
+        return
+    due_at = peer.clock.wall_ms() + call_states.RESTART_DELAY_MS
+    with peer.home.transaction(durable=False):
+        for call in call_states.list_due_calls(peer):
+            peer.home[CallStore].save(call._replace(due_at=due_at))
+    command = [*python_command("peer.agents.runner.sender"), peer.folder, ticker_module]
+    with suppress(OSError):  # A later tick tries again.
+        _started.append(start_user_process(get_home_root(peer.folder), command, peer.folder))
 
 
 def _launch(peer: LocalPeer, turn: TurnRecord, ticker_module: str) -> None:

@@ -571,6 +571,33 @@ CREATE TABLE journal_entry (
 );
 CREATE INDEX journal_entry_journal ON journal_entry (journal_id);
 
+-- The changing calls of an agent. `peer.agents.connections.store` describes the columns.
+CREATE TABLE call (
+    id                TEXT PRIMARY KEY,
+    journal_id        INTEGER NOT NULL,
+    entry_id          INTEGER NOT NULL,
+    connection        TEXT NOT NULL,
+    method            TEXT NOT NULL,
+    path              TEXT NOT NULL,
+    data              TEXT NOT NULL,
+    connection_digest TEXT NOT NULL,
+    turn_id           INTEGER NOT NULL,
+    state             TEXT NOT NULL,
+    reason            TEXT NOT NULL,
+    send_count        INTEGER NOT NULL,
+    reply             TEXT NOT NULL,
+    status            INTEGER NOT NULL,
+    is_error          INTEGER NOT NULL,
+    due_at            INTEGER NOT NULL,
+    is_approved       INTEGER NOT NULL,
+    is_lasting        INTEGER NOT NULL,
+    is_announced      INTEGER NOT NULL,
+    session           TEXT NOT NULL
+);
+CREATE INDEX call_journal ON call (journal_id);
+CREATE INDEX call_open ON call (entry_id) WHERE state IN ('held', 'approved', 'sending', 'unknown');
+CREATE INDEX call_lasting ON call (entry_id) WHERE is_lasting;
+
 -- An agent's routines and reminders. `peer.agents.routines.store` describes the columns.
 CREATE TABLE routine (
     name                TEXT PRIMARY KEY,

@@ -175,6 +175,7 @@ AGENT_ADDED_AT = IntKey("agent_added_at")
 AGENT_STATUS = BytesKey("agent_status")  # For the heartbeat.
 AGENT_PAUSED_AT = IntKey("agent_paused_at")  # By its user.
 AGENT_OUTAGE = TextKey("agent_outage")  # Why its runner was last unavailable, until it works again.
+CONNECTION_PROBLEM = KeyFamily(TextKey, "connection_problem")  # As reported, until it works again.
 AGENT_RETRY_AT = IntKey("agent_retry_at")
 AGENT_RETRY_DELAY_MS = IntKey("agent_retry_delay_ms")
 TURN_ITEM_CURSOR = IntKey("turn_item_cursor")  # The row id of the last item scanned for causes.

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import os
 import sys
+from contextlib import suppress
 
 from peer.agents.briefing.models import decode_briefing
+from peer.agents.connections.results import CallPendingError
 from peer.agents.turn import Turn, load_function
 from peer.home.caller import TURN_VARIABLE
 from peer.interfaces.api.peer import Peer
@@ -21,7 +23,8 @@ def call_function(reference: str) -> None:
         briefing = decode_briefing(file.read())
     with open(os.dup(1), "w", encoding="utf-8", errors="replace") as stdout:
         os.dup2(2, 1)
-        with Peer.open() as peer:
+        text = None
+        with Peer.open() as peer, suppress(CallPendingError):  # The turn then waits for that call.
             turn = Turn(peer, briefing, sys.stdin.buffer.read().decode())
             text = load_function(reference, os.getcwd())(turn)
         stdout.write("" if text is None else str(text))

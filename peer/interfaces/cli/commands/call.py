@@ -1,0 +1,90 @@
+"""`peer call`: use a connection in an agent's turn."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+
+import click
+
+from peer.agents.connections.gateway import request_call, request_tools
+from peer.agents.connections.results import CallError, require_connection
+from peer.agents.connections.transport import Call, ToolListing
+from peer.agents.runner.launcher import locate_calling_turn
+from peer.home.text import one_line
+from peer.interfaces.cli.arguments import file_option, resolve_text
+from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.options import PeerCommand
+from peer.interfaces.formatting import output
+from peer.platform.terminal import is_terminal
+from soma_protocol.errors import UsageError
+
+_MAX_ERROR_CHARS = 400
+
+
+@click.command(
+    "call",
+    cls=PeerCommand,
+    callers=("agent",),
+    examples=[
+        "peer call shop GET '/orders?state=open'",
+        """peer call shop POST /refunds --data '{"order": 1042}'""",
+        """peer call mail read_message --data '{"id": 7}'""",
+        "peer call mail",
+    ],
+)
+@click.argument("connection")
+@click.argument("method", metavar="[METHOD_OR_TOOL]", required=False)
+@click.argument("path", default="")
+@click.option(
+    "--data", metavar="TEXT", callback=resolve_text, help="The body, or a tool's arguments as JSON"
+)
+@file_option("data")
+def command(
+    invocation: Invocation, connection: str, method: str | None, path: str, data: str | None
+) -> None:
+    """In an agent's turn, call one of its connections, and print the reply's body.
+
+    With only the name of an MCP connection, list its tools. The exit code is 1 if the call fails or
+    the service reports an error, and 6 if the call waits for the owner. A later turn then gets the
+    result as an answer, and a command that exits with that 6 has not failed.
+    """
+    peer = invocation.open_context()
+    folder = locate_calling_turn(peer)
+    is_http = bool(require_connection(peer, connection).url)
+    if method is None and not is_http:
+        listing = request_tools(folder, connection)
+        tools = [tool._asdict() for tool in listing.tools]
+        value = {"tools": tools, "instructions": listing.instructions}
+        output.print_result(invocation, value, lambda: _format_tools(listing))
+        return
+    if method is None or (is_http and not path):
+        raise UsageError(f"{connection} is an HTTP API", "give a method and a path, as in GET /")
+    result = request_call(folder, Call(connection, method, path, data or ""))
+    if invocation.as_json:
+        output.print_json(result._asdict())
+    elif result.state == "done":
+        _print_body(result.text)
+        if result.images:
+            output.print_warning("the reply has images, which only --json includes")
+    if result.is_replayed and result.state == "done":
+        output.print_warning("not sent again; this is the reply to an earlier, identical call")
+    if result.state == "done" and result.is_error:
+        raise CallError(result._replace(text=one_line(result.text, _MAX_ERROR_CHARS)))
+    result.check()
+
+
+def _print_body(text: str) -> None:
+    """Print a body unchanged for a program, and without control characters for a terminal."""
+    stdout = click.get_text_stream("stdout")
+    if is_terminal(stdout):
+        text = "\n".join(map(output.sanitize_text, text.splitlines()))
+    click.echo(text, nl=bool(text) and not text.endswith("\n"), color=True)
+
+
+def _format_tools(listing: ToolListing) -> Iterator[str]:
+    for tool in listing.tools:
+        yield f"{output.sanitize_line(tool.name)}: {output.sanitize_line(tool.description)}"
+        yield f"  arguments: {output.sanitize_line(json.dumps(tool.input_schema))}"
+    if listing.instructions:
+        yield output.sanitize_line(listing.instructions)

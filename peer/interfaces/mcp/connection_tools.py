@@ -1,0 +1,151 @@
+"""The tools with which an engine calls its agent's connections, through the turn's gateway.
+
+All HTTP APIs share the tool `call_api`. Each tool of an MCP server becomes `CONNECTION__TOOL`.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from typing import Any
+
+from peer.agents.connections.gateway import request_call, request_tools
+from peer.agents.connections.results import CallResult
+from peer.agents.connections.store import OPEN_STATES
+from peer.agents.connections.transport import Call, ToolListing
+from peer.agents.definition.config import Connection
+from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
+from peer.interfaces.mcp.toolbox import Toolbox
+from soma_protocol.errors import SomaError
+
+Json = dict[str, Any]
+MAX_REPLY_CHARS = 40_000  # Claude Code refuses a result of over 25,000 tokens.
+MAX_TOOLS = 100  # Some model APIs accept 128, including the agent's own.
+_MAX_LISTING_BYTES = 512 * 1024
+_MAX_NAME_CHARS = 52  # Model APIs accept 64, and agent programs add a prefix.
+_MAX_ADVICE_CHARS = 2_000
+_API_DESCRIPTION = (
+    "Send a request to one of your HTTP connections. Its credentials are added for you. path:"
+    " below the base URL, with any query. data: the body, such as JSON."
+)
+
+
+def add_connection_tools(
+    toolbox: Toolbox, turn_folder: str, connections: Sequence[Connection]
+) -> None:
+    """Add the tools of a turn's connections, or for a broken server one that gives the reason."""
+    if names = [connection.name for connection in connections if connection.url]:
+        text = {"type": "string"}
+        properties = {"connection": text | {"enum": names}, "method": text, "path": text}
+        schema = {
+            "type": "object",
+            "properties": properties | {"data": text},
+            "required": list(properties),
+        }
+        toolbox.add_raw_tool(
+            "call_api", _API_DESCRIPTION, schema, partial(_call_api, turn_folder, names)
+        )
+    servers = [connection.name for connection in connections if not connection.url]
+    with ThreadPoolExecutor() as pool:
+        listings = list(pool.map(partial(_list_tools, turn_folder), servers))
+    used_names: set[str] = set()
+    for server, listing in zip(servers, listings, strict=True):
+        if isinstance(listing, ToolListing) and _fits(listing, len(used_names)):
+            _add_server(toolbox, turn_folder, server, listing, used_names)
+        else:
+            reason = listing if isinstance(listing, str) else "it has too many tools for a model"
+            problem = f"The connection {server} cannot be used in this turn.\n{quote_untrusted(reason)}"
+            toolbox.add_raw_tool(
+                _name_tool(server, "unavailable", used_names),
+                problem,
+                {"type": "object", "properties": {}},
+                lambda _, text=problem: _build_result(text, is_error=True),  # type: ignore[misc]
+            )
+
+
+def _list_tools(turn_folder: str, server: str) -> ToolListing | str:
+    try:
+        return request_tools(turn_folder, server)
+    except SomaError as error:
+        return str(error)
+
+
+def _fits(listing: ToolListing, used_count: int) -> bool:
+    is_small = len(json.dumps(listing.tools)) <= _MAX_LISTING_BYTES
+    return is_small and used_count + len(listing.tools) <= MAX_TOOLS
+
+
+def _add_server(
+    toolbox: Toolbox, turn_folder: str, server: str, listing: ToolListing, used_names: set[str]
+) -> None:
+    for tool in listing.tools:
+        toolbox.add_raw_tool(
+            _name_tool(server, tool.name, used_names),
+            tool.description,
+            tool.input_schema,
+            partial(_call_tool, turn_folder, server, tool.name),
+        )
+    if advice := listing.instructions[:_MAX_ADVICE_CHARS]:
+        toolbox.instructions += f"\n\nThe server {server} says about its tools:\n{advice}"
+
+
+def _name_tool(server: str, tool: str, used_names: set[str]) -> str:
+    full_name = f"{server}__{tool}"
+    name = re.sub(r"\W", "_", full_name, flags=re.ASCII)
+    if len(name) > _MAX_NAME_CHARS or name in used_names:
+        suffix = hashlib.sha256(ascii(full_name).encode()).hexdigest()[:8]
+        name = name[: _MAX_NAME_CHARS - len(suffix)] + suffix
+    used_names.add(name)
+    return name
+
+
+def _call_api(turn_folder: str, names: Sequence[str], arguments: Json) -> Json:
+    fields = [arguments.get(key) for key in ("connection", "method", "path")]
+    is_valid = all(field and isinstance(field, str) for field in fields) and fields[0] in names
+    if not is_valid or arguments.keys() - {"connection", "method", "path", "data"}:
+        usage = f"Give only connection ({' or '.join(names)}), method, path and optionally data."
+        return _build_result(f"The call was not made. {usage}", is_error=True)
+    data = arguments.get("data")
+    if not isinstance(data, str | None):  # Models often pass the JSON itself.
+        data = json.dumps(data, ensure_ascii=False)
+    connection, method, path = map(str, fields)
+    return _make_call(turn_folder, Call(connection, method, path, data or ""))
+
+
+def _call_tool(turn_folder: str, server: str, tool: str, arguments: Json) -> Json:
+    return _make_call(turn_folder, Call(server, tool, "", json.dumps(arguments or {})))
+
+
+def _make_call(turn_folder: str, call: Call) -> Json:
+    try:
+        result = request_call(turn_folder, call)
+    except SomaError as error:
+        return _build_result(str(error), is_error=True)
+    is_error = result.is_error or result.state not in ("done", *OPEN_STATES)
+    reply = _build_result(_describe_result(result), is_error=is_error)
+    reply["content"] += result.images
+    return reply
+
+
+def _describe_result(result: CallResult) -> str:
+    """Return a result for a model. It begins with the id, which `Gateway.record_result` finds."""
+    label = f"Call {result.id[:8]}" if result.id else "The call"
+    if result.state in OPEN_STATES:
+        return f"{label} is pending; {result.describe_wait()}.\n{quote_untrusted(result.text)}"
+    if result.state != "done":
+        return f"{label} has not succeeded.\n{quote_untrusted(result.text)}"
+    verb = "was already made, so it is not sent again" if result.is_replayed else "was made"
+    status = f" HTTP {result.status}." if result.status else ""
+    lines = [f"{label} {verb}.{status} {UNTRUSTED_NOTICE}"]
+    lines.append(quote_untrusted(result.text[:MAX_REPLY_CHARS]))
+    if (rest := len(result.text) - MAX_REPLY_CHARS) > 0:
+        lines.append(f"[{rest} more characters are left out. To read them, ask for less at a time.]")
+    return "\n".join(lines)
+
+
+def _build_result(text: str, *, is_error: bool) -> Json:
+    return {"content": [{"type": "text", "text": text}], "isError": is_error}
