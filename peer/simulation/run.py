@@ -18,7 +18,7 @@ import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
-from functools import partial
+from functools import cache, partial
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -57,6 +57,7 @@ from peer.simulation.scenario import (
     validate_scenario,
 )
 from peer.simulation.scenario_file import open_scenario
+from peer.simulation.stand_ins import SimulatedServices, load_service
 from soma_protocol.cache import enable_cache
 from soma_protocol.errors import ShareError
 from soma_protocol.governance.documents import AGENT_ROLE_PREFIX, LINK_ROLE_PREFIX
@@ -148,6 +149,7 @@ class _Simulation:
         self._homes = HomePool(Path(folder, "homes"))
         self._recorder = Recorder()
         self._turns: list[SimulatedTurn] = []
+        self._services: dict[str, SimulatedServices] = {}  # By the address of their agent.
 
     def set_up(self) -> None:
         """Create the clusters and links, and schedule the events."""
@@ -170,8 +172,14 @@ class _Simulation:
             linked = [name for node in nodes for name in node.peer.linked]
             cluster.admit(nodes, {name: self._clusters[name].root for name in linked})
             self._start(nodes)
-        for group in scenario.agents:
-            self._schedule(parse_time_ms(group.joins), partial(self._join, group))
+        load_once = cache(load_service)  # Agents that name the same function share its state.
+        for index, group in enumerate(scenario.agents):
+            functions = {}
+            for name, stand_in in group.connections.items():
+                with locate_errors("agents", index, "connections", name, "function"):
+                    functions[name] = load_once(stand_in.function)
+            services = SimulatedServices(group.connections, functions)
+            self._schedule(parse_time_ms(group.joins), partial(self._join, group, services))
         for fault in scenario.faults:
             self._schedule(parse_time_ms(fault.at), partial(self._apply_fault, fault, 1))
             if fault.until:
@@ -235,7 +243,7 @@ class _Simulation:
             run_tick(node.peer, tick_linked=None)
             self._wake(node, 0 if node.peer.linked else None)
 
-    def _join(self, group: AgentGroup) -> None:
+    def _join(self, group: AgentGroup, services: SimulatedServices) -> None:
         cluster = self._clusters[group.cluster]
         cluster.share.gone = False  # Faults affect the agents, and not the scenario's script.
         nodes = []
@@ -250,12 +258,15 @@ class _Simulation:
                 function="simulated",
                 every=group.every,
                 routines=group.list_timed_routines(),
+                connections=services.list_connections(),
                 max_turns=group.max_turns,
                 exports_insights=group.export,
                 linked_insights=group.read_linked,
             )
             nodes.append(cluster.add_node(name, AGENT_ROLE_PREFIX + OWNER, config=config))
             nodes[-1].function = function
+            if group.connections:
+                self._services[nodes[-1].peer.address] = services
             self._homes.load(nodes[-1])
         cluster.admit(nodes, {})
         self._start([*nodes, cluster.nodes[OWNER]])
@@ -316,6 +327,8 @@ class _Simulation:
                 return self._now_ms + DELIVERY_MS
             wall_times_ms += [routine.next_at for routine in peer.home[RoutineStore].list_all()]
             wall_times_ms += [cause.due_at for cause in peer.home[TurnStore].list_causes("pending")]
+        if services := self._services.get(peer.address):
+            wall_times_ms += services.list_decision_times(peer).values()
         times_ms = [wall_ms - START_MS for wall_ms in wall_times_ms]
         return min([self._now_ms + self._heartbeat_ms, *(t for t in times_ms if t > self._now_ms)])
 
@@ -344,6 +357,8 @@ class _Simulation:
         if self._outages[node.peer.address]:
             return  # The end of the fault wakes it.
         self._homes.load(node)
+        if services := self._services.get(node.peer.address):
+            services.decide_calls(node.peer)
         if self._tick(node) and node.function is not None:
             self._take_turn(node, node.function)
         self._wake(node, None)
@@ -372,8 +387,11 @@ class _Simulation:
                 tracebacks.append(format_traceback(error, self._folder))
                 raise
 
-        turn = run_turn_in_process(agent, call, self._make_peer) if may_begin_turn(agent) else None
-        if turn is None:
+        if not may_begin_turn(agent):
+            return
+        services = self._services.get(agent.address)
+        opener = services.open_transport if services else None
+        if (turn := run_turn_in_process(agent, call, self._make_peer, opener)) is None:
             return
         self._turns.append(
             SimulatedTurn(

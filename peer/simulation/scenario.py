@@ -7,11 +7,12 @@ group stands for all of its agents.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Literal
 
+from peer.agents.connections.transport import Call
 from peer.agents.definition.config import Routine
 from peer.agents.routines.runs import HEARTBEAT
 from peer.agents.turn import TurnFunction
@@ -29,6 +30,30 @@ _ROUTINE_KEYS = ("text", "every", "when", "watch")
 Location = tuple[str | int, ...]
 
 
+ServiceFunction = Callable[[Call], object]
+
+
+@dataclass(frozen=True)
+class StandIn:
+    """A function in place of a connection's service.
+
+    Attributes:
+        function: A function that takes a `Call`, or `FILE:FUNCTION`, which is loaded once for a
+            run. It returns the reply's body, or `(STATUS, BODY)`; a body that is no text is sent as
+            JSON. `ConnectionRefusedError` means that the service is down, and any other exception
+            that the reply was lost.
+        allow: The patterns of the calls that need no approval, as in `agent.toml`.
+        mcp: Whether it has tools instead of paths. None of them counts as a read.
+        owner: The owner's decision about a held call, ten minutes later. Unless the owner ignores
+            them, unknown calls are denied.
+    """
+
+    function: str | ServiceFunction
+    allow: Sequence[str] = ()
+    mcp: bool = False
+    owner: Literal["approves", "denies", "ignores"] = "approves"
+
+
 @dataclass(frozen=True)
 class AgentGroup:
     """One agent, or several with the same function. The options are those of `peer agent add`.
@@ -44,6 +69,7 @@ class AgentGroup:
             default one starts turns only if there is a goal or a checklist.
         routines: The table of each routine by its name, as in `agent.toml`. Those parts that depend
             on `when` or `watch` are left out.
+        connections: The stand-in for each connection, by its name.
         checklist: The content of `HEARTBEAT.md`.
         joins: The time at which the agents are added.
         read_linked: Whether their briefings have the insights of linked clusters.
@@ -63,6 +89,7 @@ class AgentGroup:
     export: bool = True
     max_turns: int = 100
     routines: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    connections: Mapping[str, StandIn] = field(default_factory=dict)
 
     def list_timed_routines(self) -> tuple[Routine, ...]:
         """Return the routines that run on a schedule alone."""

@@ -21,6 +21,7 @@ from peer.simulation.scenario import (
     OwnerMessage,
     Scenario,
     ScenarioError,
+    StandIn,
 )
 from soma_protocol.errors import UsageError
 
@@ -68,18 +69,30 @@ def _parse_scenario(text: str, path: str) -> Scenario:
     for key, table_type in _TABLES.items():
         for index, table in enumerate(document[key] if type(document.get(key)) is list else ()):
             _check_keys(table, table_type, (key, index))
+            stand_ins = table.get("connections") if isinstance(table, dict) else None
+            for name, stand_in in stand_ins.items() if isinstance(stand_ins, dict) else ():
+                _check_keys(stand_in, StandIn, (key, index, "connections", name))
     try:
         # Only for JSON does the strict mode accept objects and arrays as dataclasses and tuples.
         data = json.dumps(document, default=lambda moment: [str(moment)])
         scenario = TypeAdapter(Scenario).validate_json(data, strict=True)
     except ValidationError as error:
         first = error.errors()[0]
-        location = first["loc"][:3] if "function" in first["loc"] else first["loc"]
+        location = first["loc"]
+        if "function" in location:  # The names of its possible types follow.
+            location = location[: location.index("function") + 1]
         reason = "it is missing; add it" if first["type"] == "missing" else first["msg"]
         raise ScenarioError(location, reason.replace("Input", "it", 1)) from error
     folder = os.path.dirname(os.path.abspath(path))
     groups = [
-        replace(group, function=os.path.join(folder, str(group.function)))
+        replace(
+            group,
+            function=os.path.join(folder, str(group.function)),
+            connections={
+                name: replace(stand_in, function=os.path.join(folder, str(stand_in.function)))
+                for name, stand_in in group.connections.items()
+            },
+        )
         for group in scenario.agents
     ]
     return replace(scenario, agents=groups)

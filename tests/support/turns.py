@@ -7,7 +7,10 @@ from pathlib import Path
 from typing import Any
 
 from peer import Peer, Turn, TurnBriefing
-from peer.agents.definition.config import AgentConfig, save_agent_config
+from peer.agents.connections.calls import send_approved_calls
+from peer.agents.connections.states import list_due_calls
+from peer.agents.connections.transport import Transport
+from peer.agents.definition.config import AgentConfig, Connection, save_agent_config
 from peer.agents.routines.slots import sync_routines
 from peer.agents.turn import TurnFunction, run_turn_in_process
 from peer.agents.turns.store import TurnRecord
@@ -30,12 +33,14 @@ class Team:
     Attributes:
         briefings: The briefing of each turn that an agent has taken, by its name.
         prompts: The same as text.
+        services: The stand-in for each connection, by its name.
     """
 
     def __init__(self, base: Path, **functions: TurnFunction) -> None:
         self.network = FolderNetwork(base, (OWNER, *functions))
         self.clock = self.network.clock
         self.functions = functions
+        self.services: dict[str, Transport] = {}
         self.briefings: dict[str, list[TurnBriefing]] = {name: [] for name in functions}
         self.prompts: dict[str, list[str]] = {name: [] for name in functions}
         signing = self.network.signing()
@@ -80,9 +85,18 @@ class Team:
             self.clock.advance(step_ms)
             for name in self.functions:
                 self.network.tick(name)
-                if run_turn_in_process(self[name], self._record(name), Peer.from_local):
+                if list_due_calls(self[name]):
+                    send_approved_calls(self[name], self._open_transport)
+                    self.network.tick(name)
+                take_turn = self._record(name)
+                if run_turn_in_process(
+                    self[name], take_turn, Peer.from_local, self._open_transport
+                ):
                     self.network.tick(name)
             self.network.tick(OWNER)
+
+    def _open_transport(self, connection: Connection) -> Transport:
+        return self.services[connection.name]
 
     def _record(self, name: str) -> Callable[[Turn], str | None]:
         def take_turn(turn: Turn) -> str | None:

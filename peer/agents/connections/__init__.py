@@ -2,6 +2,7 @@
 
 transport    `Call`, `Reply`, and the interface of the code that reaches a service.
 secrets      An agent's secrets: filled into its owner's templates, and masked in replies.
+paths        The one form of an HTTP call that permission, the journal and the server all see.
 http         The transport of an HTTP API. The extension `engines` supplies that of MCP.
 store        The changing calls.
 results      The result of a call, and its errors.

@@ -37,7 +37,7 @@ _MAX_NOTICE_CHARS = 500
 
 
 def announce_calls(agent: LocalPeer) -> None:
-    """Ask the owner about each call that has come to wait, once. The next tick repeats a failure."""
+    """Ask the owner about each call that has come to wait, once. A tick repeats a failure."""
     for call in filter(is_unannounced, agent.home[CallStore].list_open()):
         with suppress(SomaError):
             if find_host_folder(agent.folder):
@@ -195,7 +195,9 @@ class CallApprovals(ApprovalKind):
             for call in agent.home[CallStore].list_open():
                 if call.state in ("held", "unknown") and not find_withdrawal_reason(agent, call):
                     yield agent, call, _build_request(self.peer, agent, call)
-            for call in {_describe_scope(call): call for call in list_lasting_approvals(agent)}.values():
+            for call in {
+                _describe_scope(call): call for call in list_lasting_approvals(agent)
+            }.values():
                 yield agent, call, _build_lasting_approval(self.peer, agent, call)
 
 

@@ -24,7 +24,8 @@ from peer.agents.connections.approvals import (
     clear_problem,
     report_problem,
 )
-from peer.agents.connections.http import HttpTransport, normalize_call
+from peer.agents.connections.http import HttpTransport
+from peer.agents.connections.paths import normalize_call
 from peer.agents.connections.permissions import find_connection, hash_connection, is_permitted
 from peer.agents.connections.results import CallResult
 from peer.agents.connections.secrets import mask_secrets
@@ -79,11 +80,13 @@ class Attempt:
         turn_id: The turn.
         session: The id of the engine's conversation, if it has resumed one.
         matched_ids: The changing calls whose results or states it has been given.
+        has_pending_call: Whether it has been told to wait for one of them.
     """
 
     turn_id: int
     session: str = ""
     matched_ids: set[str] = field(default_factory=set)
+    has_pending_call: bool = False
 
 
 def open_transport(agent: LocalPeer, host: LocalPeer, connection: Connection) -> Transport:
@@ -158,7 +161,7 @@ class ConnectionClient:
         _read_orders(agent)
         with agent.home.transaction():
             stored = self._store_call(call, attempt)
-        images = ()
+        images: Sequence[Mapping[str, Any]] = ()
         if stored.state == "sending":
             stored, images = self._send_stored(stored)
         announce_calls(agent)
@@ -224,7 +227,11 @@ class ConnectionClient:
     def _require_turn(self, attempt: Attempt) -> TurnRecord:
         agent = self._agent
         turn = agent.home[TurnStore].get_running_turn()
-        if turn is None or turn.id != attempt.turn_id or agent.home[TurnStore].is_cancelled(turn.id):
+        if (
+            turn is None
+            or turn.id != attempt.turn_id
+            or agent.home[TurnStore].is_cancelled(turn.id)
+        ):
             raise UsageError("the turn has ended, so nothing more can be done in it")
         if not may_send(agent):
             raise HumanNeededError(f"{agent.name} is paused or halted, so the call was not made")
@@ -319,7 +326,7 @@ class ConnectionClient:
         return save_call(agent, stored)
 
     def _send_stored(self, call: StoredCall) -> tuple[StoredCall, Sequence[Mapping[str, Any]]]:
-        """Send a call that is committed as `sending`. Return it with its outcome, and any images."""
+        """Send a call that is committed as `sending`. Return its outcome, and any images."""
         agent = self._agent
         try:
             reply = self._send(call.call, call.id)
@@ -406,13 +413,16 @@ def send_approved_calls(agent: LocalPeer, opener: TransportOpener) -> None:
     tried_ids: set[str] = set()
     try:
         while calls := [
-            call for call in store.list_open() if call.state == "approved" if call.id not in tried_ids
+            call
+            for call in store.list_open()
+            if call.state == "approved"
+            if call.id not in tried_ids
         ]:
             call = calls[0]
             tried_ids.add(call.id)
             if (connection := find_connection(agent, call.connection)) and may_send(agent):
                 client = ConnectionClient(agent, connection, opener)
-                clients.setdefault(hash_connection(connection) , client).send_approved(call.id)
+                clients.setdefault(hash_connection(connection), client).send_approved(call.id)
     finally:
         for client in clients.values():
             client.close()

@@ -26,7 +26,7 @@ from peer.agents.connections.calls import (
     open_transport,
 )
 from peer.agents.connections.results import CallResult
-from peer.agents.connections.store import CallStore
+from peer.agents.connections.store import OPEN_STATES, CallStore
 from peer.agents.connections.transport import Call, NotSentError, Tool, ToolListing
 from peer.agents.definition.config import Connection
 from peer.agents.peers import open_host
@@ -40,7 +40,9 @@ _MAX_REQUEST_BYTES = 16 * MAX_DATA_CHARS  # JSON may need twelve bytes for a cha
 _BACKLOG = 64
 _REQUEST_TIMEOUT_S = 10
 _STOP_TIMEOUT_S = 6
-_ERRORS = {kind.__name__: kind for kind in (UsageError, NotFoundError, HumanNeededError, NotSentError)}
+_ERRORS = {
+    kind.__name__: kind for kind in (UsageError, NotFoundError, HumanNeededError, NotSentError)
+}
 
 _Request = tuple[Channel, Call]  # A call without a method asks for the connection's tools.
 
@@ -135,6 +137,8 @@ class Gateway:
             reply = {"error": [type(error).__name__, error.problem, error.remedy]}
             channel.send_bytes(json.dumps(reply).encode())
             return
+        if isinstance(value, CallResult) and value.state in OPEN_STATES:
+            attempt.has_pending_call = True
         channel.send_bytes(json.dumps({"value": value}).encode())
         if isinstance(value, CallResult) and value.id:  # Only a delivered result counts.
             attempt.matched_ids.add(value.id)

@@ -38,8 +38,6 @@ from peer.home import version
 from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
 
-__all__ = ["HttpTransport", "normalize_call"]
-
 TIMEOUT_S = 60.0  # For a whole call, including its redirects.
 MAX_REPLY_BYTES = 4 << 20
 _MAX_CONNECT_S = 15.0

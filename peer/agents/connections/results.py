@@ -88,6 +88,8 @@ def require_connection(agent: LocalPeer, name: str) -> Connection:
     if name not in connections:
         raise NotFoundError(
             f"{agent.name} has no connection named {name[:40]!r}",
-            f"use {' or '.join(connections)}" if connections else "its owner can add one to agent.toml",
+            f"use {' or '.join(connections)}"
+            if connections
+            else "its owner can add one to agent.toml",
         )
     return connections[name]

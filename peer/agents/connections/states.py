@@ -45,7 +45,9 @@ def describe_outcome(call: StoredCall) -> str:
         return format_failure(call.status, call.reply) if call.is_error else call.reply
     description = ": ".join(filter(None, [_DESCRIPTIONS[call.state], call.reason]))
     if call.is_in_doubt and call.state not in OPEN_STATES:
-        description = f"It was sent before and MAY HAVE TAKEN EFFECT. As for a repeat: {description}"
+        description = (
+            f"It was sent before and MAY HAVE TAKEN EFFECT. As for a repeat: {description}"
+        )
     return f"{description.removesuffix('.')}."
 
 

@@ -6,7 +6,6 @@ import os
 import sysconfig
 from collections import deque
 
-from peer.agents.connections.store import OPEN_STATES, CallStore
 from peer.agents.runner.context import RunningTurn
 from peer.agents.turns.store import TurnResult
 from peer.home.processes.child_process import TaskProcess
@@ -63,14 +62,8 @@ def run_command(turn: RunningTurn) -> TurnResult:
     if interruption is not None:
         return interruption
     text = "\n".join(output)
-    if exit_code == 0 or (exit_code == HumanNeededError.exit_code and _has_pending_call(turn)):
+    is_waiting = turn.gateway is not None and turn.gateway.attempt.has_pending_call
+    if exit_code == 0 or (is_waiting and exit_code == HumanNeededError.exit_code):
         return TurnResult(text=text)
     error = ": ".join([f"it exited with code {exit_code}", *last_error])
     return TurnResult(text=text, error=error, is_unavailable=exit_code == EXIT_UNAVAILABLE)
-
-
-def _has_pending_call(turn: RunningTurn) -> bool:
-    """Return whether the turn was told to wait for a call, which may just have been approved."""
-    call_ids = tuple(turn.gateway.attempt.matched_ids) if turn.gateway else ()
-    calls = filter(None, map(turn.peer.home[CallStore].find, call_ids))
-    return any(call.is_approved or call.state in (*OPEN_STATES, "denied") for call in calls)

@@ -1,8 +1,8 @@
 """Entry point for approved calls: `python -m peer.agents.runner.sender FOLDER [TICKER]`.
 
 FOLDER is the agent's identity directory. A call has a process apart from any turn, so it is made
-while the agent is busy or out of budget, and delays no tick. Afterwards the process ticks the agent,
-so that the result does not wait for the scheduler.
+while the agent is busy or out of budget, and delays no tick. Afterwards the process ticks the
+agent, so that the result does not wait for the scheduler.
 """
 
 from __future__ import annotations

@@ -73,7 +73,10 @@ _SECTIONS: dict[str, dict[str, str]] = {
         "simulate": "Run your Python agents on a simulated clock",
     },
 }
-_TURN_COMMANDS = {"call": "In an agent's turn, call one of its connections", "routine": "In an agent's turn, set its own reminders and routines"}
+_TURN_COMMANDS = {
+    "call": "In an agent's turn, call one of its connections",
+    "routine": "In an agent's turn, set its own reminders and routines",
+}
 # The commands that `peer --help` lists before and after those of extensions.
 _FIRST_COMMANDS = ("setup", "agent", "send", "inbox", "message", "knowledge")
 _LAST_COMMANDS = ("member", "status", "web", "doctor", "uninstall")

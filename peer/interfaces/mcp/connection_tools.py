@@ -38,7 +38,7 @@ def add_connection_tools(
     toolbox: Toolbox, turn_folder: str, connections: Sequence[Connection]
 ) -> None:
     """Add the tools of a turn's connections, or for a broken server one that gives the reason."""
-    if names = [connection.name for connection in connections if connection.url]:
+    if names := [connection.name for connection in connections if connection.url]:
         text = {"type": "string"}
         properties = {"connection": text | {"enum": names}, "method": text, "path": text}
         schema = {
@@ -58,13 +58,17 @@ def add_connection_tools(
             _add_server(toolbox, turn_folder, server, listing, used_names)
         else:
             reason = listing if isinstance(listing, str) else "it has too many tools for a model"
-            problem = f"The connection {server} cannot be used in this turn.\n{quote_untrusted(reason)}"
+            problem = f"{server} cannot be used in this turn.\n{quote_untrusted(reason)}"
             toolbox.add_raw_tool(
                 _name_tool(server, "unavailable", used_names),
                 problem,
                 {"type": "object", "properties": {}},
-                lambda _, text=problem: _build_result(text, is_error=True),  # type: ignore[misc]
+                partial(_refuse_call, problem),
             )
+
+
+def _refuse_call(problem: str, arguments: Json) -> Json:
+    return _build_result(problem, is_error=True)
 
 
 def _list_tools(turn_folder: str, server: str) -> ToolListing | str:
@@ -143,7 +147,7 @@ def _describe_result(result: CallResult) -> str:
     lines = [f"{label} {verb}.{status} {UNTRUSTED_NOTICE}"]
     lines.append(quote_untrusted(result.text[:MAX_REPLY_CHARS]))
     if (rest := len(result.text) - MAX_REPLY_CHARS) > 0:
-        lines.append(f"[{rest} more characters are left out. To read them, ask for less at a time.]")
+        lines.append(f"[{rest} more characters are left out. Ask for less at a time.]")
     return "\n".join(lines)
 
 

@@ -24,6 +24,7 @@ from peer.interfaces.api.hooks import CommandHooks
 from peer.interfaces.formatting import output
 from peer.interfaces.locator import Locator
 from peer.interfaces.mcp import turn_tools
+from peer.interfaces.mcp.connection_tools import add_connection_tools
 from peer.interfaces.mcp.operation_tools import list_operation_handlers
 from peer.interfaces.mcp.runner import ToolRunner
 from peer.interfaces.mcp.toolbox import Toolbox
@@ -85,6 +86,8 @@ def build_server(
         toolbox.add(*list_operation_handlers(kind))
     if kind == "turn":
         toolbox.add(*turn_tools.HANDLERS)
+        if connections := toolbox.agent_config.connections:
+            add_connection_tools(toolbox, os.path.dirname(os.environ[TURN_VARIABLE]), connections)
     for add_tools in _TOOLS.load_all(kind):
         add_tools(toolbox)
     return toolbox.build_server()

@@ -74,7 +74,10 @@ class ApprovalKind:
 
 
 APPROVAL_KINDS = ExtensionPoint[type[ApprovalKind]]("approval_kinds")
-_CORE_KINDS = {"call": "peer.agents.connections.approvals:CallApprovals", "routine": "peer.agents.routines.approvals:RoutineApprovals"}
+_CORE_KINDS = {
+    "call": "peer.agents.connections.approvals:CallApprovals",
+    "routine": "peer.agents.routines.approvals:RoutineApprovals",
+}
 
 
 def list_kind_names() -> list[str]:

@@ -26,11 +26,14 @@ class ToolJournal:
         self._secrets = SecretDetector(turn.host, [turn.config.directory])
         self._open_entries: dict[str, int] = {}  # By the engine's ID of the call.
 
-    def add_step(self, step: TranscriptEntry) -> None:
-        """Record the start or the result of a call, and ignore any other step."""
+    def add_step(self, step: TranscriptEntry, session: str) -> None:
+        """Record the start or the result of a call in a conversation, and ignore other steps."""
         home = self._turn.peer.home
+        if step.kind in ("result", "error") and self._turn.gateway is not None:
+            self._turn.gateway.record_result(session, step.text)
         if step.kind == "call":
-            if step.call_id not in self._open_entries and not self._is_journaled(step.tool):
+            is_own_tool = self._engine.find_peer_tool(step.tool)  # Those record themselves.
+            if step.call_id not in self._open_entries and not is_own_tool:
                 text = self._clean_text(f"{step.tool} {step.text}")
                 with home.transaction():
                     entry_id = home[JournalStore].add_entry(self._turn.id, "tool_call", text=text)
@@ -43,11 +46,6 @@ class ToolJournal:
                     home[JournalStore].set_result(
                         entry_id, f"failed: {text}" if step.kind == "error" else text
                     )
-
-    def _is_journaled(self, tool: str) -> bool:
-        """Return whether a tool is the turn's own, and not `SERVER__TOOL` from the gateway."""
-        name = self._engine.find_peer_tool(tool)
-        return bool(name) and "__" not in name
 
     def _clean_text(self, text: str) -> str:
         masked = self._secrets.mask(shorten_text(text.strip(), _MAX_MASKED_CHARS))

@@ -189,6 +189,8 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         """Launch the engine, which ends if this process dies, because nobody would record it."""
         turn = self._turn
         self._journal = ToolJournal(turn, self.engine)
+        if turn.gateway is not None:
+            turn.gateway.begin_attempt(request.session if request.resumed else "")
         conversations.expect_outside_files(self._directory, self.engine.list_session_files(request))
         self._cleanup.callback(conversations.collect_outside_files, turn.peer)
         # The agent keeps the records of its processes, because its tick ends a dead turn.
@@ -236,7 +238,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         for entry in event.transcript:
             # A program reports a call that it has aborted as failed, whatever effect it has had.
             if not (self._interruption and entry.kind == "error"):
-                self._journal.add_step(entry)
+                self._journal.add_step(entry, self.session.id)
         if event.text:
             self._write_log(event.text)
         for entry in event.transcript:

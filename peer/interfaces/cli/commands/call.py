@@ -61,7 +61,7 @@ def command(
     if method is None or (is_http and not path):
         raise UsageError(f"{connection} is an HTTP API", "give a method and a path, as in GET /")
     result = request_call(folder, Call(connection, method, path, data or ""))
-    if invocation.as_json:
+    if invocation.json:
         output.print_json(result._asdict())
     elif result.state == "done":
         _print_body(result.text)
