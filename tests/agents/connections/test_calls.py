@@ -1,0 +1,417 @@
+"""A changing call needs permission, and reaches its service at most once."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+import pytest
+
+from peer import Call, CallError, CallPendingError, HumanNeededError, NotFoundError, Turn, UsageError
+from peer.agents.connections import calls
+from peer.agents.connections.permissions import matches_pattern, may_change_unasked
+from peer.agents.connections.secrets import save_secret
+from peer.agents.connections.transport import NoReplyError, NotSentError, Reply, Tool, ToolListing
+from peer.agents.definition.config import Connection
+from peer.agents.runner.launcher import START_TIMEOUT_MS
+from peer.agents.runner.lifecycle import cancel_turn
+from peer.agents.status import explain_agent, list_agents
+from peer.agents.turn import TurnFunction
+from peer.agents.turns.limits import pause_agent, resume_agent
+from peer.trust.approvals.decisions import decide, list_approvals, list_pending
+from peer.trust.approvals.store import Approval
+from soma_protocol import DAY_MS
+from tests.support.turns import OWNER, Team
+
+REFUND = Call("shop", "POST", "/refunds", "order=1042")
+
+
+class Killed(BaseException):
+    """The process that makes a call has died."""
+
+
+class Shop:
+    """A service that records its calls, and then raises each of its `faults` once."""
+
+    def __init__(self, team: Team, *allow: str, tools: tuple[Tool, ...] = ()) -> None:
+        self.team = team
+        self.calls: list[Call] = []
+        self.keys: list[str] = []
+        self.faults: list[BaseException] = []
+        self.is_down = False
+        self._tools = tools
+        team.services["shop"] = self
+        self.define(allow=allow)
+        team.api().send("clerk", "Handle order 1042.", kind="question")
+
+    def define(self, **fields: Any) -> None:
+        address = {"mcp_command": ("shop",)} if self._tools else {"url": "https://shop.test"}
+        self.team.configure("clerk", connections=(Connection(name="shop", **(address | fields)),))
+
+    def connect(self) -> ToolListing:
+        return ToolListing(self._tools)
+
+    def send(self, call: Call, idempotency_key: str) -> Reply:
+        if self.is_down:
+            raise NotSentError("it is down", "start it")
+        self.calls.append(call)
+        self.keys.append(idempotency_key)
+        if self.faults:
+            raise self.faults.pop(0)
+        status = 404 if call.path == "/missing" else 200
+        return Reply(f"receipt {len(self.calls)} {call.data}".strip(), status == 404, status)
+
+    def close(self) -> None:
+        pass
+
+    def list_pending(self) -> list[Approval]:
+        return list_pending(self.team[OWNER])
+
+    def decide(self, **options: Any) -> None:
+        [request] = self.list_pending()
+        decide(self.team[OWNER], request, **({"approve": True} | options))
+
+    def list_answers(self) -> list[str]:
+        return [text for kind, text in self.team.read_inbox() if kind == "answer"]
+
+
+OpenShop = Callable[..., Shop]
+
+
+@pytest.fixture
+def open_shop(make_team: Callable[..., Team]) -> OpenShop:
+    return lambda function, *allow, **options: Shop(make_team(clerk=function), *allow, **options)
+
+
+def refund(turn: Turn, data: str = REFUND.data) -> str:
+    return turn.call("shop", "POST", "/refunds", data=data)
+
+
+def fail_after(first: TurnFunction, then: TurnFunction) -> TurnFunction:
+    """Return a function whose first attempt runs `first` and fails."""
+
+    def take_turn(turn: Turn) -> str | None:
+        if turn.briefing.journal:
+            return then(turn)
+        with suppress(CallPendingError):
+            first(turn)
+        raise RuntimeError("crash")
+
+    return take_turn
+
+
+@pytest.mark.spec("CALL-2")
+@pytest.mark.parametrize(
+    ("pattern", "target", "is_matched"),
+    [
+        ("POST /notes", "POST /notes", True),
+        ("POST /notes", "PUT /notes", False),
+        ("POST /notes", "POST /notes/7", False),
+        ("POST /notes", "POST /notes?delete=1", False),
+        ("POST /notes*", "POST /notes/7?draft=1", True),
+        ("POST /orders/*/notes", "POST /orders/7/notes", True),
+        ("POST /orders/*/notes", "POST /orders/7/refund/notes", False),
+        ("POST /orders/*/notes", "POST /orders/7?next=/notes", False),
+        ("POST /a.b", "POST /axb", False),
+        ("list_*", "list_mail", True),
+        ("list_*", "unlist_mail", False),
+    ],
+)
+def test_pattern_covers_only_its_calls(pattern: str, target: str, is_matched: bool) -> None:
+    assert matches_pattern(pattern, Call("shop", *target.split())) is is_matched
+
+
+@pytest.mark.spec("CALL-3")
+def test_repeated_turn_gets_the_recorded_reply_but_reads_again(open_shop: OpenShop) -> None:
+    def work(turn: Turn) -> str:
+        return f"{refund(turn)}, {refund(turn)}, {turn.call('shop', 'get', 'orders')}"
+
+    shop = open_shop(fail_after(work, work), "POST /refunds")
+    shop.team.run(3)
+    read = Call("shop", "GET", "/orders")
+    assert shop.calls == [REFUND, REFUND, read, read]
+    assert [bool(key) for key in shop.keys] == [True, True, False, False]
+    assert shop.keys[0] != shop.keys[1]
+    assert shop.list_answers() == ["receipt 1 order=1042, receipt 2 order=1042, receipt 4"]
+
+
+def test_later_request_makes_the_same_call_again(open_shop: OpenShop) -> None:
+    shop = open_shop(refund, "POST /refunds")
+    shop.team.api().send("clerk", "Once more.", kind="question")
+    shop.team.run(3)
+    assert shop.calls == [REFUND, REFUND]
+
+
+@pytest.mark.spec("CALL-2")
+def test_held_call_is_made_once_after_approval_and_continues_the_turn(open_shop: OpenShop) -> None:
+    def ask_twice(turn: Turn) -> str:
+        with suppress(CallPendingError):
+            return refund(turn)
+        return refund(turn)
+
+    shop = open_shop(ask_twice)
+    shop.team.run(3, DAY_MS)
+    [request] = shop.list_pending()
+    assert REFUND.data in request.text
+    assert (shop.calls, len(shop.team.list_turns("clerk"))) == ([], 1)
+    shop.decide()
+    shop.team.run(3)
+    assert (shop.calls, shop.list_answers()) == ([REFUND], ["receipt 1 order=1042"])
+    [answer] = shop.team.briefings["clerk"][-1].messages
+    assert (answer.kind, answer.text) == ("answer", "receipt 1 order=1042")
+    assert answer.call is not None
+    assert (answer.call.state, answer.call.status) == ("done", 200)
+    assert "\n| receipt 1" in shop.team.prompts["clerk"][-1]
+    assert not may_change_unasked(shop.team["clerk"])
+    with pytest.raises(UsageError):
+        decide(shop.team[OWNER], request, approve=True)
+
+
+@pytest.mark.spec("CALL-2")
+@pytest.mark.parametrize("data", [REFUND.data, "order=7"])
+def test_approval_covers_neither_a_second_nor_another_call(open_shop: OpenShop, data: str) -> None:
+    shop = open_shop(lambda turn: refund(turn) + refund(turn, data))
+    shop.team.run(2)
+    shop.decide()
+    shop.team.run(3)
+    assert (shop.calls, len(shop.list_pending())) == ([REFUND], 1)
+
+
+def test_denial_continues_the_turn_and_is_not_asked_again(open_shop: OpenShop) -> None:
+    def report(turn: Turn) -> str:
+        try:
+            return refund(turn)
+        except CallError as error:
+            return f"{error.state} {'too late' in turn.messages[0].text}"
+
+    shop = open_shop(report)
+    shop.team.run(2)
+    shop.decide(approve=False, reason="too late")
+    shop.team.run(3)
+    assert (shop.calls, shop.list_pending(), shop.list_answers()) == ([], [], ["denied True"])
+
+
+@pytest.mark.spec("CALL-2")
+@pytest.mark.parametrize("ending", ["revocation", "new address"])
+def test_approval_for_good_covers_one_path_until_it_ends(open_shop: OpenShop, ending: str) -> None:
+    def work(turn: Turn) -> str:
+        return refund(turn) + refund(turn, "order=7") + turn.call("shop", "POST", "/refunds/all")
+
+    shop = open_shop(work)
+    team = shop.team
+    team.run(2)
+    shop.decide(always=True)
+    team.run(3)
+    assert [call.data for call in shop.calls] == [REFUND.data, "order=7"]
+    assert ["/refunds/all" in request.text for request in shop.list_pending()] == [True]
+    assert may_change_unasked(team["clerk"])
+    if ending == "revocation":
+        [lasting] = [each for each in list_approvals(team[OWNER]) if each.state == "approved"]
+        decide(team[OWNER], lasting, approve=False)
+    else:
+        shop.define(url="https://other.test")
+    assert not may_change_unasked(team["clerk"])
+
+
+@pytest.mark.spec("CALL-4")
+@pytest.mark.parametrize("fault", [NoReplyError("it closed the connection"), Killed()])
+@pytest.mark.parametrize("approve", [True, False])
+def test_unknown_call_is_sent_again_only_by_the_owner(
+    open_shop: OpenShop, fault: BaseException, approve: bool
+) -> None:
+    def work(turn: Turn) -> str:
+        try:
+            return refund(turn)
+        except CallError as error:
+            return error.state
+
+    shop = open_shop(work, "POST /refunds")
+    shop.faults.append(fault)
+    with suppress(Killed):
+        shop.team.run()
+    shop.team.api().send("clerk", "Did it work?", kind="question")
+    shop.team.run(5, START_TIMEOUT_MS)
+    assert shop.calls == [REFUND]
+    assert sum(REFUND.data in text for _, text in shop.team.read_inbox()) == 1
+    assert "lasting" not in shop.list_pending()[0].details
+    shop.decide(approve=approve)
+    shop.team.run(3)
+    assert shop.keys == shop.keys[:1] * (1 + approve)
+    assert shop.list_answers() == ["receipt 2 order=1042" if approve else "denied"]
+
+
+@pytest.mark.spec("CALL-4")
+def test_kill_during_an_approved_call_needs_a_new_decision(open_shop: OpenShop) -> None:
+    shop = open_shop(refund)
+    shop.team.run(2)
+    [first] = shop.list_pending()
+    shop.decide()
+    shop.faults.append(Killed())
+    with pytest.raises(Killed):
+        shop.team.run()
+    shop.team.run(3)
+    [second] = shop.list_pending()
+    assert (shop.calls, second.id != first.id) == ([REFUND], True)
+    shop.is_down = True
+    shop.decide()
+    shop.team.run(3)
+    assert (shop.calls, len(shop.list_pending())) == ([REFUND], 1)
+
+
+@pytest.mark.spec("CALL-3")
+def test_reworded_call_of_a_repeated_turn_needs_approval(open_shop: OpenShop) -> None:
+    shop = open_shop(fail_after(refund, lambda turn: refund(turn, "order=01042")), "*")
+    shop.team.run(4)
+    assert (shop.calls, len(shop.list_pending())) == ([REFUND], 1)
+
+
+@pytest.mark.spec("CALL-3")
+def test_new_call_is_free_once_the_repeat_has_matched_the_earlier_ones(open_shop: OpenShop) -> None:
+    shop = open_shop(fail_after(refund, lambda turn: refund(turn) + refund(turn, "order=7")), "*")
+    shop.team.run(4)
+    assert ([call.data for call in shop.calls], shop.list_pending()) == ([REFUND.data, "order=7"], [])
+
+
+@pytest.mark.spec("CALL-4")
+def test_unknown_call_in_other_words_needs_approval(open_shop: OpenShop) -> None:
+    def insist(turn: Turn) -> str:
+        for data in (REFUND.data, "order=01042"):
+            with suppress(CallPendingError):
+                refund(turn, data)
+        return turn.call("shop", "POST", "/notes")
+
+    shop = open_shop(insist, "*")
+    shop.faults.append(NoReplyError("it closed the connection"))
+    shop.team.run(2)
+    assert ([call.path for call in shop.calls], len(shop.list_pending())) == (["/refunds", "/notes"], 2)
+
+
+@pytest.mark.spec("CALL-5")
+@pytest.mark.parametrize("is_approved", [False, True])
+@pytest.mark.parametrize("change", ["cancel", "address", "removal"])
+def test_obsolete_call_is_withdrawn(open_shop: OpenShop, change: str, is_approved: bool) -> None:
+    shop = open_shop(lambda turn: "Gave up." if turn.open_questions else refund(turn))
+    team = shop.team
+    team.run(2)
+    if is_approved:
+        shop.decide()
+    if change == "cancel":
+        cancel_turn(team["clerk"])
+    elif change == "address":
+        shop.define(url="https://other.test")
+    else:
+        team.configure("clerk")
+    assert shop.list_pending() == []
+    calls.send_approved_calls(team["clerk"], lambda _: shop)
+    team.run(3)
+    assert (shop.calls, shop.list_answers()) == ([], [] if change == "cancel" else ["Gave up."])
+
+
+@pytest.mark.spec("CALL-5")
+def test_pause_defers_an_approved_call(open_shop: OpenShop) -> None:
+    shop = open_shop(refund)
+    shop.team.run(2)
+    shop.decide()
+    pause_agent(shop.team["clerk"])
+    calls.send_approved_calls(shop.team["clerk"], lambda _: shop)
+    shop.team.run(2)
+    assert shop.calls == []
+    resume_agent(shop.team["clerk"])
+    shop.team.run(2)
+    assert shop.calls == [REFUND]
+
+
+@pytest.mark.spec("CALL-5")
+def test_turn_makes_no_call_after_a_pause_or_after_its_pattern_is_removed(
+    open_shop: OpenShop,
+) -> None:
+    def work(turn: Turn) -> str:
+        pause_agent(shop.team["clerk"])
+        with pytest.raises(HumanNeededError):
+            refund(turn)
+        resume_agent(shop.team["clerk"])
+        shop.define()
+        return refund(turn)
+
+    shop = open_shop(work, "*")
+    shop.team.run(2)
+    assert (shop.calls, len(shop.list_pending())) == ([], 1)
+
+
+@pytest.mark.spec("CALL-7")
+def test_dead_service_is_reported_to_the_turn_and_once_to_the_owner(open_shop: OpenShop) -> None:
+    def work(turn: Turn) -> str:
+        with suppress(CallError):
+            return refund(turn)
+        with pytest.raises(CallError) as caught:
+            refund(turn)
+        return caught.value.state
+
+    def list_omissions() -> list[str]:
+        [summary] = list_agents(team[OWNER])
+        return list(explain_agent(team[OWNER], team["clerk"], summary)["omissions"])
+
+    shop = open_shop(work, "*")
+    team = shop.team
+    shop.is_down = True
+    team.run(2)
+    [(kind, notice), answer] = team.read_inbox()
+    assert (kind, "start it" in notice, answer) == ("note", True, ("answer", "failed"))
+    assert any("start it" in text for text in list_omissions())
+    shop.is_down = False
+    team.api().send("clerk", "Again.", kind="question")
+    team.run(2)
+    assert shop.calls == [REFUND]
+    assert not any("start it" in text for text in list_omissions())
+
+
+def test_reply_is_masked_and_an_error_status_raises(open_shop: OpenShop) -> None:
+    def work(turn: Turn) -> str:
+        with pytest.raises(NotFoundError):
+            turn.call("bank", "GET", "/")
+        with pytest.raises(CallError) as caught:
+            turn.call("shop", "GET", "/missing")
+        return f"{caught.value.status} {'made-up-7Qm2Vx' in refund(turn, 'made-up-7Qm2Vx9Lk4')}"
+
+    shop = open_shop(work, "*")
+    save_secret(shop.team["clerk"], "TOKEN", "made-up-7Qm2Vx9Lk4")
+    shop.team.run(2)
+    assert shop.list_answers() == ["404 False"]
+
+
+@pytest.mark.spec("CALL-2", "CALL-3")
+def test_tool_is_a_read_only_if_it_is_marked_and_allowed(open_shop: OpenShop) -> None:
+    def work(turn: Turn) -> str:
+        with pytest.raises(NotFoundError):
+            turn.call("shop", "list_nothing")
+        with pytest.raises(UsageError):
+            turn.call("shop", "list_mail", data="[]")
+        turn.call("shop", "list_mail", data={"page": 1})
+        turn.call("shop", "list_and_delete", data={"b": 1, "a": 2} if turn.briefing.journal else '{"a":2, "b":1}')
+        return turn.call("shop", "read_bank")
+
+    names = {"list_mail": True, "list_and_delete": False, "read_bank": True}
+    tools = tuple(Tool(name, "", {}, is_read_only) for name, is_read_only in names.items())
+    shop = open_shop(fail_after(work, work), "list_*", tools=tools)
+    shop.team.run(3)
+    assert [call.method for call in shop.calls] == ["list_mail", "list_and_delete", "list_mail"]
+    assert ["read_bank" in request.text for request in shop.list_pending()] == [True]
+
+
+def test_call_that_is_too_long_or_too_many_to_review_is_refused(
+    open_shop: OpenShop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def work(turn: Turn) -> None:
+        with pytest.raises(UsageError):
+            refund(turn, "x" * 20_000)
+        with pytest.raises(CallPendingError):
+            refund(turn)
+        with pytest.raises(UsageError):
+            refund(turn, "order=7")
+
+    monkeypatch.setattr(calls, "MAX_OPEN_CALLS", 1)
+    shop = open_shop(work)
+    shop.team.run(2)
+    assert [turn.outcome for turn in shop.team.list_turns("clerk")] == ["done"]
+    assert len(shop.list_pending()) == 1
