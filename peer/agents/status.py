@@ -28,6 +28,7 @@ from peer.home.agent_facts import find_host_folder, is_agent_home, list_agent_fo
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer, open_peer
 from peer.home.secret_files import load_connection_secrets
+from peer.home.storage import state_keys
 from peer.home.storage.paths import read_identity
 from peer.home.storage.usage import UsageStore
 from peer.home.text import JsonModel, Row, format_timestamp
@@ -232,6 +233,10 @@ def explain_agent(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) -> R
     if summary.pending_edit:
         omissions.append(f"agent.toml has an edit that is not in effect; apply it with `{command}`")
     omissions += (describe_missing_secret(agent.name, key) for key in summary.missing_secrets)
+    for connection in config.connections:
+        problem = agent.home.state.get(state_keys.CONNECTION_PROBLEM[connection.name])
+        if problem and not summary.missing_secrets:
+            omissions.append(f"the connection {connection.name} failed when last used: {problem}")
     for hooks in list_hooks(DefinitionHooks):
         omissions += hooks.list_omissions(agent.name, config)
     return dump_agent_config(config) | {

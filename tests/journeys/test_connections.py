@@ -53,11 +53,11 @@ def wait_for_mail(account: Account, text: str) -> str:
     return wait_until(find_mail)[0]
 
 
-@pytest.mark.spec("CALL-1", "CALL-2")
 @pytest.mark.parametrize("runner", ['run = "sh turn.sh"', 'python = "agent.py:turn"'])
 def test_refund_waits_for_approval_and_its_reply_is_masked(
     laptop: Account, shop: Shop, runner: str
 ) -> None:
+    """CALL-1, CALL-2."""
     url, requests = shop
     directory = add_clerk(laptop, url, runner)
     (laptop.base / "token").write_text(TOKEN)
@@ -77,8 +77,8 @@ def test_refund_waits_for_approval_and_its_reply_is_masked(
         assert (directory / "missing").read_text() == "1\n"
 
 
-@pytest.mark.spec("CALL-7")
 def test_missing_secret_is_reported_with_its_command(laptop: Account, shop: Shop) -> None:
+    """CALL-6."""
     add_clerk(laptop, shop[0], 'run = "peer call shop GET /orders 2>&1; echo code $?"')
     laptop("call", "shop", "GET", "/orders", code=2)
     laptop("send", "clerk", "List the orders.", "--kind", "question")

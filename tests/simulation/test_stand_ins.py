@@ -7,7 +7,17 @@ from typing import Any
 
 import pytest
 
-from peer import AgentGroup, Call, CallError, OwnerMessage, Scenario, StandIn, Turn, UsageError, simulate
+from peer import (
+    AgentGroup,
+    Call,
+    CallError,
+    OwnerMessage,
+    Scenario,
+    StandIn,
+    Turn,
+    UsageError,
+    simulate,
+)
 
 AGENT = """\
 def turn(turn):

@@ -78,7 +78,7 @@ def _notify_owner(agent: LocalPeer, text: str, commit: partial[None]) -> None:
 
 
 def report_problem(agent: LocalPeer, connection: str, error: SomaError) -> bool:
-    """Tell the owner that a connection does not work, once for each remedy (CALL-7).
+    """Tell the owner that a connection does not work, once for each remedy (CALL-6).
 
     Returns:
         Whether the owner has been told, now or earlier.

@@ -13,7 +13,7 @@ A read is sent as it is. A changing call is first compared with the stored ones 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
@@ -66,6 +66,7 @@ MAX_DATA_CHARS = 1_000_000
 MAX_OPEN_CALLS = 50  # For each agent, so that it cannot bury its owner in requests.
 _MAX_JOURNAL_CHARS = 2_000
 _UNAUTHORIZED = 401
+_NO_REPLY = Reply("")
 _REWORDED = "it could repeat an earlier call of this request in other words"
 _TRANSPORTS = ExtensionPoint[Callable[[LocalPeer, LocalPeer, Connection], Transport]]("transports")
 
@@ -154,18 +155,18 @@ class ConnectionClient:
         try:
             listing = self._connect()
             if is_read or self._is_read_only_tool(call, listing):
-                text, is_error, status, images = self._send(call, "")
-                return CallResult("done", text, "", status, is_error, images=images)
+                return CallResult("done", **self._send(call, "")._asdict())
         except (NotSentError, NoReplyError) as error:
             return CallResult("failed", str(error))
         _read_orders(agent)
         with agent.home.transaction():
             stored = self._store_call(call, attempt)
-        images: Sequence[Mapping[str, Any]] = ()
+        reply = _NO_REPLY
         if stored.state == "sending":
-            stored, images = self._send_stored(stored)
+            stored, reply = self._send_stored(stored)
         announce_calls(agent)
-        return _build_result(stored, stored.journal_id)._replace(images=images)
+        result = _build_result(stored, stored.journal_id)
+        return result._replace(images=reply.images, headers=reply.headers)
 
     def send_approved(self, call_id: str) -> None:
         """Send an approved call, unless it is deferred or obsolete. Requires `SENDER_LOCK`."""
@@ -325,22 +326,22 @@ class ConnectionClient:
         )
         return save_call(agent, stored)
 
-    def _send_stored(self, call: StoredCall) -> tuple[StoredCall, Sequence[Mapping[str, Any]]]:
-        """Send a call that is committed as `sending`. Return its outcome, and any images."""
+    def _send_stored(self, call: StoredCall) -> tuple[StoredCall, Reply]:
+        """Send a call that is committed as `sending`. Return its outcome, and the reply."""
         agent = self._agent
         try:
             reply = self._send(call.call, call.id)
         except NotSentError as error:
             with agent.home.transaction():
                 unsent = call._replace(send_count=call.send_count - 1)
-                return self._record_not_sent(unsent, str(error)), ()
+                return self._record_not_sent(unsent, str(error)), _NO_REPLY
         except NoReplyError as error:
             with agent.home.transaction():
-                return mark_unknown(agent, call, error.problem), ()
+                return mark_unknown(agent, call, error.problem), _NO_REPLY
         with agent.home.transaction():
             current = agent.home[CallStore].find(call.id) or call  # `is_lasting` may be revoked.
             done = current._replace(state="done", reason="", reply=reply.text, status=reply.status)
-            return save_call(agent, done._replace(is_error=reply.is_error)), reply.images
+            return save_call(agent, done._replace(is_error=reply.is_error)), reply
 
     def _record_not_sent(self, call: StoredCall, problem: str) -> StoredCall:
         if call.is_in_doubt:  # The repeat has failed, which says nothing about the first time.

@@ -22,7 +22,8 @@ class CallResult(NamedTuple):
         is_error: Whether the reply reports a failure.
         is_replayed: Whether it is the result of an earlier, identical call.
         is_awaited: Whether a continuation of this turn gets the result of an open call.
-        images: The images in the reply of an MCP server, as content blocks.
+        images: The images in the reply of an MCP server, as content blocks. They are not recorded.
+        headers: The reply's HTTP headers about paging and waiting. They are not recorded either.
     """
 
     state: str
@@ -33,6 +34,7 @@ class CallResult(NamedTuple):
     is_replayed: bool = False
     is_awaited: bool = False
     images: Sequence[Mapping[str, Any]] = ()
+    headers: Sequence[tuple[str, str]] = ()
 
     def describe_wait(self) -> str:
         """Return the instruction for the caller of an open call."""

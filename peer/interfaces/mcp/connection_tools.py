@@ -145,6 +145,7 @@ def _describe_result(result: CallResult) -> str:
     verb = "was already made, so it is not sent again" if result.is_replayed else "was made"
     status = f" HTTP {result.status}." if result.status else ""
     lines = [f"{label} {verb}.{status} {UNTRUSTED_NOTICE}"]
+    lines += [quote_untrusted(f"{name}: {value}") for name, value in result.headers]
     lines.append(quote_untrusted(result.text[:MAX_REPLY_CHARS]))
     if (rest := len(result.text) - MAX_REPLY_CHARS) > 0:
         lines.append(f"[{rest} more characters are left out. Ask for less at a time.]")

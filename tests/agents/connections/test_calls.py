@@ -8,7 +8,15 @@ from typing import Any
 
 import pytest
 
-from peer import Call, CallError, CallPendingError, HumanNeededError, NotFoundError, Turn, UsageError
+from peer import (
+    Call,
+    CallError,
+    CallPendingError,
+    HumanNeededError,
+    NotFoundError,
+    Turn,
+    UsageError,
+)
 from peer.agents.connections import calls
 from peer.agents.connections.permissions import matches_pattern, may_change_unasked
 from peer.agents.connections.secrets import save_secret
@@ -101,7 +109,6 @@ def fail_after(first: TurnFunction, then: TurnFunction) -> TurnFunction:
     return take_turn
 
 
-@pytest.mark.spec("CALL-2")
 @pytest.mark.parametrize(
     ("pattern", "target", "is_matched"),
     [
@@ -119,11 +126,13 @@ def fail_after(first: TurnFunction, then: TurnFunction) -> TurnFunction:
     ],
 )
 def test_pattern_covers_only_its_calls(pattern: str, target: str, is_matched: bool) -> None:
+    """CALL-2."""
     assert matches_pattern(pattern, Call("shop", *target.split())) is is_matched
 
 
-@pytest.mark.spec("CALL-3")
 def test_repeated_turn_gets_the_recorded_reply_but_reads_again(open_shop: OpenShop) -> None:
+    """CALL-3."""
+
     def work(turn: Turn) -> str:
         return f"{refund(turn)}, {refund(turn)}, {turn.call('shop', 'get', 'orders')}"
 
@@ -143,8 +152,9 @@ def test_later_request_makes_the_same_call_again(open_shop: OpenShop) -> None:
     assert shop.calls == [REFUND, REFUND]
 
 
-@pytest.mark.spec("CALL-2")
 def test_held_call_is_made_once_after_approval_and_continues_the_turn(open_shop: OpenShop) -> None:
+    """CALL-2."""
+
     def ask_twice(turn: Turn) -> str:
         with suppress(CallPendingError):
             return refund(turn)
@@ -168,9 +178,9 @@ def test_held_call_is_made_once_after_approval_and_continues_the_turn(open_shop:
         decide(shop.team[OWNER], request, approve=True)
 
 
-@pytest.mark.spec("CALL-2")
 @pytest.mark.parametrize("data", [REFUND.data, "order=7"])
 def test_approval_covers_neither_a_second_nor_another_call(open_shop: OpenShop, data: str) -> None:
+    """CALL-2."""
     shop = open_shop(lambda turn: refund(turn) + refund(turn, data))
     shop.team.run(2)
     shop.decide()
@@ -192,9 +202,10 @@ def test_denial_continues_the_turn_and_is_not_asked_again(open_shop: OpenShop) -
     assert (shop.calls, shop.list_pending(), shop.list_answers()) == ([], [], ["denied True"])
 
 
-@pytest.mark.spec("CALL-2")
 @pytest.mark.parametrize("ending", ["revocation", "new address"])
 def test_approval_for_good_covers_one_path_until_it_ends(open_shop: OpenShop, ending: str) -> None:
+    """CALL-2."""
+
     def work(turn: Turn) -> str:
         return refund(turn) + refund(turn, "order=7") + turn.call("shop", "POST", "/refunds/all")
 
@@ -214,12 +225,13 @@ def test_approval_for_good_covers_one_path_until_it_ends(open_shop: OpenShop, en
     assert not may_change_unasked(team["clerk"])
 
 
-@pytest.mark.spec("CALL-4")
 @pytest.mark.parametrize("fault", [NoReplyError("it closed the connection"), Killed()])
 @pytest.mark.parametrize("approve", [True, False])
 def test_unknown_call_is_sent_again_only_by_the_owner(
     open_shop: OpenShop, fault: BaseException, approve: bool
 ) -> None:
+    """CALL-4."""
+
     def work(turn: Turn) -> str:
         try:
             return refund(turn)
@@ -241,8 +253,8 @@ def test_unknown_call_is_sent_again_only_by_the_owner(
     assert shop.list_answers() == ["receipt 2 order=1042" if approve else "denied"]
 
 
-@pytest.mark.spec("CALL-4")
 def test_kill_during_an_approved_call_needs_a_new_decision(open_shop: OpenShop) -> None:
+    """CALL-4."""
     shop = open_shop(refund)
     shop.team.run(2)
     [first] = shop.list_pending()
@@ -259,22 +271,26 @@ def test_kill_during_an_approved_call_needs_a_new_decision(open_shop: OpenShop) 
     assert (shop.calls, len(shop.list_pending())) == ([REFUND], 1)
 
 
-@pytest.mark.spec("CALL-3")
 def test_reworded_call_of_a_repeated_turn_needs_approval(open_shop: OpenShop) -> None:
+    """CALL-3."""
     shop = open_shop(fail_after(refund, lambda turn: refund(turn, "order=01042")), "*")
     shop.team.run(4)
     assert (shop.calls, len(shop.list_pending())) == ([REFUND], 1)
 
 
-@pytest.mark.spec("CALL-3")
 def test_new_call_is_free_once_the_repeat_has_matched_the_earlier_ones(open_shop: OpenShop) -> None:
+    """CALL-3."""
     shop = open_shop(fail_after(refund, lambda turn: refund(turn) + refund(turn, "order=7")), "*")
     shop.team.run(4)
-    assert ([call.data for call in shop.calls], shop.list_pending()) == ([REFUND.data, "order=7"], [])
+    assert ([call.data for call in shop.calls], shop.list_pending()) == (
+        [REFUND.data, "order=7"],
+        [],
+    )
 
 
-@pytest.mark.spec("CALL-4")
 def test_unknown_call_in_other_words_needs_approval(open_shop: OpenShop) -> None:
+    """CALL-4."""
+
     def insist(turn: Turn) -> str:
         for data in (REFUND.data, "order=01042"):
             with suppress(CallPendingError):
@@ -284,13 +300,16 @@ def test_unknown_call_in_other_words_needs_approval(open_shop: OpenShop) -> None
     shop = open_shop(insist, "*")
     shop.faults.append(NoReplyError("it closed the connection"))
     shop.team.run(2)
-    assert ([call.path for call in shop.calls], len(shop.list_pending())) == (["/refunds", "/notes"], 2)
+    assert ([call.path for call in shop.calls], len(shop.list_pending())) == (
+        ["/refunds", "/notes"],
+        2,
+    )
 
 
-@pytest.mark.spec("CALL-5")
 @pytest.mark.parametrize("is_approved", [False, True])
 @pytest.mark.parametrize("change", ["cancel", "address", "removal"])
 def test_obsolete_call_is_withdrawn(open_shop: OpenShop, change: str, is_approved: bool) -> None:
+    """CALL-5."""
     shop = open_shop(lambda turn: "Gave up." if turn.open_questions else refund(turn))
     team = shop.team
     team.run(2)
@@ -308,8 +327,8 @@ def test_obsolete_call_is_withdrawn(open_shop: OpenShop, change: str, is_approve
     assert (shop.calls, shop.list_answers()) == ([], [] if change == "cancel" else ["Gave up."])
 
 
-@pytest.mark.spec("CALL-5")
 def test_pause_defers_an_approved_call(open_shop: OpenShop) -> None:
+    """CALL-5."""
     shop = open_shop(refund)
     shop.team.run(2)
     shop.decide()
@@ -322,10 +341,11 @@ def test_pause_defers_an_approved_call(open_shop: OpenShop) -> None:
     assert shop.calls == [REFUND]
 
 
-@pytest.mark.spec("CALL-5")
 def test_turn_makes_no_call_after_a_pause_or_after_its_pattern_is_removed(
     open_shop: OpenShop,
 ) -> None:
+    """CALL-5."""
+
     def work(turn: Turn) -> str:
         pause_agent(shop.team["clerk"])
         with pytest.raises(HumanNeededError):
@@ -339,8 +359,9 @@ def test_turn_makes_no_call_after_a_pause_or_after_its_pattern_is_removed(
     assert (shop.calls, len(shop.list_pending())) == ([], 1)
 
 
-@pytest.mark.spec("CALL-7")
 def test_dead_service_is_reported_to_the_turn_and_once_to_the_owner(open_shop: OpenShop) -> None:
+    """CALL-6."""
+
     def work(turn: Turn) -> str:
         with suppress(CallError):
             return refund(turn)
@@ -380,15 +401,20 @@ def test_reply_is_masked_and_an_error_status_raises(open_shop: OpenShop) -> None
     assert shop.list_answers() == ["404 False"]
 
 
-@pytest.mark.spec("CALL-2", "CALL-3")
 def test_tool_is_a_read_only_if_it_is_marked_and_allowed(open_shop: OpenShop) -> None:
+    """CALL-2, CALL-3."""
+
     def work(turn: Turn) -> str:
         with pytest.raises(NotFoundError):
             turn.call("shop", "list_nothing")
         with pytest.raises(UsageError):
             turn.call("shop", "list_mail", data="[]")
         turn.call("shop", "list_mail", data={"page": 1})
-        turn.call("shop", "list_and_delete", data={"b": 1, "a": 2} if turn.briefing.journal else '{"a":2, "b":1}')
+        turn.call(
+            "shop",
+            "list_and_delete",
+            data={"b": 1, "a": 2} if turn.briefing.journal else '{"a":2, "b":1}',
+        )
         return turn.call("shop", "read_bank")
 
     names = {"list_mail": True, "list_and_delete": False, "read_bank": True}

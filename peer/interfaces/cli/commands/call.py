@@ -62,9 +62,11 @@ def command(
         raise UsageError(f"{connection} is an HTTP API", "give a method and a path, as in GET /")
     result = request_call(folder, Call(connection, method, path, data or ""))
     if invocation.json:
-        output.print_json(result._asdict())
+        output.print_json(result._asdict() | {"headers": dict(result.headers)})
     elif result.state == "done":
         _print_body(result.text)
+        for name, text in result.headers:  # They may say that the list has further pages.
+            output.print_warning(f"{name}: {text}")
         if result.images:
             output.print_warning("the reply has images, which only --json includes")
     if result.is_replayed and result.state == "done":
