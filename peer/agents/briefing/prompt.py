@@ -161,6 +161,7 @@ def format_briefing(peer: LocalPeer, briefing: TurnBriefing, turn_folder: str | 
     if not config.engines:
         extensions = reversed(list_hooks(TurnHooks))
         hints = [*_COMMANDS, *(hint for hooks in extensions for hint in hooks.command_hints)]
+        hints += [hint for connection in config.connections for hint in _list_calls(connection)]
     opening += [line for hooks in list_hooks(TurnHooks) for line in hooks.list_grants(peer)]
     sections: list[tuple[str, str, Iterable[str]]] = [
         ("goals", "Goals, set by your owner", _format_goals(briefing)),
@@ -365,6 +366,13 @@ def _format_causes(peer: LocalPeer, briefing: TurnBriefing) -> Iterator[str]:
     if not _is_continued(briefing):
         yield from _format_standing_work(peer, briefing)
     yield from map(_format_message, briefing.messages)
+
+
+def _list_calls(connection: Connection) -> list[str]:
+    command = f"peer call {connection.name}"
+    if connection.url:
+        return [f"{command} METHOD PATH --data BODY (leave out --data for GET)"]
+    return [f"{command} (its tools)", f"{command} TOOL --data JSON"]
 
 
 def _format_connections(peer: LocalPeer, connections: Sequence[Connection]) -> Iterator[str]:
