@@ -16,8 +16,9 @@ import json
 import os
 import runpy
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime, timedelta
+from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any, Generic, Literal, Protocol, TypeVar, cast
 
 from peer.agents.briefing.builder import build_briefing
@@ -25,6 +26,7 @@ from peer.agents.briefing.models import TurnBriefing, TurnMessage
 from peer.agents.briefing.prompt import fit_briefing, format_briefing
 from peer.agents.connections.results import CallPendingError, CallResult, require_connection
 from peer.agents.connections.transport import Call
+from peer.agents.definition.config import load_agent_config
 from peer.agents.routines import reminders
 from peer.agents.routines.status import RoutineStatus, list_routines
 from peer.agents.runner import lifecycle
@@ -50,6 +52,7 @@ if TYPE_CHECKING:
 
 MAX_FOLLOW_UP = timedelta(days=90)
 _MAX_HITS = 20
+_Paths = Iterable[str | os.PathLike[str]]
 
 
 class SearchResult(TypedRow):
@@ -77,9 +80,9 @@ class _Operations(Protocol):
 
     @property
     def local(self) -> LocalPeer: ...
-    def send(self, to: str, text: str, *, kind: Kind = ...) -> Sent: ...
-    def ask(self, text: str) -> Sent: ...
-    def reply(self, id: str, text: str, *, fyi: bool) -> Sent: ...
+    def send(self, to: str, text: str, *, kind: Kind = ..., attach: Sequence[str]) -> Sent: ...
+    def ask(self, text: str, *, attach: Sequence[str]) -> Sent: ...
+    def reply(self, id: str, text: str, *, fyi: bool, attach: Sequence[str]) -> Sent: ...
     def message(self, id: str) -> Message: ...
     def mark_read(self, messages: Iterable[Message]) -> None: ...
     def share(
@@ -127,24 +130,34 @@ class Turn(Generic[PeerT]):
         self.briefing = briefing
         self.prompt = prompt
 
-    def send(self, to: str, text: str) -> str:
-        """Send a note to the peer with a name, or to `all`, and return its id."""
-        return self._operations.send(to, text).ids[0]
+    def send(self, to: str, text: str, *, attachments: _Paths = ()) -> str:
+        """Send a note, and return its id.
 
-    def ask(self, to: str, text: str) -> str:
+        Args:
+            to: A peer's name, or `all`.
+            text: The note.
+            attachments: The paths of files to send with it, which may be those of a received
+                message. A relative path starts at the agent's directory.
+        """
+        return self._operations.send(to, text, attach=self._locate_files(attachments)).ids[0]
+
+    def ask(self, to: str, text: str, *, attachments: _Paths = ()) -> str:
         """Ask the peer with a name, or the likeliest expert with `all`; return the question's id.
 
         A later turn continues this one with the answers to all of its questions. The `re` of an
-        answer is this id.
+        answer is this id. `attachments` is as in `send`.
         """
+        paths = self._locate_files(attachments)
         sent = (
-            self._operations.ask(text)
+            self._operations.ask(text, attach=paths)
             if to == "all"
-            else self._operations.send(to, text, kind="question")
+            else self._operations.send(to, text, kind="question", attach=paths)
         )
         return sent.ids[0]
 
-    def reply(self, message: TurnMessage | str, text: str, *, fyi: bool = False) -> str:
+    def reply(
+        self, message: TurnMessage | str, text: str, *, fyi: bool = False, attachments: _Paths = ()
+    ) -> str:
         """Reply to a message, and return the id of the reply.
 
         Args:
@@ -152,9 +165,16 @@ class Turn(Generic[PeerT]):
             text: The reply.
             fyi: Whether the reply needs no answer. It then starts no turn, unless it answers the
                 recipient's question.
+            attachments: As in `send`.
         """
         message_id = message if isinstance(message, str) else message.id
-        return self._operations.reply(message_id, text, fyi=fyi).ids[0]
+        paths = self._locate_files(attachments)
+        return self._operations.reply(message_id, text, fyi=fyi, attach=paths).ids[0]
+
+    def _locate_files(self, paths: _Paths) -> list[str]:
+        directory = load_agent_config(self._operations.local.home).directory
+        paths = [paths] if isinstance(paths, str | os.PathLike) else paths
+        return [os.path.join(directory, os.path.expanduser(path)) for path in paths]
 
     def read(self, message_id: str) -> str:
         """Return the complete text of a message, which the briefing may have cut."""
@@ -324,7 +344,8 @@ def run_turn_in_process(
         turn = lifecycle.begin_turn(agent) if acquired else None
         if turn is None:
             return None
-        _call_function(agent, turn, function, make_peer, opener)
+        with TemporaryDirectory() as inputs:
+            _call_function(agent, turn, function, make_peer, opener, inputs)
     return agent.home[TurnStore].get_last_turn()
 
 
@@ -334,6 +355,7 @@ def _call_function(
     function: TurnFunction,
     make_peer: PeerFactory,
     opener: TransportOpener | None,
+    inputs: str,
 ) -> None:
     from peer.agents.connections.calls import Attempt, ConnectionClient
 
@@ -346,7 +368,7 @@ def _call_function(
         attempt.matched_ids.add(result.id)
         return result
 
-    briefing = fit_briefing(agent, build_briefing(agent, turn))
+    briefing = fit_briefing(agent, build_briefing(agent, turn, inputs))
     peer = make_peer(replace(agent, caller=Caller(UNREGISTERED, program=TURN_PROGRAM)))
     outcome: str | BaseException | None
     try:

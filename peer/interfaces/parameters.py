@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import inspect
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, NamedTuple, Union, get_args, get_origin
 
@@ -175,4 +175,5 @@ Id = Annotated[str, Param(metavar="ID", parse=parse_id)]
 Text = Annotated[str, Param(metavar="TEXT", parse=validate_text, is_text=True)]
 Line = Annotated[str, Param(metavar="TEXT", parse=parse_line, is_text=True)]
 Reason = Annotated[str, Param(metavar="TEXT", is_text=True)]
+Files = Annotated[Sequence[str], Param(metavar="FILE", is_path=True)]  # See `open_files`.
 Topics = Annotated[Iterable[str], Param("--topic", "T")]

@@ -18,6 +18,7 @@ from soma_protocol import canonical
 from soma_protocol.errors import HumanNeededError
 
 if TYPE_CHECKING:
+    from peer.bus.mail.attachments import AttachmentSource
     from peer.bus.mail.cancel import Cancelled
     from peer.bus.mail.wake_report import NotWoken
 
@@ -26,6 +27,15 @@ class VerbatimNote(Note, Verbatim):
     """A note whose commands get no local options, because they are for another machine."""
 
     __slots__ = ()
+
+
+def open_files(peer: LocalPeer, paths: Sequence[str]) -> list[AttachmentSource]:
+    """Return the attachments that a caller has named, if it may send them."""
+    if not paths:
+        return []  # Skips a slow import.
+    from peer.agents.files import open_attachments
+
+    return open_attachments(peer, paths)
 
 
 def report_sent(

@@ -298,6 +298,7 @@ def _quote_message(
 ) -> QuotedMessage:
     text = causes.get_text(message)
     text = text if max_chars is None else one_line(text, max_chars)
+    text += causes.describe_files(message)
     return QuotedMessage(id=message.id, sender=peer.short_name(message.author), text=text)
 
 
@@ -387,7 +388,8 @@ def _list_sent(peer: LocalPeer, turn: TurnRecord, reply_chars: int) -> list[Sent
                 id=message.id,
                 to=ALL if message.audience == ALL else peer.short_name(message.audience),
                 kind=message.kind,
-                text=one_line(causes.get_text(message), _LINE_CHARS),
+                text=one_line(causes.get_text(message), _LINE_CHARS)
+                + causes.describe_files(message),
                 replies=[_quote_message(peer, reply, reply_chars) for reply in replies[-2:]],
             )
         )

@@ -73,7 +73,7 @@ Give your answer as your output. Use your shell commands, below, for anything el
 _COMMANDS_TITLE = "Your shell commands. Copy each with its path; they work only in this turn"
 _COMMANDS = (
     "peer message show ID (the whole of a message that is cut here)",
-    "peer message reply ID TEXT",
+    "peer message reply ID TEXT (--attach FILE adds a file, also to the next command)",
     "peer send NAME TEXT --kind question",
     "peer routine add TEXT --at 'friday 09:00' (a reminder), or --every '0 9 * * mon'",
     "peer routine list",

@@ -42,7 +42,7 @@ _ROUTINE_EXAMPLES = {
     "when": '"~/bin/new-orders"',
     "watch": '"~/Scans"',
 }
-_UNSUPPORTED_KEYS = ("read", "web")
+_UNSUPPORTED_KEYS = ("web",)
 _TABLES = ("routines", "connections")
 _HEADER = "# After editing this file, apply it with `peer agent add NAME`.\n"
 

@@ -86,7 +86,7 @@ class DefinitionHooks:
         """Raise `UsageError` if this machine cannot take turns with a new configuration."""
 
     def list_private_paths(self, host: LocalPeer) -> Iterable[str]:
-        """Return the paths of keys and logins, which no watched folder may overlap."""
+        """Return the paths of keys and logins, which no watched or granted folder may overlap."""
         return ()
 
     def describe(self, host: LocalPeer, config: AgentConfig) -> Iterable[str]:

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import os
 import re
+import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, closing, nullcontext
 from fnmatch import fnmatch
 from itertools import pairwise
 from pathlib import PurePath
+from typing import NamedTuple
 
 from peer.agents.definition.config import AgentConfig, load_agent_config
 from peer.agents.definition.directory import SCRIPT_SUFFIXES
@@ -28,6 +30,7 @@ from peer.platform.shell import split_script
 from soma_protocol.errors import UsageError
 
 _MAX_LINKS = 40  # As in Linux.
+_SYSTEM_FOLDERS = ("/proc", "/sys", "/dev/pts", "/run/user")  # They expose other processes.
 
 
 def resolve_path(text: str, directory: str) -> str:
@@ -86,6 +89,11 @@ def check_directory(host: LocalPeer, name: str, directory: str) -> None:
         for routine in other.routines
         if routine.watch
     }
+    watched |= {
+        folder: f"which the agent {other_name} may read"
+        for other_name, other in others.items()
+        for folder in other.read_folders
+    }
     _check_overlap(directory, watched | _list_reserved_paths(host, others), remedy)
     existing = directory
     while not os.path.lexists(existing) and existing != os.path.dirname(existing):
@@ -98,18 +106,88 @@ def check_directory(host: LocalPeer, name: str, directory: str) -> None:
 
 def check_watched_folder(folder: str, request: AgentRequest) -> None:
     """Raise `UsageError` unless an agent may be given the files of a folder (HOSTED-7)."""
-    host = request.host
     remedy = "watch a folder that holds only the files for this routine"
-    reserved = _list_reserved_paths(host, load_other_agents(host, request.name))
-    for hooks in list_hooks(DefinitionHooks):
-        reserved = dict.fromkeys(hooks.list_private_paths(host), "which holds keys") | reserved
-    _check_overlap(folder, reserved, remedy)
+    _check_overlap(folder, _list_secret_paths(request.host, request.name), remedy)
     if is_inside(request.directory, folder):
         raise UsageError(f"the agent works in {folder}, so each turn would cause another", remedy)
     if not os.path.isdir(folder):
         raise UsageError(f"there is no folder {folder}", "create it, or correct the path")
     if not os.access(folder, os.R_OK | os.X_OK):
         raise UsageError(f"you cannot read {folder}", "change its permissions")
+
+
+def resolve_read_folder(text: str, request: AgentRequest) -> str:
+    """Return the absolute path, without links, of a folder in the key `read`.
+
+    Raises:
+        UsageError: The path is empty, or an engine could make it lead elsewhere (FILES-2).
+    """
+    folder = resolve_path(text, request.directory)
+    path = os.path.join(request.directory, os.path.expanduser(text))
+    for name, other in load_other_agents(request.host, request.name).items():
+        if can_write(other, path):
+            raise UsageError(
+                f"{text} leads through the directory of the agent {name}",
+                "name a folder outside it, or let that agent send the files",
+            )
+    return folder
+
+
+def check_read_folder(host: LocalPeer, name: str, directory: str, folder: str) -> None:
+    """Raise `UsageError` unless the agent `name`, which works in `directory`, may read a folder."""
+    reserved = _list_secret_paths(host, name) | {directory: "the agent's own directory"}
+    reserved |= dict.fromkeys(_SYSTEM_FOLDERS if os.name == "posix" else (), "a system folder")
+    remedy = "name a folder that holds only documents"
+    _check_overlap(folder, reserved, remedy)
+    # Other sandboxes keep their logins and sockets there.
+    for root in (tempfile.gettempdir(), "/tmp", "/dev/shm"):
+        if is_inside(root, folder):
+            raise UsageError(f"{folder} holds the temporary files of other programs", remedy)
+
+
+def find_folder_problem(folder: str) -> str:
+    """Return why a granted folder cannot be read now, with the fix, or ""."""
+    if os.path.realpath(folder) != folder:
+        return f"the folder {folder} now leads through a link; correct `read`, and apply it"
+    if not os.path.isdir(folder):
+        return f"the folder {folder} is missing; create it, or correct `read`"
+    if not os.access(folder, os.R_OK | os.X_OK):
+        return f"the folder {folder} cannot be read; change its permissions"
+    return ""
+
+
+class ReadFolders(NamedTuple):
+    """The granted folders that are `usable` now, and `remarks` that explain the others."""
+
+    usable: list[str]
+    remarks: list[str]
+
+
+def select_read_folders(host: LocalPeer, name: str, config: AgentConfig) -> ReadFolders:
+    """Return the state of the folders that are granted to the agent `name`.
+
+    The checks of `peer agent add` are repeated, because a login may have appeared in a folder.
+    """
+    folders = []
+    remarks = []
+    for folder in config.read_folders:
+        try:
+            if problem := find_folder_problem(folder):
+                raise UsageError(problem)
+            check_read_folder(host, name, config.directory, folder)
+        except UsageError as error:
+            remarks.append(str(error))
+        else:
+            folders.append(folder)
+    return ReadFolders(folders, remarks)
+
+
+def _list_secret_paths(host: LocalPeer, name: str) -> dict[str, str]:
+    """Return the paths whose files the agent `name` must not be given, with their descriptions."""
+    reserved = _list_reserved_paths(host, load_other_agents(host, name))
+    for hooks in list_hooks(DefinitionHooks):
+        reserved = dict.fromkeys(hooks.list_private_paths(host), "which holds keys") | reserved
+    return reserved
 
 
 def _list_reserved_paths(host: LocalPeer, others: Mapping[str, AgentConfig]) -> dict[str, str]:

@@ -76,7 +76,7 @@ def describe_actions(peer: LocalPeer, entries: Iterable[JournalEntry]) -> Iterat
                     id=item_id,
                     to=ALL if message.audience == ALL else peer.short_name(message.audience),
                     kind=NOTICE if message.auto and message.kind == "note" else message.kind,
-                    text=causes.get_text(message),
+                    text=causes.get_text(message) + causes.describe_files(message),
                     result=message.state if message.state in ("held", "dropped") else "sent",
                 )
 

@@ -10,11 +10,12 @@ the turn may still send more or fail (CAUSE-9).
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from peer.agents.journal.replay import find_calling_turn, record_action, replay_action
-from peer.agents.journal.store import ITEM, JournalStore
+from peer.agents.journal.store import ITEM, JournalEntry, JournalStore
 from peer.agents.turns.store import TurnRecord, TurnStore
-from peer.bus.mail.sender import find_message
+from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.turn_journal import SendAction, TurnJournal
@@ -56,7 +57,7 @@ class _Journal(TurnJournal[LocalPeer]):
             [label for _, label in recipients],
             [[body.kind, wire.dump(body) | dict.fromkeys(_DERIVED_FIELDS, "")] for body in bodies],
             re or "",
-            [[file.name, file.sha256] for file in files],
+            [file.name for file in files],
         ]
 
         def record(then: Callable[[Sequence[str]], None] | None, ids: Sequence[str]) -> None:
@@ -64,7 +65,7 @@ class _Journal(TurnJournal[LocalPeer]):
             if then is not None:
                 then(ids)
 
-        entry = replay_action(peer, turn, ITEM, arguments)
+        entry = replay_action(peer, turn, ITEM, arguments, partial(_has_sent_files, peer, files))
         earlier_ids = (entry.result or "").split() if entry else []
         return SendAction(question if is_reply else None, earlier_ids, record)
 
@@ -74,6 +75,20 @@ class _Journal(TurnJournal[LocalPeer]):
             entry.turn_id != turn.id and item_id in (entry.result or "").split()
             for entry in peer.home[JournalStore].list_entries(turn.journal_id)
         )
+
+
+def _has_sent_files(peer: LocalPeer, files: Sequence[Attachment], entry: JournalEntry) -> bool:
+    """Return whether an entry whose files have the same names stands for these.
+
+    The repeat of a failed turn often generates a file again, with another timestamp in it. After a
+    successful turn, other content is a new version.
+    """
+    turn = peer.home[TurnStore].find_turn(entry.turn_id)
+    if not files or turn is None or turn.outcome != "done":
+        return True
+    message = find_message(peer, (entry.result or "").partition(" ")[0])
+    head = load_readable_head(message) if message else None
+    return head is not None and tuple(head.attachments) == tuple(files)
 
 
 def _find_served_question(peer: LocalPeer, turn: TurnRecord) -> StoredMessage | None:

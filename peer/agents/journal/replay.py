@@ -12,6 +12,7 @@ again after its answer is a new action.
 from __future__ import annotations
 
 import os
+from collections.abc import Callable
 from hashlib import sha256
 
 from peer.agents.journal.store import JournalEntry, JournalStore
@@ -39,7 +40,11 @@ def find_calling_turn(peer: LocalPeer) -> TurnRecord | None:
 
 
 def replay_action(
-    peer: LocalPeer, turn: TurnRecord, kind: str, arguments: object
+    peer: LocalPeer,
+    turn: TurnRecord,
+    kind: str,
+    arguments: object,
+    is_same: Callable[[JournalEntry], bool] = lambda entry: True,
 ) -> JournalEntry | None:
     """Return the entry of an identical action of an earlier turn, or None if the action is new.
 
@@ -48,13 +53,14 @@ def replay_action(
         turn: Its running turn.
         kind: The kind of entry.
         arguments: Everything that distinguishes the action, as a value that JSON can represent.
+        is_same: A further test of an entry with those arguments.
     """
     if turn.id == turn.journal_id:
         return None
     digest = hash_arguments(kind, arguments)
     with peer.home.db.atomic():
         for entry in peer.home[JournalStore].list_entries(turn.journal_id):
-            if entry.digest == digest and _may_replay(peer, turn, entry):
+            if entry.digest == digest and _may_replay(peer, turn, entry) and is_same(entry):
                 peer.home[JournalStore].mark_replayed(entry.id, turn.id)
                 return entry
     return None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import cached_property
 from typing import TYPE_CHECKING
 
 from peer.agents.definition.config import load_agent_config
@@ -26,6 +27,7 @@ from soma_protocol.errors import SomaError
 
 if TYPE_CHECKING:
     from peer.agents.connections.gateway import Gateway
+    from peer.agents.definition.paths import ReadFolders
 
 POLL_INTERVAL_S = 0.5
 MAX_LOG_BYTES = 2_000_000
@@ -77,6 +79,13 @@ class RunningTurn:
         self.gateway = Gateway(self.peer, self.id, self.config.connections)
         with self.gateway.serve(self.folder):
             yield
+
+    @cached_property
+    def read_folders(self) -> ReadFolders:
+        """The state of the folders that are granted to an engine."""
+        from peer.agents.definition.paths import select_read_folders
+
+        return select_read_folders(self.host, self.peer.name, self.config)
 
     def read_briefing(self) -> str:
         """Return the text of the briefing."""

@@ -39,6 +39,7 @@ def collect_causes(peer: LocalPeer) -> None:
     _collect_charter_change(peer)
     for cause in list_happened_causes(peer):
         apply_event(peer, cause, "arrive")
+    outcomes.settle_reordered_questions(peer)
     outcomes.expire_questions(peer)
     outcomes.continue_requests(peer)
 
@@ -113,6 +114,18 @@ def describe_cause(peer: LocalPeer, cause: Cause) -> Row:
     if message := find_cause_message(peer, cause):
         text = f"{message.kind} {message.id[:8]} from {peer.short_name(message.author)}"
     return {"kind": cause.kind, "id": cause.subject, "text": text}
+
+
+def list_file_names(message: StoredMessage) -> list[str]:
+    """Return the names of a message's attachments, which its author has chosen."""
+    head = load_readable_head(message)
+    return [file.name for file in head.attachments] if head else []
+
+
+def describe_files(message: StoredMessage) -> str:
+    """Return a remark on a message's attachments, to follow its quoted text, or ""."""
+    names = list_file_names(message)
+    return f" [attached: {', '.join(names)}]" if names else ""
 
 
 def get_text(message: StoredMessage) -> str:

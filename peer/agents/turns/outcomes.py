@@ -11,16 +11,17 @@ from __future__ import annotations
 
 from peer.agents.turns.states import MAX_CHAIN_TURNS, TRANSITIONS, apply_event
 from peer.agents.turns.store import Cause, TurnStore
-from peer.bus.mail.sender import find_message
+from peer.bus.mail.sender import find_message, load_readable_head
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
-from peer.trust.policy import Action, allows
+from peer.trust.policy import Action, allows, find_allowed_ids
 from soma_protocol import DAY_MS
 from soma_protocol.messages import Answer, Completion, ItemHead, Note
 from soma_protocol.page import ALL
 
 ANSWER_TIMEOUT_MS = DAY_MS
 SILENCE = "silence"  # The kind of a question's cause. A turn sees it only if no answer has come.
+_REPLY_KINDS = (Note.kind, Answer.kind, Completion.kind)
 
 
 def await_outcome(peer: LocalPeer, kind: str, subject: str) -> None:
@@ -36,7 +37,7 @@ def collect_reply(peer: LocalPeer, reply: StoredMessage, head: ItemHead) -> bool
     """Store a trusted peer's reply to a turn's question, and return False for any other item."""
     store = peer.home[TurnStore]
     asked = store.find_cause(SILENCE, head.re or "")
-    if asked is None or reply.kind not in (Note.kind, Answer.kind, Completion.kind):
+    if asked is None or reply.kind not in _REPLY_KINDS:
         return False
     question = find_message(peer, asked.subject)
     is_from_audience = question is None or question.is_addressed_to(reply.author)
@@ -53,11 +54,45 @@ def collect_reply(peer: LocalPeer, reply: StoredMessage, head: ItemHead) -> bool
         store.add_cause(
             outcome._replace(parent_turn=asked.parent_turn, journal_id=asked.journal_id)
         )
+    is_final = not (head.is_interim or (asked.state == "awaited" and _may_be_early(reply)))
     if head.is_interim and "reopen" in TRANSITIONS[asked.state]:
         apply_event(peer, asked._replace(added_at=now_ms, text="", turn_id=None), "reopen")
-    elif is_from_audience and not head.is_interim and "settle" in TRANSITIONS[asked.state]:
+    elif is_from_audience and is_final and "settle" in TRANSITIONS[asked.state]:
         apply_event(peer, asked, "settle")
     return True
+
+
+def _may_be_early(reply: StoredMessage) -> bool:
+    """Return whether a reply is unprocessed, as it is until its author's earlier pages are here."""
+    return reply.state == "new" and not reply.is_internal
+
+
+def settle_reordered_questions(peer: LocalPeer) -> None:
+    """Settle each question whose last reply had overtaken an interim one that has now arrived.
+
+    That is the usual order if the interim reply has attachments, because it waits for them.
+    """
+    for cause in peer.home[TurnStore].list_causes("awaited"):
+        question = find_message(peer, cause.subject) if cause.kind == SILENCE else None
+        if question is None:
+            continue
+        replies = [
+            (reply, head)
+            for reply in peer.home.messages.list_thread(question.thread)
+            if reply.kind in _REPLY_KINDS and not (reply.is_local or reply.is_internal)
+            if question.is_addressed_to(reply.author)
+            if (head := load_readable_head(reply)) and head.re == question.id
+        ]
+        if not replies:
+            continue
+        author = max((reply for reply, _ in replies), key=lambda reply: reply.row_id).author
+        last, head = max(
+            (pair for pair in replies if pair[0].author == author),
+            key=lambda pair: (pair[1].at, pair[0].seq or 0, pair[0].row_id),
+        )
+        is_final = not (head.is_interim or _may_be_early(last))
+        if is_final and find_allowed_ids(peer, Action.WAKE, [last]):
+            apply_event(peer, cause, "settle")
 
 
 def expire_questions(peer: LocalPeer) -> None:

@@ -55,10 +55,15 @@ def make_file_source(path: str) -> AttachmentSource:
         HumanNeededError: The caller is an agent, and the file is in a closed part of a home.
     """
     refuse_closed_path(path)
+    directory = os.path.dirname(os.path.abspath(path))
+    return AttachmentSource(format_file_name(path), lambda: _read_chunks(path), directory)
+
+
+def format_file_name(path: str) -> str:
+    """Return the name under which recipients see a local file."""
     name = os.fsencode(os.path.basename(path)).decode("utf-8", "replace")
     safe_name = "".join("_" if ord(char) < 32 or 127 <= ord(char) < 160 else char for char in name)
-    directory = os.path.dirname(os.path.abspath(path))
-    return AttachmentSource(safe_name[-MAX_NAME_CHARS:], lambda: _read_chunks(path), directory)
+    return safe_name[-MAX_NAME_CHARS:]
 
 
 def screen_agent_file(peer: LocalPeer, path: str) -> None:
@@ -220,7 +225,7 @@ def _read_chunks(path: str) -> Iterator[bytes]:
             after = os.fstat(file.fileno())
     except OSError as error:
         raise UsageError(
-            f"cannot read {path} ({error.strerror}); check the path given to --attach"
+            f"cannot read {path} ({error.strerror}); check the path of the attachment"
         ) from error
     is_unchanged = (before.st_size, before.st_mtime_ns) == (after.st_size, after.st_mtime_ns)
     if not is_unchanged or bytes_read != before.st_size:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 from peer.bus.delivery.read_receipts import read_receipt
 from peer.bus.mail.access import filter_markable, may_read
@@ -30,6 +30,9 @@ from soma_protocol.errors import (
 from soma_protocol.messages import Alert, Answer, Body, Note, Question, Retraction
 from soma_protocol.page import ALL
 
+if TYPE_CHECKING:
+    from peer.bus.mail.attachments import AttachmentSource
+
 Stage = Literal["received", "processed", "answer"]
 # On CIFS, a replaced file that is opened more often can appear stale for half a minute.
 POLL_INTERVAL_S = 2.0
@@ -42,6 +45,7 @@ def send_reply(
     text: str,
     *,
     priority: int = 2,
+    files: Sequence[AttachmentSource] = (),
     in_transaction: Callable[[], None] | None = None,
 ) -> Sent:
     """Reply to a message in its thread and mark it as read.
@@ -53,6 +57,7 @@ def send_reply(
         prefix: The start of the message id.
         text: The text of the reply.
         priority: From 0 (most urgent) to 4.
+        files: Its attachments.
         in_transaction: See `send_items`.
 
     Raises:
@@ -73,7 +78,7 @@ def send_reply(
                 f"message {message.id[:8]} belongs to another session or waits for your user"
             )
     if is_from_other_cluster(peer, message) and message.audience == ALL:
-        return _publish_answer(peer, message, text, in_transaction=in_transaction)
+        return _publish_answer(peer, message, text, files, in_transaction=in_transaction)
     is_answer = message.kind == "question"
     body: Body = Answer(text=text) if is_answer else Note(text=text)
     is_to_agent = get_authorization(peer).get_host(peer.short_name(message.author))
@@ -87,6 +92,7 @@ def send_reply(
         re=message.id,
         thread=message.thread,
         priority=priority,
+        files=files,
         in_transaction=in_transaction,
     )
     if filter_markable(peer, [message]):
@@ -99,6 +105,7 @@ def _publish_answer(
     peer: LocalPeer,
     message: StoredMessage,
     text: str,
+    files: Sequence[AttachmentSource],
     *,
     in_transaction: Callable[[], None] | None,
 ) -> Sent:
@@ -112,7 +119,13 @@ def _publish_answer(
         )
     body = Answer(text=text)
     return send_items(
-        peer, [ALL], [body], re=message.id, thread=message.thread, in_transaction=in_transaction
+        peer,
+        [ALL],
+        [body],
+        re=message.id,
+        thread=message.thread,
+        files=files,
+        in_transaction=in_transaction,
     )
 
 

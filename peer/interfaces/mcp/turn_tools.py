@@ -1,7 +1,7 @@
 """The MCP tools of an agent's turn, which present the methods of `Turn` to a model.
 
 The briefing already has the new mail, so no tool lists it or waits for it. The operations
-`message reply`, `alert` and `announce`, and `knowledge rate` declare their own tools.
+`message alert`, `message announce` and `knowledge rate` declare their own tools.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from datetime import timedelta
 from typing import Literal
 
 from peer.agents.briefing.models import decode_briefing
+from peer.agents.files import save_to_inputs
 from peer.agents.turn import Turn
 from peer.bus.mail.send import Sent
 from peer.home.caller import TURN_VARIABLE
@@ -20,8 +21,11 @@ from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.home.validation import parse_duration_ms
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
+from peer.interfaces.mcp.operation_tools import format_tool_result
+from peer.interfaces.operations.message.reply import reply as reply_operation
 
 _MAX_HIT_CHARS = 2_000
+_OLD_FILES = "It has the files as they were then. To send a newer version, change the text."
 
 
 def open_turn(peer: Peer) -> Turn[Peer]:
@@ -31,17 +35,40 @@ def open_turn(peer: Peer) -> Turn[Peer]:
 
 
 def send_message(
-    peer: Peer, to: str, text: str, kind: Literal["question", "note"] = "question"
+    peer: Peer,
+    to: str,
+    text: str,
+    kind: Literal["question", "note"] = "question",
+    attachments: tuple[str, ...] = (),
 ) -> Iterator[str]:
     """Start a conversation with a teammate or your owner, by name. `all` asks the best expert.
 
-    kind: question if you need an answer or a result, note if not. The recipient sees only `text`.
+    kind: question if you need an answer or a result, note if not. The recipient sees only `text`
+    and attachments: paths of files that you can read.
     """
     is_to_team = to == "all" and kind == "question"
-    sent = peer.ask(text) if is_to_team else peer.send(to, text, kind=kind)
+    sent = (
+        peer.ask(text, attach=attachments)
+        if is_to_team
+        else peer.send(to, text, kind=kind, attach=attachments)
+    )
     yield _describe_sent(sent)
+    yield from [_OLD_FILES] if sent.is_duplicate and attachments else []
     if kind == "question":
         yield "Ask any others too, then end your turn. You continue when all have answered."
+
+
+def reply(
+    peer: Peer, id: str, text: str, *, fyi: bool = False, attachments: tuple[str, ...] = ()
+) -> Iterator[str]:
+    """Reply to a message by its id, now. Your final text needs no call, but cannot carry files.
+
+    fyi: true if the recipient need not be woken. attachments: paths of files.
+    """
+    arguments = {"id": id, "text": text, "fyi": fyi, "attach": attachments}
+    result = reply_operation.run(peer.local, arguments)
+    yield from format_tool_result(result)
+    yield from [_OLD_FILES] if result.value.is_duplicate and attachments else []
 
 
 def _describe_sent(sent: Sent) -> str:
@@ -51,10 +78,12 @@ def _describe_sent(sent: Sent) -> str:
 
 
 def read_message(peer: Peer, id: str) -> Iterator[str]:
-    """Show the whole of a message or insight, by its id."""
+    """Show the whole of a message or insight, by its id, with the paths of its files."""
     text = open_turn(peer).read(id)
     yield UNTRUSTED_NOTICE
     yield quote_untrusted(text)
+    for path in save_to_inputs(peer.local, peer.home.messages.get(peer.message(id).id)):
+        yield quote_untrusted(f"Attached file: {path}")
 
 
 def share_insight(
@@ -89,4 +118,4 @@ def finish(peer: Peer, summary: str, follow_up: str = "") -> Iterator[str]:
     yield "Recorded. End your turn now, with your answer if you still owe one."
 
 
-HANDLERS = (send_message, read_message, share_insight, recall, finish)
+HANDLERS = (send_message, reply, read_message, share_insight, recall, finish)

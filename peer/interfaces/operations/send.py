@@ -10,8 +10,8 @@ from peer.bus.mail.wake_report import explain_sent
 from peer.home.caller import require_user
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.operation import Result, operation
-from peer.interfaces.parameters import Id, Param, Topics, parse_path
-from peer.interfaces.sending import report_sent
+from peer.interfaces.parameters import Files, Id, Param, Topics
+from peer.interfaces.sending import open_files, report_sent
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Body
 
@@ -38,7 +38,7 @@ def send(
     topics: Topics = (),
     reply_to: Id | None = None,
     priority: Annotated[int, Param(bounds=(0, 4))] = 2,
-    attach: Annotated[Sequence[str], Param(metavar="FILE", parse=parse_path, is_path=True)] = (),
+    attach: Files = (),
     encrypt: bool = False,
 ) -> Result[Sent]:
     """Send TEXT to the comma-separated peers TO, or to `all`.
@@ -85,11 +85,6 @@ def send(
         build_message_body(kind, each, topics) if isinstance(each, str) else validate_body(each)
         for each in texts
     ]
-    files = []
-    if attach:
-        from peer.bus.mail.attachments import make_file_source
-
-        files = [make_file_source(path) for path in attach]
     parent = peer.home.messages.get(reply_to) if reply_to else None
     sent = send_items(
         peer,
@@ -98,7 +93,7 @@ def send(
         priority=priority,
         re=parent.id if parent else None,
         thread=parent.thread if parent else None,
-        files=files,
+        files=open_files(peer, attach),
         encrypt=encrypt,
     )
     return report_sent(sent, explain=lambda: explain_sent(peer, sent, is_reply=bool(parent)))

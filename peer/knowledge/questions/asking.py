@@ -6,7 +6,8 @@ and the asking session like any other answer, and it cites the item that it repe
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING
 
 from peer.bus.mail.send import (
     ItemOptions,
@@ -25,6 +26,9 @@ from soma_protocol.messages import Answer, Question
 from soma_protocol.page import ALL
 from soma_protocol.records import replace
 
+if TYPE_CHECKING:
+    from peer.bus.mail.attachments import AttachmentSource
+
 
 def ask_question(
     peer: LocalPeer,
@@ -34,6 +38,7 @@ def ask_question(
     preferred_peers: Iterable[str] | None = None,
     repository: str | None = None,
     squad: str | None = None,
+    files: Sequence[AttachmentSource] = (),
 ) -> Sent:
     """Publish a question to all peers, and put any answer that this home has into the inbox.
 
@@ -46,6 +51,7 @@ def ask_question(
         preferred_peers: The names of the peers to ask first, in order. By default they are chosen.
         repository: The identifier of the repository that the question is about, if any.
         squad: One of the asker's squads, if only its members should get the question.
+        files: Its attachments.
 
     Returns:
         The result of publishing, with the fields `preferred_peers`, `answer` and `answer_id`.
@@ -69,7 +75,10 @@ def ask_question(
     insight = find_answering_insight(peer, question)
     answer = quote_insight(insight) if insight else None
     sent = send_items(
-        peer, [ALL], [replace(question, known_answer=answer.insights[0] if answer else None)]
+        peer,
+        [ALL],
+        [replace(question, known_answer=answer.insights[0] if answer else None)],
+        files=files,
     )
     answer_id = None
     if answer is not None and not sent.is_duplicate:

@@ -43,6 +43,7 @@ class Job:
     permission_answers: Mapping[str, bool]
     spent_tokens: int
     spent_micro_usd: int
+    read_folders: Sequence[str] = ()
     record_prefix: str = ""
     is_task: bool = True
 

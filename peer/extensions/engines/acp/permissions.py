@@ -88,7 +88,7 @@ def _resolve_kind(call: ToolCall, request: Json) -> str:
 def _is_granted(job: Job, kind: str, request: Json) -> bool:
     paths = list_paths(request)
     if kind in _READ_KINDS:
-        return job.is_sandboxed or _are_inside(paths, job.folder, job.inputs)
+        return job.is_sandboxed or _are_inside(paths, job.folder, job.inputs, *job.read_folders)
     if kind in _EDIT_KINDS:
         is_in_bounds = job.is_sandboxed or job.is_trusted or _are_inside(paths, job.folder)
         return is_in_bounds and ("Edit" in job.tools or "Write" in job.tools)

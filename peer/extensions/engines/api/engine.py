@@ -110,6 +110,7 @@ class ApiEngine(DriverEngine):
             *python_command("peer.extensions.engines.api.guarded_tools"),
             turn.folder,
             turn.inputs,
+            *turn.read_folders,
         ]
         return Launch(command, turn.folder, turn.environment)
 

@@ -1,7 +1,8 @@
 """The file tools for an agent that has neither a sandbox nor a shell.
 
-They read only the working directory and the task's inputs, write only the working directory, and
-follow no links. Without a shell, no process of the agent can change a path while it is listed.
+They read only the working directory, the inputs and the granted folders, write only the working
+directory, and follow no links. Without a shell, no process of the agent can change a path while it
+is listed.
 """
 
 from __future__ import annotations
@@ -20,20 +21,20 @@ from soma_protocol.errors import UsageError
 
 
 class GuardedTools(WorkspaceTools):
-    """File tools that confine themselves to two directories."""
+    """File tools that are confined to a working directory, and some that they only read."""
 
-    def __init__(self, directory: str, inputs: str) -> None:
+    def __init__(self, directory: str, *readable: str) -> None:
         super().__init__("")
         self._directory = directory
-        self._inputs = inputs
+        self._readable = readable
 
     def _find_root(self, path: str) -> str:
-        return self._inputs if PurePath(path).is_relative_to(self._inputs) else self._directory
+        return next(filter(PurePath(path).is_relative_to, self._readable), self._directory)
 
     def _find_files(self, path: str, glob: str) -> Iterator[str]:
         root = os.path.realpath(self._find_root(path))
         if not PurePath(os.path.realpath(path or ".")).is_relative_to(root):
-            raise ToolError(f"{path} is outside the working directory and the task's inputs")
+            raise ToolError(f"{path} is outside the working directory and the readable folders")
         return super()._find_files(path, glob)
 
     def _open_file(self, path: str) -> IO[bytes]:
@@ -58,4 +59,4 @@ class GuardedTools(WorkspaceTools):
 
 
 if __name__ == "__main__":
-    serve_requests(GuardedTools(sys.argv[1], sys.argv[2]))
+    serve_requests(GuardedTools(*sys.argv[1:]))

@@ -39,6 +39,7 @@ class EngineRequest:
         tools: The tools that the owner allows the agent to use (the setting `work.tools`).
         access_level: `own` if the agent may act as the local peer, otherwise `folder`.
         inputs: A directory that the agent may read.
+        read_folders: Further directories that it may read, but not change.
         is_trusted: Whether the user wrote the task and no other peer has influenced it.
         sandbox_mode: How the agent's commands are confined.
         sandbox: The policy to enforce, or None if the agent runs unconfined.
@@ -74,6 +75,7 @@ class EngineRequest:
     sandbox: Sandbox | None
     budget_micro_usd: int
     instructions: str = ""
+    read_folders: Sequence[str] = ()
     state_directory: str = ""
     can_ask: bool = False
     permission_answers: Sequence[tuple[str, bool]] = ()
@@ -101,7 +103,8 @@ class EngineRequest:
 
     def list_protected_paths(self) -> list[str]:
         """Return the paths that a turn's program must keep its own file tools from changing."""
-        return [] if self.is_task or self.sandbox is None else [*self.sandbox.write_protected]
+        mounted = () if self.is_task or self.sandbox is None else self.sandbox.write_protected
+        return list(dict.fromkeys([*mounted, *self.read_folders]))
 
     def program_environment(self) -> dict[str, str]:
         """Return the environment of an agent program that runs outside the sandbox."""

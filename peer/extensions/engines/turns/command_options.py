@@ -24,6 +24,7 @@ from peer.interfaces.cli.options import ExtraOptions
 @click.option("--host", "hosts", multiple=True, metavar="HOST", help="Let the engine reach a host")
 @click.option("--port", "ports", multiple=True, metavar="N", help="Let it reach a local port")
 @click.option("--mcp", multiple=True, metavar="NAME", help="Let it use an MCP server of DIR")
+@click.option("--read", multiple=True, metavar="FOLDER", help="Let it read a folder; repeatable")
 @click.option(
     "--sandbox/--no-sandbox",
     default=None,

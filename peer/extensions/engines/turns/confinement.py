@@ -99,7 +99,7 @@ def open_turn_sandbox(
         turn.host,
         "turn",
         config.directory,
-        inputs=[turn.inputs],
+        inputs=[turn.inputs, *turn.read_folders.usable],
         programs=[path for path in programs if not has_prefix(path, [config.directory])],
         additions=additions,
     ) as sandbox:

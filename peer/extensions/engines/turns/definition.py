@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 
+from peer.agents.definition import paths
 from peer.agents.definition.config import AgentConfig
 from peer.agents.definition.hooks import AgentKey, AgentRequest, DefinitionHooks, parse_grants
 from peer.extensions.engines.sandbox.policy import list_private_paths
@@ -22,6 +24,8 @@ from peer.extensions.engines.turns.engine_options import (
 from peer.extensions.engines.turns.instructions import Instructions
 from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
+
+MAX_READ_FOLDERS = 20
 
 
 def _parse_engines(value: str | Sequence[str], request: AgentRequest) -> tuple[str, ...]:
@@ -64,6 +68,30 @@ def _approve_servers(names: Sequence[str], request: AgentRequest) -> tuple[str, 
         current = approve_mcp_servers(request.directory, names)
         approvals = {_get_server_name(entry): entry for entry in current} | approvals
     return tuple(approvals[name] for name in dict.fromkeys(names))
+
+
+def _parse_folders(texts: Sequence[str], request: AgentRequest) -> tuple[str, ...]:
+    if len(texts) > MAX_READ_FOLDERS:
+        raise UsageError(f"an agent can read {MAX_READ_FOLDERS} folders", "name their parent")
+    folders = tuple(dict.fromkeys(paths.resolve_read_folder(text, request) for text in texts))
+    previous = request.previous
+    known = previous.read_folders if previous and previous.directory == request.directory else ()
+    for folder in (folder for folder in folders if folder not in known):
+        paths.check_read_folder(request.host, request.name, request.directory, folder)
+        if os.path.isfile(folder):
+            raise UsageError(f"{folder} is a file", "name its folder")
+        # A sandbox would take these for a pattern, which matches other folders too.
+        if not folder.isprintable() or re.search(r"[][*?]", folder):
+            raise UsageError(f"{folder!r} contains a wildcard or a control character", "rename it")
+    return folders
+
+
+def _convert_folders(texts: Sequence[str], request: AgentRequest) -> list[str]:
+    """Return the values of `--read`, which start at the working directory, as the file has them."""
+    return [
+        text and paths.shorten_path(os.path.abspath(os.path.expanduser(text)))
+        for text in parse_grants(texts)
+    ]
 
 
 class EngineDefinitionHooks(DefinitionHooks):
@@ -109,6 +137,15 @@ class EngineDefinitionHooks(DefinitionHooks):
             convert_option=lambda names, _: parse_grants(names),
         ),
         AgentKey(
+            "read",
+            "read_folders",
+            list[str],
+            '["~/Documents/shop"]',
+            parse=_parse_folders,
+            dump=lambda folders, _: list(map(paths.shorten_path, folders)),
+            convert_option=_convert_folders,
+        ),
+        AgentKey(
             "sandbox",
             "is_unconfined",
             bool,
@@ -148,6 +185,8 @@ class EngineDefinitionHooks(DefinitionHooks):
                 *(f"local port {port}" for port in config.ports),
             ]
             yield f"let its commands reach {', '.join(targets)}"
+        for folder in config.read_folders if config.engines else ():
+            yield f"let it read, and send to others, every file in {folder}"
         if config.engines and config.mcp_servers:
             names = map(_get_server_name, config.mcp_servers)
             yield f"let it use the MCP servers {', '.join(names)}"
@@ -161,6 +200,7 @@ class EngineDefinitionHooks(DefinitionHooks):
         """Yield the instructions that are left out, and the MCP servers that have changed."""
         if not config.engines:
             return
+        yield from filter(None, map(paths.find_folder_problem, config.read_folders))
         yield from Instructions(config.directory).omissions
         try:
             entries = read_mcp_servers(config.directory) if config.mcp_servers else {}

@@ -80,12 +80,21 @@ def run_engines(turn: RunningTurn) -> TurnResult:
             protection = stack.enter_context(protect_directory(folder, config.directory, sources))
         gateway, remarks = confinement.start_mcp_servers(turn, protection, stack)
         prompt = TurnPrompt(
-            "\n\n".join([*instructions.format_sections(), _describe_directory(turn)]),
+            "\n\n".join(
+                [
+                    *instructions.format_sections(),
+                    _describe_directory(turn) + _describe_folders(turn),
+                ]
+            ),
             f"{instructions.format_notes()}\n\n{turn.read_briefing()}".lstrip(),
         )
         chain = _EngineChain(turn, protection, gateway, prompt)
         result = chain.run()
-    remarks = list(dict.fromkeys([*chain.remarks, *remarks, *instructions.omissions]))
+    remarks = list(
+        dict.fromkeys(
+            [*chain.remarks, *remarks, *turn.read_folders.remarks, *instructions.omissions]
+        )
+    )
     for remark in remarks:
         turn.write_log(f"--- {remark}")
     return replace(result, remarks=tuple(remarks))
@@ -108,6 +117,12 @@ def _describe_directory(turn: RunningTurn) -> str:
         f" Commands can reach only {', '.join(targets)}. Your"
         f" owner can allow more with `peer agent add {turn.peer.name}` and --host, --port or --mcp."
     )
+
+
+def _describe_folders(turn: RunningTurn) -> str:
+    lines = [f"\nYou can also read, but not change, {path}" for path in turn.read_folders.usable]
+    lines += [f"\nOnly your owner can fix this: {remark}" for remark in turn.read_folders.remarks]
+    return "".join(lines)
 
 
 class _EngineChain:

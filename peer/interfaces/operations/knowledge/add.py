@@ -16,8 +16,8 @@ from peer.home.local_peer import LocalPeer
 from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.formatting.output import ID_CHARS, sanitize_line
 from peer.interfaces.operation import Result, Tool, operation
-from peer.interfaces.parameters import Id, Param, Reason, Text, Topics
-from peer.interfaces.sending import check_may_withdraw, report_cancelled, report_sent
+from peer.interfaces.parameters import Files, Id, Param, Reason, Text, Topics
+from peer.interfaces.sending import check_may_withdraw, open_files, report_cancelled, report_sent
 from peer.knowledge.hooks import KnowledgeHooks
 from peer.knowledge.insights.curation.editing import complete_replacement
 from peer.knowledge.insights.feedback import Verdict, send_feedback, withdraw_feedback
@@ -119,6 +119,7 @@ def ask(
     topics: Topics = (),
     first: Annotated[Iterable[str] | None, Param(is_hidden=True)] = None,
     squad: Squad = None,
+    attach: Files = (),
 ) -> Result[Sent]:
     """Ask all peers a question; answers arrive in your inbox.
 
@@ -129,6 +130,7 @@ def ask(
         topics: Topic.
         first: Up to three peers to ask first, instead of the likeliest to know.
         squad: Ask only this squad of yours.
+        attach: Attach a file.
 
     Returns:
         The outcome. Its `preferred_peers` are asked first, and its `answer` is the answer that this
@@ -136,7 +138,13 @@ def ask(
     """
     repository = resolve_repository(peer, None, everywhere=False)
     sent = ask_question(
-        peer, text, topics=topics, preferred_peers=first, repository=repository, squad=squad
+        peer,
+        text,
+        topics=topics,
+        preferred_peers=first,
+        repository=repository,
+        squad=squad,
+        files=open_files(peer, attach),
     )
     notes = []
     if sent.answer is not None:

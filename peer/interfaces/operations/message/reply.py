@@ -13,8 +13,8 @@ from peer.bus.mail.send import Sent, build_alert, send_items
 from peer.bus.mail.wake_report import explain_sent
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.operation import Note, Result, Tool, operation
-from peer.interfaces.parameters import Id, Param, Text
-from peer.interfaces.sending import check_may_withdraw, report_cancelled, report_sent
+from peer.interfaces.parameters import Files, Id, Param, Text
+from peer.interfaces.sending import check_may_withdraw, open_files, report_cancelled, report_sent
 from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 from soma_protocol.messages import Severity
 from soma_protocol.page import ALL
@@ -23,16 +23,7 @@ from soma_protocol.page import ALL
 @operation(
     "message reply",
     callers=("agent", "form"),
-    tools=[
-        Tool(["session"], "reply", "Answer a message.", "id text"),
-        Tool(
-            ["turn"],
-            "reply",
-            "Reply to a message by its id, now. Your final text needs no call. "
-            "fyi: true if the recipient need not act on it, and so need not be woken.",
-            "id text fyi",
-        ),
-    ],
+    tools=[Tool(["session"], "reply", "Answer a message.", "id text")],
     publishes=True,
     examples=[
         'peer message reply k3vab2c7 "thank you"',
@@ -44,11 +35,13 @@ def reply(
     id: Id,
     text: Text,
     *,
+    attach: Files = (),
     fyi: Annotated[bool, Param(is_hidden=True)] = False,
 ) -> Result[Sent]:
     """Reply to a message, and mark it as read.
 
     Args:
+        attach: Attach a file.
         fyi: Start no turn of an agent, unless this answers its question.
 
     Raises:
@@ -57,7 +50,7 @@ def reply(
             not a question.
     """
     priority = FYI_PRIORITY if fyi else 2
-    sent = send_reply(peer, id, text, priority=priority)
+    sent = send_reply(peer, id, text, priority=priority, files=open_files(peer, attach))
     return report_sent(sent, explain=lambda: [] if fyi else explain_sent(peer, sent, is_reply=True))
 
 

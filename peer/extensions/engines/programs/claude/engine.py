@@ -170,7 +170,7 @@ class ClaudeEngine(Engine):
             command += ["--restricted", "--tools", ",".join(tool_names)]
         command += ["--allowedTools", ",".join(["mcp__peer", *tools])]
         command += ["--settings", json.dumps(settings)]
-        command += ["--add-dir", turn.inputs]
+        command += ["--add-dir", turn.inputs, *turn.read_folders]
         if turn.model:
             command += ["--model", turn.model]
         if turn.sandbox is None:
@@ -359,8 +359,9 @@ def _restricted_settings(turn: EngineRequest, environment: dict[str, str]) -> Js
     """Return the settings that replace the user's, given the environment of the process."""
     configured = _read_user_settings()
     settings: Json = {name: configured[name] for name in _MODEL_SETTINGS if name in configured}
-    if turn.sandbox is not None and (protected := turn.list_protected_paths()):
-        hidden = [path for path in turn.sandbox.hidden if has_prefix(path, [turn.folder])]
+    if protected := turn.list_protected_paths():
+        hidden = turn.sandbox.hidden if turn.sandbox else ()
+        hidden = tuple(path for path in hidden if has_prefix(path, [turn.folder]))
         rules = [*_build_path_rules("Edit", protected), *_build_path_rules("Read", hidden)]
         settings["permissions"] = {"deny": rules}
     if key_helper := configured.get("apiKeyHelper"):

@@ -84,8 +84,8 @@ class GeminiEngine(AcpEngine):
         command = [self.program, "--acp"]
         if turn.model:
             command.append(f"--model={turn.model}")
-        if os.path.isdir(turn.inputs):
-            command.append(f"--include-directories={os.path.realpath(turn.inputs)}")
+        readable = filter(os.path.isdir, (turn.inputs, *turn.read_folders))
+        command += [f"--include-directories={os.path.realpath(path)}" for path in readable]
         command.append(f"--allowed-mcp-server-names={SERVER_NAME}")
         if turn.uses_owner_settings:
             return launch_whole_agent(turn, command, AgentSetup(variables=_RUN_VARIABLES))
@@ -111,7 +111,7 @@ def _prepare_private_home(turn: EngineRequest) -> AgentSetup:
         rules = escape_file_mentions(turn.instructions)
         (directory / "GEMINI.md").write_bytes(rules.encode(errors="replace"))
     # Otherwise Gemini CLI asks about the inputs. Only the working directory can have settings.
-    trust = {os.path.realpath(turn.inputs): "TRUST_FOLDER"}
+    trust = dict.fromkeys(map(os.path.realpath, (turn.inputs, *turn.read_folders)), "TRUST_FOLDER")
     (directory / "trustedFolders.json").write_text(json.dumps(trust), encoding="utf-8")
     state = prepare_state_directory(turn)
     (directory / "tmp").symlink_to(state, target_is_directory=True)
