@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import shlex
 import shutil
 from pathlib import Path
 
@@ -56,7 +57,7 @@ def write_file(agent: str, path: Path, text: str) -> ToolCall:
 def read_file(agent: str, path: Path) -> ToolCall:
     return {
         "claude": ToolCall("Read", {"file_path": str(path)}),
-        "codex": shell_call("codex", f"cat {path}"),
+        "codex": shell_call("codex", f"cat {shlex.quote(str(path))}"),
         "api": ToolCall("read_file", {"path": str(path)}),
         "gemini": ToolCall("read_file", {"file_path": str(path)}),
         "opencode": ToolCall("read", {"filePath": str(path)}),
