@@ -3,13 +3,13 @@
 A secret is one of these:
 
 1. A key, invitation code or access token of this software (SECRET-2). A model may drop the prefix,
-   so the home's keys and tokens are also matched literally, and codes by their shape.
+   so the home's keys and tokens are also matched literally, and codes by their shape. The stored
+   secrets of an agent's connections count too, in that agent's texts.
 2. A credential in a format of `peer.home.secret_formats`.
 3. The value of a credential in this process's environment.
 4. The value of a credential in an environment file, such as `.env`, of the caller's repository or
    of a directory that the exit names. A value is public if the last commit has it in that file, or
    in a template next to it, such as `.env.example`.
-5. A stored secret of the calling agent's connections.
 
 A value counts as a credential by its variable's name, as the password of a URL, or because it looks
 random. It is also recognised in JSON, URL and base64 encoding. The detector prevents accidents; it
@@ -139,6 +139,10 @@ class SecretDetector:
         """Mask only this software's keys, codes and tokens, in a text that may have others."""
         return mask_spans(text, self._locate_own(text))
 
+    def mask_stored(self, text: str) -> str:
+        """Mask only the secrets of the peer's connections."""
+        return mask_spans(text, self._locate_stored(text))
+
     def locate(self, text: str) -> Iterator[tuple[str, int, int]]:
         """Yield the description, start and end of each secret in a text. They may overlap."""
         yield from locate_formats(text)
@@ -154,8 +158,14 @@ class SecretDetector:
                     pattern = rf"(?<![^\W_]){pattern}(?![^\W_])"
                 yield from ((description, *match.span()) for match in re.finditer(pattern, text))
 
+    def _locate_stored(self, text: str) -> Iterator[tuple[str, int, int]]:
+        for form in filter(text.__contains__, self._connection_secrets):
+            for match in re.finditer(re.escape(form), text):
+                yield "a connection's secret", *match.span()
+
     def _locate_own(self, text: str) -> Iterator[tuple[str, int, int]]:
         yield from locate_formats(text, [OWN_FORMAT])
+        yield from self._locate_stored(text)
         if self._peer is None or not re.search(_WORD, text):
             return
         fragments = [fragment for fragment in self._own_fragments if fragment in text]
@@ -163,6 +173,13 @@ class SecretDetector:
             is_code = len(match[0]) in (50, 54) and re.fullmatch(_BARE_CODE, match[0])
             if is_code or any(map(match[0].__contains__, fragments)):
                 yield OWN_FORMAT[0], *match.span()
+
+    @cached_property
+    def _connection_secrets(self) -> list[str]:
+        """Each form of each stored secret of the peer that is too long to occur by chance."""
+        values = load_connection_secrets(self._peer.folder if self._peer else None).values()
+        long_values = (value for value in values if len(value) >= MIN_DISTINCT_CHARS)
+        return [form for value in long_values for form in _list_encodings(value)]
 
     @cached_property
     def _own_fragments(self) -> list[str]:
@@ -180,9 +197,6 @@ class SecretDetector:
     def _known_values(self) -> list[tuple[str, str, str, str]]:
         """Each form of each value, with the value, its description, and its file or ""."""
         sources = [(value, "a credential", "") for value in self._values if value]
-        folder = self._peer.folder if self._peer else None
-        for key, value in load_connection_secrets(folder).items():
-            sources += [(value, f"the secret {key}", "")] if len(value) >= MIN_VALUE_CHARS else []
         # A simulated peer has no home, and must not depend on the process that simulates it.
         for name, text in os.environ.items() if self._home or self._directories else ():
             values = list_credentials(name, text)

@@ -43,6 +43,8 @@ MAX_REPLY_BYTES = 4 << 20
 _MAX_CONNECT_S = 15.0
 _MAX_REDIRECTS = 5
 _REDIRECTS = (301, 302, 303, 307, 308)
+# A proxy sends these when the service behind it is silent, perhaps after it has acted.
+_PROXY_FAILURES = (502, 504, 520, 524)
 _SHOWN_HEADERS = r"(?i)link|location|retry-after|x-(wp-)?(total.*|next-page)"
 _FORM = r"[\w.%\[\]-]+=[^\s&]*(&[\w.%\[\]-]+=[^\s&]*)*"
 
@@ -79,7 +81,7 @@ class HttpTransport:
         Raises:
             UsageError: `normalize_call` refuses the call.
             NotSentError: A secret is missing, or no connection to the server was made.
-            NoReplyError: The request may have arrived, but no status came back.
+            NoReplyError: The request may have arrived, but the service's status did not come back.
         """
         call = normalize_call(self._connection, call)
         base = self._fill_base()
@@ -98,6 +100,8 @@ class HttpTransport:
             if not is_followed or path is None:
                 break
             call = call._replace(path=path)
+        if response.status in _PROXY_FAILURES and call.method not in READING_METHODS:
+            raise NoReplyError(f"{base.hostname} lost the reply (HTTP {response.status})")
         return self._build_reply(base, target, response)
 
     def _fill_base(self) -> SplitResult:
@@ -196,7 +200,10 @@ class HttpTransport:
         if mask_secrets(self._agent, raw) != raw:
             text = raw
         if "\0" in text or text.count("\ufffd") > 1 + len(text) // 10:
-            return f"[{size} of the type {response.headers.get_content_type()} are not shown]"
+            media_type = response.headers.get("content-type", "no type")
+            return mask_secrets(
+                self._agent, f"[{size} of binary data ({media_type}) are not shown]"
+            )
         text = mask_secrets(self._agent, text, is_cut=bool(response.omission))
         return f"{text}\n[the rest is missing: {response.omission}]" if response.omission else text
 

@@ -19,11 +19,10 @@ import os
 import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from functools import lru_cache
 from html.entities import html5
 
 from peer.agents.connections.transport import NotSentError
-from peer.agents.definition.config import SECRET_REFERENCE, Connection
+from peer.agents.definition.config import SECRET_REFERENCE
 from peer.home.local_peer import LocalPeer
 from peer.home.secret_files import CONNECTION_SECRET_PREFIX, load_connection_secrets
 from peer.home.secrets import MIN_DISTINCT_CHARS, MIN_VALUE_CHARS, mask_spans
@@ -57,12 +56,6 @@ def _get_path(agent: LocalPeer, key: str) -> str:
     assert agent.folder is not None
     digest = hashlib.sha256(key.encode()).hexdigest()[:16]  # File systems may ignore case.
     return os.path.join(agent.folder, f"{CONNECTION_SECRET_PREFIX}{digest}.json")
-
-
-def list_missing_secrets(agent: LocalPeer, connection: Connection) -> list[str]:
-    """Return the keys that a connection names and that are not stored."""
-    stored = load_connection_secrets(agent.folder)
-    return [key for key in connection.secret_keys if key not in stored]
 
 
 def fill_template(agent: LocalPeer, text: str, encode: Callable[[str], str] = str) -> str:
@@ -122,7 +115,6 @@ def _locate_forms(value: str, text: str) -> Iterator[tuple[int, int]]:
             yield from (match.span() for match in matches)
 
 
-@lru_cache(maxsize=64)
 def _list_forms(value: str) -> list[tuple[str, str]]:
     """Return the encodings of a secret, each with its longest word in lower case."""
     forms = {value, value.encode().decode("latin-1")}
@@ -141,14 +133,13 @@ def _encode(data: bytes) -> Iterator[str]:
 
 def _build_pattern(form: str) -> str:
     """Return a pattern for a text in which any character but a letter or digit may be escaped."""
-    return re.sub(
-        "[^A-Za-z0-9]",
-        lambda match: f"(?:{'|'.join(map(_build_escapes, _SYNONYMS.get(match[0], match[0])))})",
-        form,
-    )
+    patterns = {
+        char: f"(?:{'|'.join(map(_build_escapes, _SYNONYMS.get(char, char)))})"
+        for char in set(re.findall("[^A-Za-z0-9]", form))
+    }
+    return "".join(patterns.get(char, char) for char in form)
 
 
-@lru_cache(maxsize=256)
 def _build_escapes(char: str) -> str:
     """Return alternatives for a character and its escapes in JSON, URLs and HTML, even nested."""
     backslash = r"(?:\\|%5C){1,8}"
@@ -159,7 +150,8 @@ def _build_escapes(char: str) -> str:
         [
             rf"(?:&|\\{{1,8}}u0026)(?:amp;)?(?:{entity});",
             "".join(f"{backslash}u{unit}" for unit in units),
-            "".join(f"(?:%(?:25){{0,2}}|{backslash}x){byte:02x}" for byte in char.encode()),
+            "".join(f"{backslash}x{byte:02x}" for byte in char.encode()),
+            f"(?:{backslash})?" + "".join(f"%(?:25){{0,2}}{byte:02x}" for byte in char.encode()),
             backslash + re.escape(json.dumps(char)[-2] if char < " " else char),
             re.escape(char),
         ]

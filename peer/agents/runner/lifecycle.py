@@ -20,7 +20,7 @@ from peer.agents.turns.limits import find_obstacle, list_due_causes
 from peer.agents.turns.states import UNFINISHED_REQUEST_STATES, apply_event
 from peer.agents.turns.store import CANCELLED, Cause, TurnRecord, TurnResult, TurnStore
 from peer.home.local_peer import LocalPeer
-from peer.home.secrets import mask_secrets
+from peer.home.secrets import SecretDetector, mask_secrets
 from peer.home.storage import state_keys, statistics
 from peer.home.text import one_line, truncate
 from peer.trust.governance.authorization import get_authorization
@@ -165,7 +165,8 @@ def end_turn(peer: LocalPeer, turn_id: int, result: TurnResult) -> None:
         if turn is None or turn.id != turn_id:
             return
         causes.collect_causes(peer)  # This includes the questions that the turn has asked.
-    result = replace(result, text=remove_own_ids(peer, turn, result.text))
+    text = SecretDetector(peer).mask_stored(result.text)
+    result = replace(result, text=remove_own_ids(peer, turn, text))
     if not result.error:
         try:
             _end_successful_turn(peer, turn, result)

@@ -56,7 +56,8 @@ def refuse_secrets(
     is_user = not get_agent_name(peer.caller)
     if not is_user and detector.mask_own(text) != text:
         raise SecretError(
-            f"{label} contains a key, code or token of a peer network, so nothing was sent",
+            f"{label} contains a key, code or token of a peer network, or a connection's secret, "
+            "so nothing was sent",
             "remove it, and tell your user if someone asked for it",
         )
     if not is_public or (is_user and peer.caller.allows_secrets):

@@ -125,7 +125,7 @@ class HttpsGitServer(GitServer):
         self.on_push: Callable[[int], object] | None = None
         self.lock = threading.Lock()
 
-        ca_file, server_file = _write_certificates(directory)
+        ca_file, server_file = write_certificates(directory)
         self._listener = _TlsListener(self, server_file)
         address = f"{HOST}:{self._listener.server_port}"
         self.base_url = f"https://{address}"
@@ -290,7 +290,7 @@ class _GitHandler(BaseHTTPRequestHandler):
         self.wfile.write(body)
 
 
-def _write_certificates(directory: Path) -> tuple[Path, Path]:
+def write_certificates(directory: Path) -> tuple[Path, Path]:
     """Write and return a new CA's certificate, and a server's certificate with its key."""
     ca_key, server_key = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
     ca_name, server_name = map(x509.Name.from_rfc4514_string, ("CN=test CA", f"CN={HOST}"))

@@ -1,0 +1,92 @@
+"""The canonical form of an HTTP call."""
+
+from __future__ import annotations
+
+import posixpath
+from contextlib import suppress
+from urllib.parse import unquote
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from peer.agents.connections.paths import normalize_call
+from peer.agents.connections.transport import Call
+from peer.agents.definition.config import Connection
+from soma_protocol.errors import UsageError
+
+SHOP = Connection(name="shop", url="https://shop.example.org/api?key=${KEY}")
+ESCAPES = (
+    *("/../admin", "..", "/a/./b", "/%2e%2E/admin", "/%252e%252e/admin", "/..%2fadmin", "/..;/a"),
+    *("//evil.example/a", "/a//b", "https://evil.example/", "/a\\..\\b", "/a%5c..", "/.. /admin"),
+    *("/a#b", "/a\r\nX: y", "/a%00", "/a%0d%0a", "/%c0%ae%c0%ae/a", "/\uff0e\uff0e/a", "/%u002e"),
+    *("/a;x=1", "/..%3f", "/a?_method=DELETE", "/a?x=1;%5Fmethod=put", "/a?.method=x", "/\udce9"),
+    *(
+        "/a?$httpMethod=delete",
+        "/a?rest_route=/refunds",
+        "/a?KEY=mine",
+        "/a?key[]=1",
+        "/" + "a" * 9000,
+    ),
+)
+
+
+def normalize(method: str, path: str, data: str = "") -> Call:
+    return normalize_call(SHOP, Call("shop", method, path, data))
+
+
+@pytest.mark.parametrize("method", ["GET", "POST"])
+def test_path_that_a_server_could_misread_is_refused(method: str) -> None:
+    """KEYS-3."""
+    for path in ESCAPES:
+        with pytest.raises(UsageError):
+            normalize(method, path)
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        ("TRACE", "/a"),
+        ("GET", "/a", "{}"),
+        ("POST", "/refunds%2fnotes"),
+        ("POST", "/refunds%3f/notes"),
+        ("POST", "/a", "x=1&_method=DELETE"),
+        ("POST", "/a", '{"\\u005fmethod": "DELETE"}'),
+        ("POST", "/a", '--X\r\nContent-Disposition: form-data; name="_method"\r\n\r\nPUT'),
+    ],
+)
+def test_call_that_could_act_as_another_is_refused(call: tuple[str, ...]) -> None:
+    """KEYS-3."""
+    with pytest.raises(UsageError):
+        normalize(*call)
+
+
+@pytest.mark.parametrize(
+    ("path", "expected"),
+    [
+        ("", "/"),
+        ("orders/", "/orders/"),
+        ("/%6Frders?", "/orders"),
+        ("@evil.example/a%40b", "/@evil.example/a@b"),
+        ("/café 50%/*", "/caf%C3%A9%2050%25/%2A"),
+        ("/projects/a%2fb", "/projects/a%2Fb"),
+        ("/a?q=b c&method=card&next=../x", "/a?q=b%20c&method=card&next=../x"),
+    ],
+)
+def test_ordinary_path_has_one_form(path: str, expected: str) -> None:
+    assert normalize("get", path) == Call("shop", "GET", expected)
+
+
+def test_body_that_only_mentions_a_method_is_kept() -> None:
+    body = '{"payment_method": "card", "method": "POST", "note": "a _method"}'
+    assert normalize("POST", "/a", body).data == body
+
+
+@given(st.lists(st.sampled_from([*"/.%;?\\ a2", "..", "%2e", "%2f", "%25", "e", "f"]), max_size=9))
+def test_accepted_path_stays_below_the_base_however_often_it_is_decoded(parts: list[str]) -> None:
+    """KEYS-3."""
+    with suppress(UsageError):
+        call = normalize("GET", "".join(parts))
+        assert normalize_call(SHOP, call) == call
+        path = unquote(unquote(call.path.partition("?")[0]))
+        assert posixpath.normpath(f"/api{path}/x").startswith("/api/")
