@@ -23,4 +23,5 @@ class Extension(Manifest):
     setup_steps = {"sandbox": "setup_step:EngineSetup"}
     tools = {"turn": "gateway.tools:add_tools", "task": "gateway.tools:add_tools"}
     runners = {"engine": "turns.engine:run_engines"}
+    transports = {"mcp": "mcp_client.transport:McpTransport"}
     options = {"agent add": "turns.command_options:options"}

@@ -8,7 +8,7 @@ command runs under Anthropic's sandbox-runtime (`srt`), as `launch` describes.
 - `projects` and `exclusions` keep the projects and settings among the toolchains out of it.
 - `account_paths` lists the relocated logins that the policy hides.
 - `kernel_settings` keeps `/proc/sys` read-only for the user root.
-- `ports` connects a sandbox to the approved ports of this machine.
+- `ports` connects a sandbox to the approved ports of this machine, and `endpoints` to remote ones.
 - `probe` tests whether the sandbox works on this machine, and installs `srt`.
 - `shims` keeps version managers from obeying files in an agent's directory.
 - `spawn` starts a process with `work.wrap`, and selects the environment of an unconfined one.

@@ -8,6 +8,7 @@ Codex have no option for a later mount, but they all find `bwrap` on PATH, so a 
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from pathlib import Path
 
 from peer.platform.programs import find_program
@@ -16,14 +17,14 @@ from peer.platform.system import get_user_id
 
 CORE_PATTERN = "/proc/sys/kernel/core_pattern"
 READ_ONLY_MOUNT = ("--ro-bind", "/proc/sys", "/proc/sys")
-# The mount goes before the first `--`, which ends the options.
+# They go before the first `--`, which ends the options.
 _WRAPPER = """#!/bin/sh
 is_added=
 for argument do
   shift
   if [ "$argument" = -- ] && [ -z "$is_added" ]; then
     is_added=1
-    set -- "$@" {mount}
+    set -- "$@" {options}
   fi
   set -- "$@" "$argument"
 done
@@ -41,12 +42,17 @@ def protect_kernel_settings(directory: str, search_path: str) -> dict[str, str]:
     Raises:
         OSError: The wrapper cannot be written.
     """
-    bubblewrap = find_program("bwrap")
-    if bubblewrap is None or get_user_id() != 0:
+    return wrap_bubblewrap(directory, search_path, READ_ONLY_MOUNT) if get_user_id() == 0 else {}
+
+
+def wrap_bubblewrap(directory: str, search_path: str, options: Sequence[str]) -> dict[str, str]:
+    """Install a wrapper that adds options after all others. See `protect_kernel_settings`."""
+    bubblewrap = find_program("bwrap", search_path)
+    if bubblewrap is None:
         return {}
     os.mkdir(directory)
     wrapper = Path(directory, "bwrap")
-    script = _WRAPPER.format(mount=join_posix(READ_ONLY_MOUNT), bubblewrap=quote_posix(bubblewrap))
+    script = _WRAPPER.format(options=join_posix(options), bubblewrap=quote_posix(bubblewrap))
     wrapper.write_bytes(os.fsencode(script))
     wrapper.chmod(0o700)
     return {"PATH": os.pathsep.join([directory, search_path])}

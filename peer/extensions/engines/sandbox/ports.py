@@ -13,6 +13,7 @@ import socket
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
+from ipaddress import IPv4Address
 from threading import BoundedSemaphore, Thread
 
 from peer.platform.shell import quote_posix
@@ -23,6 +24,7 @@ CAN_FORWARD_PORTS = sys.platform == "linux"
 LOOPBACK_HOSTS = ("localhost", "127.0.0.1", "::1")
 MAX_CONNECTIONS = 256  # Per port. Further connections are closed at once.
 _CHUNK_BYTES = 1 << 16
+_LOCALHOST = IPv4Address("127.0.0.1")
 
 
 def build_listener_script(control: str, ports: Sequence[int]) -> str:
@@ -32,38 +34,43 @@ def build_listener_script(control: str, ports: Sequence[int]) -> str:
         control: The sandbox's control directory.
         ports: The approved ports.
     """
-    statements = []
-    for port in ports:
-        target = quote_posix(f"UNIX-CONNECT:{_locate_socket(control, port)}")
-        options = f"{port},fork,reuseaddr,backlog={MAX_CONNECTIONS}"
-        is_listening = f"grep -q ' 0100007F:{port:04X} 00000000:0000 0A ' /proc/net/tcp"
-        # The subshell keeps the listeners out of reach of the command's `wait`. The option -t lets
-        # a slow server answer a client that has finished sending.
-        statements.append(
-            f"{is_listening} || (\n"
-            f"  socat -t 600 'TCP6-LISTEN:{options},bind=[::1]' {target} &\n"
-            f"  socat -t 600 TCP4-LISTEN:{options},bind=127.0.0.1 {target} &\n"
-            f"  for step in $(seq 500); do {is_listening} && break; sleep 0.02; done\n"
-            ") </dev/null >/dev/null 2>&1\n"
-        )
-    return "".join(statements)
+    return "".join(build_listener(locate_socket(control, port), _LOCALHOST, port) for port in ports)
+
+
+def build_listener(path: str, address: IPv4Address, port: int) -> str:
+    """Return shell statements that connect a port of a loopback address to a relay's socket."""
+    target = quote_posix(f"UNIX-CONNECT:{path}")
+    options = f"{port},fork,reuseaddr,backlog={MAX_CONNECTIONS}"
+    entry = f"{int.from_bytes(address.packed, sys.byteorder):08X}:{port:04X}"
+    is_listening = f"grep -q ' {entry} 00000000:0000 0A ' /proc/net/tcp"
+    ipv6 = f"  socat -t 600 'TCP6-LISTEN:{options},bind=[::1]' {target} &\n"
+    # The subshell keeps the listeners out of reach of the command's `wait`. The option -t lets
+    # a slow server answer a client that has finished sending.
+    return (
+        f"{is_listening} || (\n"
+        f"{ipv6 if address == _LOCALHOST else ''}"
+        f"  socat -t 600 TCP4-LISTEN:{options},bind={address} {target} &\n"
+        f"  for step in $(seq 500); do {is_listening} && break; sleep 0.02; done\n"
+        ") </dev/null >/dev/null 2>&1\n"
+    )
 
 
 @contextmanager
-def relay_port(control: str, port: int) -> Iterator[None]:
+def relay_port(path: str, host: str, port: int) -> Iterator[None]:
     """Relay the connections of a sandbox's listener to the real port during the `with` block.
 
     Args:
-        control: The sandbox's control directory, in which the Unix socket is created.
+        path: The Unix socket to create, in the sandbox's control directory.
+        host: The approved host.
         port: The approved port.
 
     Raises:
         OSError: The socket cannot be created.
     """
     with create_unix_socket() as listener:
-        listener.bind(_locate_socket(control, port))
+        listener.bind(path)
         listener.listen(MAX_CONNECTIONS)
-        thread = Thread(target=_accept_connections, args=(listener, port), daemon=True)
+        thread = Thread(target=_accept_connections, args=(listener, host, port), daemon=True)
         thread.start()
         try:
             yield
@@ -72,17 +79,18 @@ def relay_port(control: str, port: int) -> Iterator[None]:
             thread.join()
 
 
-def _locate_socket(control: str, port: int) -> str:
+def locate_socket(control: str, port: int) -> str:
+    """Return the path of the socket that leads to a port of this machine."""
     return os.path.join(control, f"port-{port}")
 
 
-def _accept_connections(listener: socket.socket, port: int) -> None:
+def _accept_connections(listener: socket.socket, host: str, port: int) -> None:
     """Relay each connection in its own thread, and end them all when the listener is shut down."""
     capacity = BoundedSemaphore(MAX_CONNECTIONS)
     open_sockets = set[socket.socket]()
 
     def relay(client: socket.socket) -> None:
-        with suppress(OSError), client, socket.create_connection(("localhost", port)) as server:
+        with suppress(OSError), client, socket.create_connection((host, port)) as server:
             open_sockets.update((client, server))
             upload = Thread(target=_copy_stream, args=(client, server), daemon=True)
             upload.start()

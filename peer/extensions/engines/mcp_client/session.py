@@ -1,0 +1,223 @@
+"""Hold one session with an MCP server, in a thread that has its own event loop.
+
+Only tool calls pass. The client offers no sampling, roots or elicitation, so a server cannot ask
+for anything in return. A call counts as not sent only if that is certain.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import logging
+import math
+from collections.abc import Callable, Coroutine
+from concurrent.futures import CancelledError, Future
+from contextlib import AbstractContextManager, AsyncExitStack, suppress
+from threading import Thread
+from typing import Any, Protocol, TypeVar
+
+import anyio
+from mcp import Client, MCPError, types
+from mcp.shared.exceptions import ConnectionClosedError, RequestTimeoutError, SessionNotFoundError
+from mcp_types.version import MODERN_PROTOCOL_VERSIONS
+
+from peer.agents.connections.transport import (
+    NoReplyError,
+    NotSentError,
+    Reply,
+    Tool,
+    ToolListing,
+)
+from soma_protocol.errors import SomaError
+
+START_TIMEOUT_S = 180  # The command may first download the server, as `npx` does.
+CALL_TIMEOUT_S = 120
+_PING_TIMEOUT_S = 2
+_STOP_TIMEOUT_S = 5
+_JOIN_TIMEOUT_S = 30
+_MAX_PAGES = 100
+# The SDK uses these codes for a reply that it could not read.
+_UNREADABLE_CODES = (types.PARSE_ERROR, types.INVALID_REQUEST)
+CallResult = types.CallToolResult | types.InputRequiredResult
+T = TypeVar("T")
+
+# The SDK would log URLs and invalid output, which may hold secrets.
+for _name in ("mcp", "client", "httpx2", "httpcore2"):
+    logging.getLogger(_name).addHandler(logging.NullHandler())
+    logging.getLogger(_name).propagate = False
+
+
+class Server(Protocol):
+    """The part of a session that differs between a program and a URL."""
+
+    async def open_client(self, stack: AsyncExitStack) -> Client:
+        """Return a client that has completed its handshake, and ends with the stack."""
+
+    async def watch_call(self, call: Coroutine[Any, Any, CallResult]) -> CallResult:
+        """Await a call. If it fails, raise `NotSentError` or `NoReplyError` where that is known."""
+
+    def explain_failure(self, error: BaseException) -> NotSentError:
+        """Return the reason why a session did not open, with the fix."""
+
+
+class Session:
+    """A session, which starts to open at once. Any thread may use it."""
+
+    def __init__(self, open_server: Callable[[], AbstractContextManager[Server]]) -> None:
+        self._listing = Future[ToolListing]()
+        self._client: Client | None = None
+        self._loop = asyncio.new_event_loop()
+        self._stopping = asyncio.Event()
+        self._thread = Thread(target=self._run, args=(open_server,), daemon=True)
+        self._thread.start()
+
+    def wait_until_open(self) -> ToolListing:
+        """Return the server's tools, or raise `NotSentError` if the session does not open."""
+        return self._listing.result()
+
+    def is_alive(self) -> bool:
+        """Return whether the session has opened, and the server still knows it."""
+        try:
+            return self._submit(self._ping(), _PING_TIMEOUT_S)
+        except (NotSentError, CancelledError, TimeoutError):
+            return False
+
+    def call_tool(self, name: str, arguments: dict[str, Any]) -> Reply:
+        """Make a call once, or raise `NotSentError` or `NoReplyError`."""
+        try:
+            return self._submit(self._call_tool(name, arguments), CALL_TIMEOUT_S)
+        except (CancelledError, TimeoutError):
+            raise NoReplyError("the session with the server ended during the call") from None
+
+    def stop(self) -> None:
+        """End the session and any program, even while they start."""
+        with suppress(RuntimeError):  # The loop is closed already.
+            self._loop.call_soon_threadsafe(self._stopping.set)
+        self._thread.join(_JOIN_TIMEOUT_S)
+
+    def _submit(self, work: Coroutine[Any, Any, T], timeout_s: float) -> T:
+        try:
+            future = asyncio.run_coroutine_threadsafe(work, self._loop)
+        except RuntimeError:
+            work.close()
+            raise NotSentError("the session with the server has ended") from None
+        return future.result(timeout_s + _STOP_TIMEOUT_S)
+
+    def _run(self, open_server: Callable[[], AbstractContextManager[Server]]) -> None:
+        failure = NotSentError("the connection was closed while the server started")
+        try:
+            with open_server() as server, asyncio.Runner(loop_factory=lambda: self._loop) as runner:
+                self._server = server
+                if error := runner.run(self._supervise()):
+                    failure = server.explain_failure(unwrap_error(error))
+        except SomaError as error:
+            failure = NotSentError(error.problem, error.remedy)
+        except OSError as error:
+            failure = NotSentError(f"the server cannot start ({error})", "correct its command")
+        finally:
+            self._loop.close()
+            if not self._listing.done():
+                self._listing.set_exception(failure)
+
+    async def _supervise(self) -> BaseException | None:
+        """Hold the session until it is stopped, and return any error that has ended it."""
+        holding = asyncio.create_task(self._hold())
+        stopping = asyncio.create_task(self._stopping.wait())
+        await asyncio.wait([holding, stopping], return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait([holding], timeout=_STOP_TIMEOUT_S if self._listing.done() else 0)
+        return holding.exception() if holding.done() and not holding.cancelled() else None
+
+    async def _hold(self) -> None:
+        """Open and close the client, which the SDK must do in the same task."""
+        with anyio.fail_after(START_TIMEOUT_S) as scope:
+            async with AsyncExitStack() as stack:
+                client = await self._server.open_client(stack)
+                listing = ToolListing(await _list_tools(client), client.instructions or "")
+                scope.deadline = math.inf
+                self._client = client
+                stack.callback(setattr, self, "_client", None)
+                self._listing.set_result(listing)
+                await self._stopping.wait()
+
+    async def _ping(self) -> bool:
+        if (client := self._client) is None:
+            return False
+        if client.protocol_version in MODERN_PROTOCOL_VERSIONS:  # These have no state to lose.
+            return True
+        ping = asyncio.wait_for(client.session.send_ping(), _PING_TIMEOUT_S)
+        [outcome] = await asyncio.gather(ping, return_exceptions=True)
+        # A server that is busy, or does not know this request, is still there.
+        return not isinstance(outcome, ConnectionClosedError | SessionNotFoundError)
+
+    async def _call_tool(self, name: str, arguments: dict[str, Any]) -> Reply:
+        if (client := self._client) is None:
+            raise NotSentError("the session with the server has ended")
+        # `Client.call_tool` would send some calls again.
+        call = client.session.call_tool(name, arguments, allow_input_required=True)
+        watched = self._server.watch_call(asyncio.wait_for(call, CALL_TIMEOUT_S))
+        [outcome] = await asyncio.gather(watched, return_exceptions=True)
+        if isinstance(outcome, types.CallToolResult):
+            return _convert_result(outcome)
+        if isinstance(outcome, types.InputRequiredResult):
+            return Reply("The server asks for further input, which cannot be given.", is_error=True)
+        if isinstance(outcome, NotSentError | NoReplyError):
+            raise outcome
+        if isinstance(outcome, TimeoutError | RequestTimeoutError):
+            raise NoReplyError(f"the server did not answer within {CALL_TIMEOUT_S} s")
+        if isinstance(outcome, ConnectionClosedError):
+            raise NoReplyError("the connection to the server was lost during the call")
+        if isinstance(outcome, MCPError) and outcome.code not in _UNREADABLE_CODES:
+            return Reply(outcome.message, is_error=True)
+        # The details of a validation error quote shortened values, in which no secret is found.
+        raise NoReplyError(f"the server's reply is invalid ({type(outcome).__name__})")
+
+
+def unwrap_error(error: BaseException) -> BaseException:
+    """Return the first error in any groups of errors."""
+    while isinstance(error, BaseExceptionGroup):
+        error = error.exceptions[0]
+    return error
+
+
+def describe_error(error: BaseException) -> str:
+    """Return a phrase for an error during the start of a session."""
+    if isinstance(error, TimeoutError):
+        return f"it did not answer within {START_TIMEOUT_S} s"
+    if isinstance(error, ValueError):
+        return "its reply is invalid"
+    return str(error) or type(error).__name__
+
+
+async def _list_tools(client: Client) -> list[Tool]:
+    tools = {}
+    cursor = None
+    for _ in range(_MAX_PAGES):
+        page = await client.list_tools(cursor=cursor)
+        for tool in page.tools:
+            is_read_only = bool(tool.annotations and tool.annotations.read_only_hint)
+            description = tool.description or ""
+            tools[tool.name] = Tool(tool.name, description, tool.input_schema, is_read_only)
+        if not (cursor := page.next_cursor):
+            return list(tools.values())
+    raise SomaError(f"its list of tools has more than {_MAX_PAGES} pages")
+
+
+def _convert_result(result: types.CallToolResult) -> Reply:
+    texts = []
+    images = []
+    for block in result.content:
+        if isinstance(block, types.TextContent):
+            texts.append(block.text)
+        elif isinstance(block, types.ImageContent):
+            images.append({"type": "image", "data": block.data, "mimeType": block.mime_type})
+        elif isinstance(block, types.ResourceLink):
+            texts.append(f"{block.name}: {block.uri}")
+        elif isinstance(block, types.AudioContent):
+            texts.append("[Audio is left out.]")
+        elif isinstance(block.resource, types.TextResourceContents):
+            texts.append(block.resource.text)
+        else:
+            texts.append(f"[The binary resource {block.resource.uri} is left out.]")
+    if not texts and result.structured_content is not None:
+        texts.append(json.dumps(result.structured_content, ensure_ascii=False))
+    return Reply("\n".join(texts), bool(result.is_error), images=images)
