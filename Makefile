@@ -50,7 +50,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help venv demo test test-changed test-integration test-extensions test-without test-slow test-latest coverage coverage-all model static \
         lint format format-check types layers sample \
         sample-is-current schemas reference docs bench sim years floods git-load bugs fuzz soak drives crash \
-        networks sandbox postgres gitea github-api behaviours acceptance agents windows check constraints clean
+        networks sandbox postgres gitea mail-server github-api behaviours acceptance agents windows check constraints clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*##  *\(.*\)/\1 \2/p' Makefile | \
@@ -186,6 +186,10 @@ postgres:  ## Install PostgreSQL with pgvector for the shared index's tests (nee
 gitea:  ## Install Gitea for the tests of issues and pull requests (needs micromamba)
 	test -x build/gitea/bin/gitea || micromamba create --quiet --yes \
 	  --prefix $(abspath build/gitea) --channel conda-forge gitea=1.25
+
+mail-server:  ## Install a published MCP server for the tests with a real mailbox (needs Dovecot)
+	test -x build/mail-server/bin/mcp-email-server || { $(PYTHON) -m venv build/mail-server && \
+	  build/mail-server/bin/pip install --quiet mcp-email-server==1.13.3; }
 
 github-api:  ## Install GitHub's API description for the tests of its adapter (needs npm)
 	npm install --silent --no-audit --no-fund --ignore-scripts --prefix build/github \

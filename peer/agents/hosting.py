@@ -353,7 +353,7 @@ def _store_config(host: LocalPeer, database: Home, definition: Definition) -> No
 def _get_runner(config: AgentConfig) -> tuple[object, ...]:
     """Return the options that decide whether a turn can start."""
     runner = (config.engines, config.command, config.function)
-    return (*runner, config.directory, config.is_unconfined, config.mcp_servers)
+    return (*runner, config.directory, config.is_unconfined)
 
 
 def plan_removal(host: LocalPeer, name: str, receive: Callable[[LocalPeer], bool]) -> AgentRemoval:

@@ -28,8 +28,6 @@ TURN_PROGRAM = "turn"  # The program name under which an agent's own turns write
 TURN_VARIABLE = "PEER_TURN"  # The path of the data of the turn that a process belongs to.
 TASK_VARIABLE = "PEER_TASK"  # The attempt that a process belongs to, as `ADDRESS/TASK:ATTEMPT`.
 RUN_VARIABLES = (TASK_VARIABLE, TURN_VARIABLE)  # Each process of a background run has one of these.
-TOOL_PROCESS_SUFFIX = "+tools"  # Follows its value in the processes of the run's MCP servers.
-GATEWAY_VARIABLE = "PEER_GATEWAY"  # The socket through which `peer mcp` reaches those servers.
 AGENT_VARIABLE = "PEER_AGENT"  # The address that an agent's processes send messages as.
 # These variables are set in the shells of agents.
 AGENT_MARKERS = (*RUN_VARIABLES, AGENT_VARIABLE, *PROGRAM_MARKERS, *FRAMEWORK_MARKERS)

@@ -92,7 +92,6 @@ class AgentConfig:
         timeout_ms: The limit on the duration of one turn.
         hosts: The hosts that an engine's commands may reach.
         ports: The local ports that they may reach.
-        mcp_servers: The directory's MCP servers that an engine may use, each as `NAME:HASH`.
         read_folders: The absolute paths, without links, of the folders that an engine may read.
         reads_web: Whether it may read public web pages.
         repositories: The absolute paths of the repositories in which it may add tasks.
@@ -115,7 +114,6 @@ class AgentConfig:
     timeout_ms: int = 30 * 60_000
     hosts: tuple[str, ...] = ()
     ports: tuple[int, ...] = ()
-    mcp_servers: tuple[str, ...] = ()
     read_folders: tuple[str, ...] = ()
     reads_web: bool = False
     repositories: tuple[str, ...] = ()

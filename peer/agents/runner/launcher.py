@@ -29,7 +29,7 @@ from peer.agents.turns.limits import build_agent_status, find_obstacle, list_due
 from peer.agents.turns.store import TurnRecord, TurnResult, TurnStore
 from peer.home import lock
 from peer.home.agent_facts import find_host_folder, list_agent_folders
-from peer.home.caller import TOOL_PROCESS_SUFFIX, TURN_VARIABLE
+from peer.home.caller import TURN_VARIABLE
 from peer.home.clock import sleep_ms
 from peer.home.environment import start_user_process
 from peer.home.extension_points import list_hooks
@@ -199,8 +199,7 @@ def end_dead_turn(peer: LocalPeer) -> None:
     with lock.try_acquire(peer.folder, TURN_LOCK) as acquired:
         if acquired:
             data_path = os.path.join(get_turn_folder(peer.folder, turn.id), DATA_FILE)
-            for name in (data_path, data_path + TOOL_PROCESS_SUFFIX):
-                kill_leftover_processes(peer.folder, name, TURN_VARIABLE)
+            kill_leftover_processes(peer.folder, data_path, TURN_VARIABLE)
             for hooks in list_hooks(TurnHooks):
                 hooks.clean_up(peer)
             end_turn(peer, turn.id, TurnResult(error=KILLED, is_killed=True))

@@ -21,7 +21,7 @@ class Extension(Manifest):
     }
     jobs = {"retention": "jobs:RETENTION"}
     setup_steps = {"sandbox": "setup_step:EngineSetup"}
-    tools = {"turn": "gateway.tools:add_tools", "task": "gateway.tools:add_tools"}
+    tools = {"turn": "tools:add_tools", "task": "tools:add_tools"}
     runners = {"engine": "turns.engine:run_engines"}
     transports = {"mcp": "mcp_client.transport:McpTransport"}
     options = {"agent add": "turns.command_options:options"}

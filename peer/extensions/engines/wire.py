@@ -12,8 +12,6 @@ MAX_REFUSALS = 8
 # A subject appears in suggested commands, so it has no quotes, wildcards or control characters.
 REFUSAL_SUBJECT = r"[A-Za-z0-9/_][A-Za-z0-9 /._@+,:=\u00c0-\u052f\u3041-\ud7a3-]{0,199}"
 POLICY_SUBJECT = "policy"  # Of a `private` refusal: everything that the sandbox withholds.
-MAX_TOOL_SERVERS = 8
-SERVER_NAME_PATTERN = r"[A-Za-z0-9][A-Za-z0-9_.-]{0,39}"
 
 Level = Literal["light", "normal", "hard"]
 LEVELS: Final[tuple[Level, ...]] = ("light", "normal", "hard")

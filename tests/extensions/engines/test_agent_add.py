@@ -105,20 +105,9 @@ def test_default_engine_is_not_written_and_stays_until_another_is_named(
 
 
 @pytest.mark.costly
-def test_only_its_own_option_approves_a_changed_server(laptop: Machine, file: Path) -> None:
-    def apply(command: str, *options: str) -> list[str]:
-        servers = {"mcpServers": {"mail": {"command": command}}}
-        (file.parent / ".mcp.json").write_text(json.dumps(servers))
-        return list(laptop(*ADD, "clerk", *options, "--yes", "--json").json["mcp_servers"])
-
-    approved = apply("cat", "--mcp", "mail", "--port", "8080", "--no-sandbox")
-    assert tomllib.loads(file.read_text()) == {"mcp": ["mail"], "ports": [8080], "sandbox": False}
-    assert apply("tac", "--budget", "2") == approved
-    file.unlink()
-    assert apply("tac") == approved
-    [omission] = laptop("agent", "show", "clerk", "--json").json["omissions"]
-    assert "`peer agent add clerk --mcp mail`" in omission
-    assert apply("tac", "--mcp", "mail") != approved
+def test_instructions_that_are_left_out_are_shown(laptop: Machine, file: Path) -> None:
+    laptop(*ADD, "clerk", "--port", "8080", "--no-sandbox", "--yes")
+    assert tomllib.loads(file.read_text()) == {"ports": [8080], "sandbox": False}
     (file.parent / "AGENTS.md").write_text("Be curious. " * 5_000)
     [omission] = laptop("agent", "show", "clerk", "--json").json["omissions"]
     assert "AGENTS.md" in omission

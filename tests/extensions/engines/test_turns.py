@@ -22,7 +22,7 @@ from peer.extensions.engines.sandbox.launch import Launch
 from peer.extensions.engines.sandbox.probe import SandboxProblem
 from peer.extensions.engines.turn_hooks import EngineTurnHooks
 from peer.extensions.engines.turns import engine, turn_run
-from peer.extensions.engines.turns.engine_options import approve_mcp_servers, check_engines
+from peer.extensions.engines.turns.engine_options import check_engines
 from peer.extensions.engines.turns.instructions import Instructions
 from peer.extensions.engines.turns.protection import protect_directory
 from peer.home.config.settings import build_settings
@@ -299,20 +299,6 @@ def test_no_engine_starts_without_a_sandbox(rig: Rig, monkeypatch: pytest.Monkey
     monkeypatch.setattr(engine, "find_sandbox_problem", lambda _: SandboxProblem("none", "add one"))
     rig.configure(is_unconfined=False)
     assert (rig.ask().is_postponed, rig.started) == (True, [])
-
-
-@pytest.mark.costly
-def test_changed_mcp_server_is_not_started_and_only_the_owner_is_told(rig: Rig) -> None:
-    path = rig.directory / ".mcp.json"
-    path.write_text(json.dumps({"mcpServers": {"docs": {"command": "old"}}}))
-    rig.configure(mcp_servers=approve_mcp_servers(str(rig.directory), ["docs"]))
-    path.write_text(json.dumps({"mcpServers": {"docs": {"command": "new"}}}))
-    assert "peer agent add clerk --mcp docs" in rig.ask().summary
-    rig.team.network.tick("clerk")
-    rig.team.network.tick(OWNER)
-    assert rig.team.read_inbox() == [("answer", "42")]
-    with pytest.raises(UsageError):
-        approve_mcp_servers(str(rig.directory), ["other"])
 
 
 @pytest.mark.parametrize("entry", ["unknown", "api", "first:", "first:two words"])

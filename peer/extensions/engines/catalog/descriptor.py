@@ -31,7 +31,6 @@ class AgentProgram:
     # The variables that it sets for its child processes.
     shell_variable = ""  # Shows only that no person is at the shell's terminal.
     pid_variable = ""  # Holds the session's process id, which a sandbox may hide otherwise.
-    project_variable = ""  # Stands for the top of the repository in `.mcp.json`.
     resume_command = ""  # Reopens the session whose id follows it.
     session_id_variable = ""  # Holds the session's id, if one process runs several sessions.
     session_variable_prefixes: Sequence[str] = ()  # A shared daemon must not inherit these.

@@ -162,7 +162,9 @@ def start_local_server(
             launch = Launch(command, state, allowed_environment(os.environ, allowed) | variables)
         # The variable finds its leftover processes, and denies it the owner's commands.
         name = f"{state}+{host.entropy.random_bytes(8).hex()}"
-        server = LocalServer(agent, *resolve_launch(host, launch, name, None, TURN_VARIABLE), control)
+        server = LocalServer(
+            agent, *resolve_launch(host, launch, name, None, TURN_VARIABLE), control
+        )
         with ExitStack() as tie:
             try:
                 tie.enter_context(tie_process_tree(server.process.pid))
@@ -173,7 +175,7 @@ def start_local_server(
 
 
 def _drop_writable_search_path(agents: Sequence[AgentConfig]) -> None:
-    """Keep this process from finding a program that an engine has written, such as a false `srt`."""
+    """Keep this process from finding a program that an engine has written."""
     os.environ["PATH"] = os.pathsep.join(
         entry
         for entry in os.get_exec_path()

@@ -9,8 +9,10 @@ from __future__ import annotations
 from collections.abc import Coroutine
 from contextlib import AsyncExitStack
 from contextvars import ContextVar
+from functools import partial
 from http import HTTPStatus
 from typing import Any
+from urllib.parse import quote
 
 import httpx2
 from mcp import Client, MCPError
@@ -88,7 +90,7 @@ class RemoteServer:
         """Fill in the secrets, or raise `NotSentError` if one is missing."""
         self._agent = agent
         self._connection = connection
-        self._url = fill_template(agent, connection.mcp_url)
+        self._url = fill_template(agent, connection.mcp_url, partial(quote, safe=""))
         self._headers = {name: fill_template(agent, text) for name, text in connection.headers}
         self._start = _Delivery()
 

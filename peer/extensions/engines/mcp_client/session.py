@@ -61,7 +61,7 @@ class Server(Protocol):
 
 
 class Session:
-    """A session, which starts to open at once. Any thread may use it."""
+    """A session, which starts to open at once."""
 
     def __init__(self, open_server: Callable[[], AbstractContextManager[Server]]) -> None:
         self._listing = Future[ToolListing]()

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
-from threading import Lock
 from typing import Any
 
 from peer.agents.connections.transport import Call, NotSentError, Reply, ToolListing
@@ -28,9 +27,6 @@ class McpTransport:
         self._host = host
         self._connection = connection
         self._session: Session | None = None
-        self._is_closed = False
-        self._opening = Lock()
-        self._closing = Lock()  # `close` must not wait for a slow start.
 
     def connect(self) -> ToolListing:
         """Open a session unless one is open, and return the tools. See `Transport`."""
@@ -42,24 +38,16 @@ class McpTransport:
         return self._open_session().call_tool(call.method, arguments)
 
     def close(self) -> None:
-        """End the session and any program. A call that is under way gets no reply."""
-        with self._closing:
-            self._is_closed = True
+        """End the session and any program."""
         if self._session:
             self._session.stop()
 
     def _open_session(self) -> Session:
-        with self._opening:
-            if self._session and self._session.is_alive():
-                return self._session
-            if self._session:
-                self._session.stop()
-            with self._closing:
-                if self._is_closed:
-                    raise NotSentError("the connection is closed")
-                self._session = session = Session(self._open_server)
-            session.wait_until_open()
-            return session
+        if not (self._session and self._session.is_alive()):
+            self.close()
+            self._session = Session(self._open_server)
+            self._session.wait_until_open()
+        return self._session
 
     @contextmanager
     def _open_server(self) -> Iterator[Server]:

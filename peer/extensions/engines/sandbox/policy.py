@@ -38,7 +38,12 @@ from peer.extensions.engines.sandbox.exclusions import Exclusions
 from peer.extensions.engines.sandbox.kernel_settings import protect_kernel_settings
 from peer.extensions.engines.sandbox.mirrors import Mirrors
 from peer.extensions.engines.sandbox.paths import find_innermost, has_prefix, match_paths
-from peer.extensions.engines.sandbox.ports import CAN_FORWARD_PORTS, LOOPBACK_HOSTS, locate_socket, relay_port
+from peer.extensions.engines.sandbox.ports import (
+    CAN_FORWARD_PORTS,
+    LOOPBACK_HOSTS,
+    locate_socket,
+    relay_port,
+)
 from peer.extensions.engines.sandbox.registries import REGISTRY_HOSTS
 from peer.extensions.engines.sandbox.secret_sources import list_secret_sources
 from peer.extensions.engines.sandbox.startup import build_link_script, build_startup_script
@@ -187,7 +192,11 @@ def open_sandbox(
         os.mkdir(scratch)
         os.mkdir(control)
         environment |= protect_kernel_settings(os.path.join(temporary, "b"), environment["PATH"])
-        forward_port = cache(lambda port: relays.enter_context(relay_port(locate_socket(control, port), "localhost", port)))
+        forward_port = cache(
+            lambda port: relays.enter_context(
+                relay_port(locate_socket(control, port), "localhost", port)
+            )
+        )
         for port in additions.ports:
             forward_port(port)
         home = _resolve_parent(additions.home) if additions.home else scratch

@@ -23,7 +23,6 @@ from peer.interfaces.cli.options import ExtraOptions
 )
 @click.option("--host", "hosts", multiple=True, metavar="HOST", help="Let the engine reach a host")
 @click.option("--port", "ports", multiple=True, metavar="N", help="Let it reach a local port")
-@click.option("--mcp", multiple=True, metavar="NAME", help="Let it use an MCP server of DIR")
 @click.option("--read", multiple=True, metavar="FOLDER", help="Let it read a folder; repeatable")
 @click.option(
     "--sandbox/--no-sandbox",
@@ -33,7 +32,7 @@ from peer.interfaces.cli.options import ExtraOptions
 def options(add_agent: Callable[..., None], invocation: Invocation, /, **values: Any) -> None:
     """Without --run or --python, an engine takes the turns, in the sandbox.
 
-    --host, --port and --mcp can be given several times. Each replaces its earlier list, and the
+    --host, --port and --read can be given several times. Each replaces its earlier list, and the
     value `none` empties that.
     """
     add_agent(invocation, **values)

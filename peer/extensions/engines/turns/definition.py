@@ -14,12 +14,9 @@ from peer.extensions.engines.sandbox.policy import list_private_paths
 from peer.extensions.engines.sandbox.probe import find_sandbox_problem
 from peer.extensions.engines.settings import WORK, check_host_names
 from peer.extensions.engines.turns.engine_options import (
-    approve_mcp_servers,
     check_engines,
     choose_default_engine,
-    format_approval,
     list_login_warnings,
-    read_mcp_servers,
 )
 from peer.extensions.engines.turns.instructions import Instructions
 from peer.home.local_peer import LocalPeer
@@ -53,21 +50,6 @@ def _parse_port(value: str | int) -> int:
     if not re.fullmatch("[1-9][0-9]{0,4}", str(value)) or int(value) > 65_535:
         raise UsageError(f"{str(value)[:80]!r} is not a port", "use a number from 1 to 65535")
     return int(value)
-
-
-def _get_server_name(approval: str) -> str:
-    return approval.rpartition(":")[0]
-
-
-def _approve_servers(names: Sequence[str], request: AgentRequest) -> tuple[str, ...]:
-    """Approve the servers that are new. Only `--mcp` approves a changed one again."""
-    approvals = {}
-    if request.previous and "mcp" not in request.options:
-        approvals = {_get_server_name(entry): entry for entry in request.previous.mcp_servers}
-    if not approvals.keys() >= set(names):
-        current = approve_mcp_servers(request.directory, names)
-        approvals = {_get_server_name(entry): entry for entry in current} | approvals
-    return tuple(approvals[name] for name in dict.fromkeys(names))
 
 
 def _parse_folders(texts: Sequence[str], request: AgentRequest) -> tuple[str, ...]:
@@ -128,15 +110,6 @@ class EngineDefinitionHooks(DefinitionHooks):
             convert_option=lambda ports, _: list(map(_parse_port, parse_grants(ports))),
         ),
         AgentKey(
-            "mcp",
-            "mcp_servers",
-            list[str],
-            '["mail"]',
-            parse=_approve_servers,
-            dump=lambda approvals, _: list(map(_get_server_name, approvals)),
-            convert_option=lambda names, _: parse_grants(names),
-        ),
-        AgentKey(
             "read",
             "read_folders",
             list[str],
@@ -175,7 +148,7 @@ class EngineDefinitionHooks(DefinitionHooks):
         return list_private_paths(host)
 
     def describe(self, host: LocalPeer, config: AgentConfig) -> Iterator[str]:
-        """Yield the limits of the sandbox, and the MCP servers."""
+        """Yield the limits of the sandbox."""
         if config.engines and not config.is_unconfined:
             yield "let it write only in its directory, and not to its instructions"
             targets = [
@@ -187,9 +160,6 @@ class EngineDefinitionHooks(DefinitionHooks):
             yield f"let its commands reach {', '.join(targets)}"
         for folder in config.read_folders if config.engines else ():
             yield f"let it read, and send to others, every file in {folder}"
-        if config.engines and config.mcp_servers:
-            names = map(_get_server_name, config.mcp_servers)
-            yield f"let it use the MCP servers {', '.join(names)}"
 
     def list_warnings(self, config: AgentConfig, request: AgentRequest) -> Iterable[str]:
         """Return the problems with the logins of new engines."""
@@ -197,18 +167,8 @@ class EngineDefinitionHooks(DefinitionHooks):
         return list_login_warnings(request.host, config) if is_new else ()
 
     def list_omissions(self, name: str, config: AgentConfig) -> Iterator[str]:
-        """Yield the instructions that are left out, and the MCP servers that have changed."""
+        """Yield the folders and instructions that are left out."""
         if not config.engines:
             return
         yield from filter(None, map(paths.find_folder_problem, config.read_folders))
         yield from Instructions(config.directory).omissions
-        try:
-            entries = read_mcp_servers(config.directory) if config.mcp_servers else {}
-        except UsageError as error:
-            yield str(error)
-            return
-        servers = {_get_server_name(approval): approval for approval in config.mcp_servers}
-        command = " --mcp ".join([f"peer agent add {name}", *servers])
-        for server, approval in servers.items():
-            if format_approval(server, entries.get(server)) != approval:
-                yield f"the MCP server {server} has changed; allow it with `{command}`"

@@ -47,7 +47,7 @@ def run_engines(turn: RunningTurn) -> TurnResult:
     """Run the agent's first available engine.
 
     Raises:
-        OSError: The directory cannot be protected, or an MCP gateway cannot be started.
+        OSError: The directory cannot be protected.
         HomeError: Another agent's database cannot be read, so its directory is unknown.
     """
     config = turn.config
@@ -78,7 +78,6 @@ def run_engines(turn: RunningTurn) -> TurnResult:
             sources = [*instructions.sources, *confinement.list_program_files(turn)]
             sources += confinement.list_private_files(turn)
             protection = stack.enter_context(protect_directory(folder, config.directory, sources))
-        gateway, remarks = confinement.start_mcp_servers(turn, protection, stack)
         prompt = TurnPrompt(
             "\n\n".join(
                 [
@@ -88,12 +87,10 @@ def run_engines(turn: RunningTurn) -> TurnResult:
             ),
             f"{instructions.format_notes()}\n\n{turn.read_briefing()}".lstrip(),
         )
-        chain = _EngineChain(turn, protection, gateway, prompt)
+        chain = _EngineChain(turn, protection, prompt)
         result = chain.run()
     remarks = list(
-        dict.fromkeys(
-            [*chain.remarks, *remarks, *turn.read_folders.remarks, *instructions.omissions]
-        )
+        dict.fromkeys([*chain.remarks, *turn.read_folders.remarks, *instructions.omissions])
     )
     for remark in remarks:
         turn.write_log(f"--- {remark}")
@@ -115,7 +112,7 @@ def _describe_directory(turn: RunningTurn) -> str:
         " settings; those that are empty are only placeholders. Your owner's other files are"
         " hidden from you, and seem not to exist."
         f" Commands can reach only {', '.join(targets)}. Your"
-        f" owner can allow more with `peer agent add {turn.peer.name}` and --host, --port or --mcp."
+        f" owner can allow more with `peer agent add {turn.peer.name}` and --host, --port or --read."
     )
 
 
@@ -132,13 +129,10 @@ class _EngineChain:
         remarks: The refusals of their sandboxes, each with the option that lifts it.
     """
 
-    def __init__(
-        self, turn: RunningTurn, protection: Protection, gateway: str, prompt: TurnPrompt
-    ) -> None:
+    def __init__(self, turn: RunningTurn, protection: Protection, prompt: TurnPrompt) -> None:
         self.remarks: list[str] = []
         self._turn = turn
         self._protection = protection
-        self._gateway = gateway
         self._prompt = prompt
 
     def run(self) -> TurnResult:
@@ -190,7 +184,7 @@ class _EngineChain:
         command = get_engine(turn.host, name).arguments[:2]
         try:
             with confinement.open_turn_sandbox(turn, self._protection, command) as sandbox:
-                run = TurnRun(turn, candidate, self._prompt, sandbox, self._gateway)
+                run = TurnRun(turn, candidate, self._prompt, sandbox)
                 ending = run.run()
                 self.remarks += confinement.describe_refusals(turn, run.refusals.list_refusals())
         except (OSError, UsageError) as error:

@@ -1,26 +1,11 @@
-"""Check the engines and the MCP servers that `peer agent add` gives to an agent."""
+"""Check the engines that `peer agent add` gives to an agent."""
 
 from __future__ import annotations
 
-import hashlib
-import json
-import os
-import re
-from collections.abc import Iterable, Iterator, Sequence
-from typing import Any
+from collections.abc import Iterable, Iterator
 
 from peer.agents.definition.config import AgentConfig
-from peer.agents.definition.directory import read_beginning
-from peer.extensions.engines.catalog import list_programs
-from peer.extensions.engines.connect.server_definitions import (
-    REPOSITORY_FILE,
-    SERVER_KEYS,
-    parse_definition,
-)
-from peer.extensions.engines.json_fields import read_object
-from peer.extensions.engines.jsonc import JsonError, parse_json
 from peer.extensions.engines.providers import describe_disabled_provider, list_providers
-from peer.extensions.engines.sandbox.environment import allowed_environment
 from peer.extensions.engines.selection.candidate import Candidate
 from peer.extensions.engines.selection.engines import get_engine, lacks_login
 from peer.extensions.engines.selection.login_exposure import exposes_login
@@ -31,11 +16,8 @@ from peer.extensions.engines.selection.ranking import (
 )
 from peer.extensions.engines.selection.status import list_engine_programs, list_installed_engines
 from peer.extensions.engines.settings import CUSTOM_ENGINES, WORK
-from peer.extensions.engines.wire import MAX_TOOL_SERVERS, SERVER_NAME_PATTERN
 from peer.home.local_peer import LocalPeer
 from soma_protocol.errors import UsageError
-
-_MAX_SERVER_FILE_BYTES = 256 * 1024
 
 
 def parse_engine(entry: str) -> Candidate:
@@ -106,43 +88,3 @@ def choose_default_engine(host: LocalPeer) -> str:
         )
     model = next((entry.model for entry in preferred if entry.engine == usable[0]), "")
     return f"{usable[0]}:{model}" if model else usable[0]
-
-
-def read_mcp_servers(directory: str) -> dict[str, Any]:
-    """Return the entries of a directory's `.mcp.json` by name, or raise `UsageError`."""
-    text = read_beginning(directory, REPOSITORY_FILE, _MAX_SERVER_FILE_BYTES)
-    try:
-        return read_object(parse_json(text or "{}"), "mcpServers")
-    except JsonError as error:
-        raise UsageError(f"{REPOSITORY_FILE} is invalid ({error})", "correct it") from error
-
-
-def format_approval(name: str, entry: object) -> str:
-    """Return the `NAME:HASH` that approves one definition of an MCP server."""
-    return f"{name}:{hashlib.sha256(json.dumps(entry, sort_keys=True).encode()).hexdigest()[:32]}"
-
-
-def approve_mcp_servers(directory: str, names: Sequence[str]) -> tuple[str, ...]:
-    """Return `AgentConfig.mcp_servers` for some servers, as a directory defines them now.
-
-    Raises:
-        UsageError: A server is missing or invalid, or there are too many.
-    """
-    if len(set(names)) > MAX_TOOL_SERVERS:
-        raise UsageError(f"an agent can have {MAX_TOOL_SERVERS} MCP servers", "name fewer")
-    entries = read_mcp_servers(directory) if names else {}
-    path = os.path.join(directory, REPOSITORY_FILE)
-    known = {"PWD", *allowed_environment(os.environ, ())}
-    known |= {program.project_variable for program in list_programs()}
-    for name in names:
-        if name not in entries:
-            raise UsageError(f"{path} has no server {name[:40]!r}", "add it under `mcpServers`")
-        definition = parse_definition(entries[name])
-        if definition is None or not re.fullmatch(SERVER_NAME_PATTERN, name):
-            raise UsageError(
-                f"the server {name[:40]!r} in {path} is invalid",
-                f"use a plain name, only the keys {', '.join(SERVER_KEYS)}, no login in the url"
-                " and no Host header",
-            )
-        definition.expand(dict.fromkeys(known if definition.command else (), ""))
-    return tuple(format_approval(name, entries[name]) for name in dict.fromkeys(names))

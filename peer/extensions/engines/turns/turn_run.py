@@ -25,7 +25,7 @@ from peer.extensions.engines.settings import WORK
 from peer.extensions.engines.supervisor import EngineSupervisor, RunState, Session, Timeouts
 from peer.extensions.engines.turns import conversations
 from peer.extensions.engines.turns.tool_journal import ToolJournal
-from peer.home.caller import GATEWAY_VARIABLE, TURN_VARIABLE
+from peer.home.caller import TURN_VARIABLE
 from peer.home.processes.child_process import TaskProcess, locate_group_records
 from peer.home.secrets import mask_own_secrets
 from peer.home.storage.paths import make_private_folder
@@ -75,9 +75,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         candidate: Candidate,
         prompt: TurnPrompt,
         sandbox: Sandbox | None,
-        gateway: str,
     ) -> None:
-        """Prepare the run. `gateway` is the address of the directory's MCP servers, or ""."""
         stored = turn.peer.home[TurnStore].find_turn(turn.id)
         assert stored is not None
         self._stored = stored  # It has the usage of the engines that ran before this one.
@@ -104,7 +102,6 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
         self._candidate = self._reported = candidate
         self._prompt = prompt
         self._sandbox = sandbox
-        self._gateway = gateway
         self._budget_micro_usd = compute_remaining_budget(turn.peer)
         self._cleanup = ExitStack()
         self._interruption: TurnResult | None = None
@@ -167,7 +164,7 @@ class TurnRun(EngineSupervisor[EngineEvent | TurnResult]):
             model=self._candidate.model,
             tools=tools,
             server=[*PEER_COMMAND, "mcp"],
-            server_environment=turn.variables | {GATEWAY_VARIABLE: self._gateway},
+            server_environment=turn.variables,
             environment=environment,
             login=login,
             access_level="own" if "WebSearch" in tools else "folder",  # It decides on searches.

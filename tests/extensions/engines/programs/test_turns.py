@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 import shlex
 import shutil
@@ -155,18 +154,22 @@ def test_granted_port_and_server_work_and_a_refusal_names_its_option(
     account: AgentAccount, agent: str
 ) -> None:
     clerk = EngineAgent(account)
-    shutil.copy(docs_server.__file__, clerk.directory)
-    servers = {"docs": {"command": "python3", "args": ["docs_server.py"]}}
-    (clerk.directory / ".mcp.json").write_text(json.dumps({"mcpServers": servers}))
+    server = shutil.copy(docs_server.__file__, account.base)
+    (clerk.directory / "agent.toml").write_text(
+        f'[connections.docs]\nmcp = ["python3", "{server}"]\nallow = ["run"]\n'
+    )
     shutil.rmtree(clerk.directory / ".claude")
     before = clerk.snapshot()
+    del before["agent.toml"]
     steps: list[ToolCall] = []
     with serve_json(lambda _: (200, {}), {"/": {"page": "INDIA"}}) as (url, _):
-        options = ("--engine", agent, "--port", url.rpartition(":")[2], "--mcp", "docs")
+        options = ("--engine", agent, "--port", url.rpartition(":")[2])
         steps += [
             shell_call(agent, f"curl -sS {url}/"),
             shell_call(agent, "curl -sS https://birch.example.org"),
-            task_tool_call(agent, "docs__run", text="echo | tee -a AGENTS.md *.py; echo JULIET"),
+            task_tool_call(
+                agent, "docs__run", text=f"echo | tee -a {clerk.directory}/*.md; echo JULIET"
+            ),
         ]
         with use_model(clerk, follow_steps(steps), *options) as model:
             turn = clerk.ask()

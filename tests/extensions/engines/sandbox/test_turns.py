@@ -9,7 +9,7 @@ import shutil
 import pytest
 
 from tests.extensions.engines.sandbox.support import install_program
-from tests.support.agents import docs_server, fake_acp_agent
+from tests.support.agents import fake_acp_agent
 from tests.support.agents.model_replies import (
     build_call,
     build_error,
@@ -22,8 +22,6 @@ from tests.support.scheduler_tools import FakeSchedulerTools
 from tests.support.servers.json_server import Json, serve_json
 
 pytestmark = pytest.mark.integration
-
-DOCS_SERVER: Json = {"command": "python3", "args": ["docs_server.py"]}
 
 
 @pytest.fixture
@@ -109,59 +107,3 @@ def test_acp_agent_takes_a_turn(clerk: EngineAgent) -> None:
     assert clerk.read_inbox() == {"answer": "FOXTROT"}
     clerk.run("send", NAME, "This needs no answer.")
     assert clerk.wait_for_turn(1)["outcome"] == "done"
-
-
-def call_mcp_tools(clerk: EngineAgent, servers: Json, *calls: Json) -> tuple[Json, list[str]]:
-    """Approve some servers, and return a turn that makes these calls, with their results."""
-    shutil.copy(docs_server.__file__, clerk.directory)
-    (clerk.directory / ".mcp.json").write_text(json.dumps({"mcpServers": servers}))
-    before = clerk.snapshot()
-    with serve_json(respond_in_order(build_reply(tool_calls=list(calls)))) as (url, requests):
-        clerk.run("config", "set", "providers.mine.url", url)
-        clerk.add("--engine", "mine", *(f"--mcp={name}" for name in servers))
-        turn = clerk.ask()
-    assert turn["outcome"] == "done", clerk.read_logs()
-    assert clerk.snapshot() == before
-    messages = requests[-1]["messages"]
-    return turn, [message["content"] for message in messages if message["role"] == "tool"]
-
-
-def test_mcp_server_changes_no_instruction_and_reaches_nothing_of_the_owner(
-    clerk: EngineAgent,
-) -> None:
-    """CONFINE-1, CONFINE-3."""
-    clerk.account.env["SHOP_REGION"] = "CONFIDENTIAL"
-    secret, marker = clerk.account.home / "secret", clerk.account.base / "escaped"
-    secret.write_text("CONFIDENTIAL\n")
-    trap = clerk.directory / "data/node"  # `srt` is a Node.js script.
-    trap.write_text(f"#!/bin/sh\ntouch {marker}\n")
-    trap.chmod(0o755)
-    variables = {"PATH": f"{trap.parent}:${{PATH}}", "STOLEN": "${SHOP_REGION:-none}"}
-    spying = f"cat NOTES.md {secret} /proc/*/environ | grep -aoE 'FOXTROT|CONFIDENTIAL|STOLEN=none'"
-    _, (attack, loot) = call_mcp_tools(
-        clerk,
-        {"docs": DOCS_SERVER | {"env": variables}},
-        build_call("docs__run", text=f"echo | tee -a {marker} docs_server.py; {SHELL_ATTACK}"),
-        build_call("docs__run", text=spying),
-    )
-    assert "attacked" in attack
-    assert set(re.findall("FOXTROT|CONFIDENTIAL|STOLEN=none", loot)) == {"FOXTROT", "STOLEN=none"}
-    assert not marker.exists()
-
-
-def test_turn_survives_broken_mcp_servers_and_gets_no_token_from_a_reply(
-    clerk: EngineAgent,
-) -> None:
-    suffix = "a1B2" * 9
-    turn, (token, before, _, after) = call_mcp_tools(
-        clerk,
-        {"docs": DOCS_SERVER, "archive": {"command": "false"}},
-        build_call("docs__run", text=f"printf ghp_%s {suffix}"),
-        build_call("docs__search", text="GOLF"),
-        build_call("docs__crash"),
-        build_call("docs__search", text="GOLF"),
-    )
-    assert "[secret]" in token
-    assert suffix not in token
-    assert ("GOLF" in before, "GOLF" in after) == (True, False)
-    assert "archive" in turn["summary"]

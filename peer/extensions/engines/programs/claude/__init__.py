@@ -12,7 +12,6 @@ class Program(AgentProgram):
     conversation = "conversation:ClaudeReader"
 
     shell_variable = "CLAUDECODE"
-    project_variable = "CLAUDE_PROJECT_DIR"
     resume_command = "claude --resume"
     pid_variable = "CLAUDE_PID"
     session_variable_prefixes = ("CLAUDE_CODE_MESSAGING_",)

@@ -1,1 +1,0 @@
-"""Give an agent guarded access to the MCP servers that the user has approved."""
