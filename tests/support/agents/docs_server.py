@@ -32,7 +32,13 @@ def answer(method: str, parameters: Any) -> object:
     if method == "tools/call":
         text = call_tool(parameters["name"], parameters.get("arguments", {}).get("text", ""))
         return {"content": [{"type": "text", "text": text}]}
-    return {"tools": [{"name": name, "description": name, "inputSchema": SCHEMA} for name in TOOLS]}
+    if method == "ping":
+        return {}
+    index = int((parameters or {}).get("cursor", 0))  # Each tool has a page of its own.
+    name = TOOLS[index]
+    tool = {"name": name, "description": name, "inputSchema": SCHEMA}
+    page: dict[str, object] = {"tools": [tool | {"annotations": {"readOnlyHint": index == 0}}]}
+    return page | {"nextCursor": str(index + 1)} if TOOLS[index + 1 :] else page
 
 
 if __name__ == "__main__":

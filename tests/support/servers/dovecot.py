@@ -129,6 +129,7 @@ def run_dovecot() -> Iterator[Mailbox]:
     user = pwd.getpwuid(os.geteuid()) if os.geteuid() else pwd.getpwnam("nobody")
     with tempfile.TemporaryDirectory(prefix="dovecot-", dir="/var/tmp") as directory:
         os.chown(directory, user.pw_uid, user.pw_gid)
+        Path(directory).chmod(0o755)  # In a sandbox, root cannot read the files of others.
         options = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=mail"
         options += f" -addext subjectAltName=DNS:localhost,DNS:{REMOTE_NAME}"
         options += " -keyout key.pem -out certificate.pem"

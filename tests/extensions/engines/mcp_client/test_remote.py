@@ -1,0 +1,53 @@
+"""The transport to a real MCP server at a URL."""
+
+from __future__ import annotations
+
+from contextlib import AbstractContextManager
+
+import pytest
+
+from peer.agents.connections.transport import Call, NoReplyError, NotSentError, Transport
+from tests.support.agent_machines import Machine
+from tests.support.agents.mcp_connections import call_tool, open_transport
+from tests.support.servers.remote_mcp import RemoteMcp
+
+pytestmark = pytest.mark.integration
+
+TOKEN = "f3Kq9-shop-token-value"
+
+
+def open_url(laptop: Machine, url: str) -> AbstractContextManager[Transport]:
+    definition = f'run = "cat"\n[connections.notes]\nmcp = "{url}"\nheaders.X-Key = "${{TOKEN}}"'
+    return open_transport(laptop, "kay", definition, TOKEN=TOKEN)
+
+
+@pytest.mark.parametrize("kind", ["modern", "stateful", "sse"])
+def test_server_that_is_down_gets_no_call_and_is_reached_after_its_restart(
+    laptop: Machine, kind: str
+) -> None:
+    """SERVER-3."""
+    server = RemoteMcp(kind)
+    with open_url(laptop, server.url) as transport:
+        with server.serve():
+            listing = transport.connect()
+            assert listing.instructions == "Keep notes short."
+            assert [tool.name for tool in listing.tools if tool.is_read_only] == ["list_notes"]
+            assert call_tool(transport, "add_note", text="first") == "added"
+            assert server.headers[b"x-key"] == TOKEN.encode()
+            assert transport.send(Call("notes", "add_note"), "key").is_error
+        with server.serve():
+            call_tool(transport, "add_note", text="second")
+        with pytest.raises(NotSentError):
+            call_tool(transport, "add_note", text="lost")
+    assert server.notes == ["first", "second"]
+
+
+def test_refused_call_is_not_sent_and_any_other_failure_is_unknown(laptop: Machine) -> None:
+    """SERVER-3."""
+    outcomes = dict.fromkeys((401, 403, 404, 429), NotSentError)
+    with RemoteMcp().serve() as server, open_url(laptop, server.url) as transport:
+        for server.failure in (*outcomes, 200, 202, 303, 500, 504):
+            with pytest.raises(outcomes.get(server.failure, NoReplyError)):
+                call_tool(transport, "add_note", text="first")
+        server.failure = 0
+        assert call_tool(transport, "add_note", text="second") == "added"

@@ -1,0 +1,167 @@
+"""A remote MCP server that is built with the SDK, with its OAuth server if that is wanted."""
+
+from __future__ import annotations
+
+import json
+import secrets
+import socket
+from collections.abc import Iterator
+from contextlib import contextmanager
+from threading import Thread
+from typing import Any
+
+import uvicorn
+from mcp.server.auth import provider
+from mcp.server.auth.settings import AuthSettings, ClientRegistrationOptions
+from mcp.server.mcpserver import MCPServer
+from mcp.shared.auth import OAuthClientInformationFull, OAuthToken
+from mcp.types import ToolAnnotations
+from starlette.responses import Response
+from starlette.types import Receive, Scope, Send
+
+from tests.support.polling import wait_until
+from tests.support.servers.ports import reserve_port
+
+
+class Authorizer(
+    provider.OAuthAuthorizationServerProvider[
+        provider.AuthorizationCode, provider.RefreshToken, provider.AccessToken
+    ]
+):
+    """Approves every login at once. A refresh token works only once."""
+
+    def __init__(self) -> None:
+        self.access_tokens: dict[str, provider.AccessToken] = {}
+        self.refresh_tokens: dict[str, provider.RefreshToken] = {}
+        self.refresh_count = 0
+        self._clients: dict[str, OAuthClientInformationFull] = {}
+        self._codes: dict[str, provider.AuthorizationCode] = {}
+
+    async def get_client(self, client_id: str) -> OAuthClientInformationFull | None:
+        return self._clients.get(client_id)
+
+    async def register_client(self, client_info: OAuthClientInformationFull) -> None:
+        self._clients[client_info.client_id] = client_info
+
+    async def authorize(self, client: Any, params: provider.AuthorizationParams) -> str:
+        code = secrets.token_hex(16)
+        self._codes[code] = provider.AuthorizationCode(
+            code=code,
+            scopes=[],
+            expires_at=2**40,
+            client_id=client.client_id,
+            **params.model_dump(exclude={"state", "scopes"}),
+        )
+        uri = str(params.redirect_uri)
+        return provider.construct_redirect_uri(uri, code=code, state=params.state)
+
+    async def load_authorization_code(self, client: Any, authorization_code: str) -> Any:
+        return self._codes.pop(authorization_code, None)
+
+    async def exchange_authorization_code(self, client: Any, authorization_code: Any) -> OAuthToken:
+        access, refresh = secrets.token_hex(16), secrets.token_hex(16)
+        fields: dict[str, Any] = {"client_id": client.client_id, "scopes": []}
+        self.access_tokens[access] = provider.AccessToken(token=access, **fields)
+        self.refresh_tokens[refresh] = provider.RefreshToken(token=refresh, **fields)
+        return OAuthToken(access_token=access, refresh_token=refresh, expires_in=3600)
+
+    async def load_refresh_token(self, client: Any, refresh_token: str) -> Any:
+        self.refresh_count += 1
+        return self.refresh_tokens.pop(refresh_token, None)
+
+    async def exchange_refresh_token(
+        self, client: Any, refresh_token: Any, scopes: list[str]
+    ) -> OAuthToken:
+        return await self.exchange_authorization_code(client, None)
+
+    async def load_access_token(self, token: str) -> provider.AccessToken | None:
+        return self.access_tokens.get(token)
+
+    async def revoke_token(self, token: Any) -> None:
+        self.access_tokens.pop(token.token, None)
+
+
+class RemoteMcp:
+    """The server, which has the tools `list_notes` and `add_note`.
+
+    Attributes:
+        notes: The argument of each call of `add_note`.
+        headers: Those of the last request.
+        failure: An HTTP status with which calls are answered, or 0.
+    """
+
+    def __init__(self, kind: str = "modern", authorizer: Authorizer | None = None) -> None:
+        """`kind` is `modern`, `stateful` (with a handshake) or `sse`."""
+        self.notes: list[str] = []
+        self.headers: dict[bytes, bytes] = {}
+        self.failure = 0
+        self._kind = kind
+        self._authorizer = authorizer
+        self._port = reserve_port()
+        self._origin = f"http://127.0.0.1:{self._port}"
+        self.url = f"{self._origin}/{'sse' if kind == 'sse' else 'mcp'}"
+
+    @contextmanager
+    def serve(self) -> Iterator[RemoteMcp]:
+        """Listen during a block. Each block starts without sessions."""
+        self._app = self._build_app()
+        config = uvicorn.Config(
+            self._handle, interface="asgi3", log_config=None, timeout_graceful_shutdown=0
+        )
+        server = uvicorn.Server(config)
+        with socket.create_server(("127.0.0.1", self._port)) as listener:
+            thread = Thread(target=server.run, args=([listener],), daemon=True)
+            thread.start()
+            try:
+                wait_until(lambda: server.started)
+                yield self
+            finally:
+                server.should_exit = True
+                thread.join()
+
+    def _build_app(self) -> Any:
+        settings = {
+            "issuer_url": self._origin,
+            "resource_server_url": self.url,
+            "validate_token_resource": False,
+            "client_registration_options": ClientRegistrationOptions(enabled=True),
+        }
+        server = MCPServer(
+            "notes",
+            instructions="Keep notes short.",
+            auth_server_provider=self._authorizer,
+            auth=AuthSettings.model_validate(settings) if self._authorizer else None,
+            log_level=None,
+        )
+
+        @server.tool(annotations=ToolAnnotations(read_only_hint=True))
+        def list_notes() -> str:
+            return ", ".join(self.notes)
+
+        @server.tool()
+        def add_note(text: str) -> str:
+            self.notes.append(text)
+            return "added"
+
+        return server.sse_app() if self._kind == "sse" else server.streamable_http_app()
+
+    async def _handle(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if scope.get("method") != "POST":
+            await self._app(scope, receive, send)
+            return
+        self.headers = dict(scope["headers"])
+        messages = [await receive()]
+        while messages[-1].get("more_body"):
+            messages.append(await receive())
+        body = b"".join(message.get("body", b"") for message in messages)
+        method = json.loads(body).get("method") if body.startswith(b"{") else ""
+
+        async def replay() -> Any:
+            return messages.pop(0) if messages else await receive()
+
+        if method == "server/discover" and self._kind == "stateful":
+            await Response(status_code=400)(scope, replay, send)
+        elif method == "tools/call" and self.failure:
+            await Response(status_code=self.failure)(scope, replay, send)
+        else:
+            await self._app(scope, replay, send)
