@@ -112,7 +112,8 @@ def _describe_directory(turn: RunningTurn) -> str:
         " settings; those that are empty are only placeholders. Your owner's other files are"
         " hidden from you, and seem not to exist."
         f" Commands can reach only {', '.join(targets)}. Your"
-        f" owner can allow more with `peer agent add {turn.peer.name}` and --host, --port or --read."
+        f" owner can allow more with `peer agent add {turn.peer.name}` and --host, --port"
+        " or --read."
     )
 
 
