@@ -43,6 +43,7 @@ from soma_protocol.wire import (
 Severity = Literal["info", "warn", "critical"]
 ItemKind = Annotated[str, Matches(r"[a-z][a-z0-9_-]*", limits.kind_chars_max)]
 Evidence = Annotated[tuple[Line, ...], AtMost(limits.evidence_max)]
+ApprovalId = Annotated[str, Matches(r"[a-z2-7]{16}", 16)]
 InsightIds = Annotated[tuple[ItemId, ...], AtMost(limits.cited_insights_max)]
 # A relative path with slashes. No component consists of dots or starts with a tilde.
 _COMPONENT = r"\.*[^.~/\\:\x00-\x1f\x7f][^/\\:\x00-\x1f\x7f]*"
@@ -364,6 +365,62 @@ class Sharing:
     version: Count
 
 
+@record(kw_only=True)
+class OpenRequest:
+    """A request for a user's approval, as the machine that stores it describes it.
+
+    Attributes:
+        digest: The hash of its content, from which `id` is derived.
+        asked_at: The time of the request. It tells apart requests with the same content.
+        lasting: A phrase that says what an approval for good covers, or "" if there is none.
+        is_cut: Whether `text` is only the start, so that the reader may only deny it.
+    """
+
+    id: ApprovalId
+    kind: Line
+    digest: Hash
+    asked_at: Line
+    summary: Line
+    text: Text
+    lasting: Line = ""
+    notes: Evidence = ()
+    is_cut: bool = False
+
+
+@record(kw_only=True)
+class OpenRequests:
+    """The `ids` of all of a machine's open requests, and one that is `new` to the recipient."""
+
+    ids: Annotated[tuple[ApprovalId, ...], AtMost(limits.open_requests_max)]
+    new: OpenRequest | None = None
+
+
+@record(kw_only=True)
+class PendingApprovals:
+    """The body of a message with its author's `OpenRequests`, encrypted for the recipient."""
+
+    kind: ClassVar[str] = "approvals"
+    ciphertext: Annotated[str, Matches(r"[A-Za-z0-9_-]+", limits.item_bytes_max)]
+
+
+@record(kw_only=True)
+class UserDecision:
+    """The body of a user's decision on the `OpenRequest` with this `id`, `digest` and `asked_at`.
+
+    Attributes:
+        is_lasting: Whether the approval is for good.
+        reason: The explanation of a denial.
+    """
+
+    kind: ClassVar[str] = "decision"
+    id: ApprovalId
+    digest: Hash
+    asked_at: Line
+    is_approved: bool
+    is_lasting: bool = False
+    reason: Line = ""
+
+
 BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
     kind.kind: kind
     for kind in (
@@ -384,6 +441,8 @@ BODY_TYPES_BY_KIND: dict[str, type[Body]] = {
         Relay,
         Copies,
         Sharing,
+        PendingApprovals,
+        UserDecision,
     )
 }
 
@@ -462,6 +521,7 @@ class ItemHead:
         wake_depth: The number of times that agents have woken each other since a user's prompt.
         restriction: Its readers, if it travels in `Copies` instead of a feed.
         is_interim: Whether its author is still working on the request that it replies to.
+        is_unconfined: Whether its author is an agent that ran without a sandbox when it wrote it.
     """
 
     author: AddressText
@@ -482,6 +542,7 @@ class ItemHead:
     agent: SessionName | None = None
     restriction: Restriction | None = None
     is_interim: bool | None = None
+    is_unconfined: bool | None = None
 
     @property
     def is_progress(self) -> bool:

@@ -49,12 +49,14 @@ from soma_protocol.messages import (
     Item,
     ItemHead,
     Note,
+    PendingApprovals,
     Question,
     Relay,
     Request,
     Research,
     Retraction,
     Sharing,
+    UserDecision,
     build_item,
 )
 from soma_protocol.page import PageHeader, SignedPage, build_page
@@ -123,6 +125,8 @@ BODIES: tuple[Body, ...] = (
     Relay(page={"items": [], "signatures": [], "signed": {}}, path=("core@lab.eu",)),
     Copies(items=({},)),
     Sharing(version=1),
+    PendingApprovals(ciphertext="AAAA"),
+    UserDecision(id="a" * 16, digest="0" * 64, asked_at="2026-09-21T14:13:20Z", is_approved=True),
 )
 
 CHARTER = Charter(

@@ -22,6 +22,8 @@ from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.chat import ChatHooks, Notification, build_item_notification
 from peer.interfaces.views.action_items import list_action_items
+from peer.trust.approvals.kinds import REMOTE_KIND, load_kind
+from peer.trust.approvals.store import ApprovalStore
 from peer.trust.members import is_steward
 from soma_protocol.errors import UsageError
 
@@ -50,9 +52,26 @@ def list_notifications(peer: LocalPeer) -> list[Notification]:
     # In a summarized list, items would disappear and return, and so be notified twice.
     items = list_action_items(peer, summarize=False)
     notifications = [build_item_notification(item) for item in items if item.severity == "critical"]
+    notifications = _assign_approvals(peer, notifications)
     for hooks in list_hooks(ChatHooks):
         notifications = hooks.revise_notifications(peer, notifications)
     return notifications
+
+
+def _assign_approvals(peer: LocalPeer, notifications: list[Notification]) -> list[Notification]:
+    """Let the host of a shared request report it to all targets that it serves (ASK-21)."""
+    rows = {row.id: row for row in peer.home[ApprovalStore].list_open("user")}
+    assigned = []
+    for entry in notifications:
+        row = rows.get(entry.item.subject) if entry.item and entry.item.kind == "approval" else None
+        if row is None:
+            assigned.append(entry)
+        elif row.kind == REMOTE_KIND:
+            host = peer.full_address(row.details["host"])
+            assigned.append(entry._replace(senders=frozenset([host])))
+        else:
+            assigned.append(entry._replace(is_shared=load_kind(peer, row.kind).is_shared))
+    return assigned
 
 
 def send_test_notification(peer: LocalPeer) -> dict[str, str | None]:

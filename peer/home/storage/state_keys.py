@@ -68,6 +68,10 @@ LATEST_COPY_AT = KeyFamily(IntKey, "latest_copy_at")  # By reader and restrictio
 # Owned by peer.trust.audiences.
 SHARING_VERSION = KeyFamily(IntKey, "sharing_version")  # By user, squad, signer and repository.
 
+# Owned by peer.bus.mail.approvals.
+SHARED_REQUESTS = KeyFamily(TextKey, "shared_requests")  # By machine: the stamps of those it has.
+RECEIVED_DECISIONS = BytesKey("received_decisions")  # Those that are not yet applied, as JSON.
+
 # Owned by peer.membership.
 NETWORK_MARKER = BytesKey("network_marker")  # A copy of NETWORK.json.
 HAS_LEFT = IntKey("has_left")  # A flag.

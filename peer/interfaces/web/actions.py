@@ -12,7 +12,7 @@ from peer.interfaces.web import stewards
 from peer.interfaces.web.models import Form, FormHandler, FormResult, require_form_text
 from peer.knowledge.insights.curation import editing
 from peer.trust.approvals.decisions import decide, find_approval
-from peer.trust.approvals.kinds import ID_CHARS
+from peer.trust.approvals.kinds import ID_CHARS, REMOTE_KIND
 from soma_protocol.errors import NotFoundError
 
 
@@ -54,9 +54,14 @@ def decide_approval(peer: Peer, form: Form, id: str, decision: str) -> FormResul
     if len(id) == ID_CHARS:  # A request to a steward has the longer ID of its item.
         approve = decision == "approve"
         request = find_approval(peer.local, id)
-        decided = decide(peer.local, request, approve=approve, reason=form.get("text", ""))
+        always = approve and bool(form.get("always"))
+        reason = form.get("text", "")
+        decided = decide(peer.local, request, approve=approve, reason=reason, always=always)
         command = f"peer approve {id}" if approve else f"peer approve {id} --deny"
-        return FormResult("/", f"The request is {decided.state}.", command)
+        outcome = f"The request is {decided.state}."
+        if decided.kind == REMOTE_KIND:
+            outcome = f"Your decision is sent, and takes effect when {decided.sender} receives it."
+        return FormResult("/", outcome, command + (" --always" if always else ""))
     options = [f"--reason={form['text']}"] if form.get("text") else []
     words = ["steward", decision, *options, "--", id]
     output = stewards.run_as_steward(peer, words, form.get("passphrase", ""))

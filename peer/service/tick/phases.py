@@ -36,6 +36,7 @@ from peer.service.tick.receiving import receive_items
 from peer.service.tick.retention import apply_retention, withdraw_compromised_pages
 from peer.trust.approvals.kinds import withdraw_obsolete_requests
 from peer.trust.approvals.signed import advance_requests
+from peer.trust.approvals.store import ApprovalStore
 from peer.trust.governance import refresh
 from peer.trust.governance.admissions import has_open_tickets
 from peer.trust.governance.authorization import (
@@ -255,6 +256,20 @@ def _process(tick: Tick) -> None:
     process_items(tick.peer, tick.report, tick.refresh_permission)
 
 
+def _apply_decisions(tick: Tick) -> None:
+    from peer.bus.mail.approvals import apply_received_decisions
+
+    apply_received_decisions(tick.peer)
+
+
+def _share_requests(peer: LocalPeer) -> None:
+    has_shared = peer.home.state.list_suffixes(state_keys.SHARED_REQUESTS)
+    if has_shared or peer.home[ApprovalStore].list_open("user"):
+        from peer.bus.mail.approvals import share_requests
+
+        share_requests(peer)
+
+
 def _stop_early(tick: Tick) -> None:
     tick.is_stopped = True
     tick.report.problems.append(
@@ -307,6 +322,7 @@ def _write_results(tick: Tick) -> None:
     if authorization.may_act:
         if not get_worker_pool(peer.name):
             withdraw_obsolete_requests(peer)
+            _share_requests(peer)
             advance_requests(peer)
             send_escalations(peer)
         if peer.home.state.list_suffixes(state_keys.REMOTE_ROSTER_SOURCE):
@@ -377,6 +393,11 @@ _PHASES = (
     Job("receive", _receive, acts=False),
     Job("admissions", _admit_joiners, lambda tick: has_open_tickets(tick.peer), acts=False),
     Job("handlers", _process, lambda tick: tick.peer.home.received.count_ready_items()),
+    Job(
+        "decisions",
+        _apply_decisions,
+        lambda tick: tick.peer.home.state.has(state_keys.RECEIVED_DECISIONS),
+    ),
     Job("extensions", lambda tick: tick.run_stage("processed"), acts=False),
     Job("self-checks", lambda tick: run_self_checks(tick.peer, tick.report), in_pools=False),
     Job("stop request", _stop_early, lambda tick: not tick.peer.should_continue(), acts=False),

@@ -29,7 +29,7 @@ from peer.trust.governance.authorization import get_authorization
 from soma_protocol import HOUR_MS
 from soma_protocol.errors import RuleError
 from soma_protocol.handler import FoundInsight, Received
-from soma_protocol.messages import Copies, Question, Relay
+from soma_protocol.messages import Copies, PendingApprovals, Question, Relay, UserDecision
 from soma_protocol.page import ALL, RESTRICTED
 
 MAX_BATCH_ITEMS = 100
@@ -172,6 +172,10 @@ def _process_item(peer: LocalPeer, pending: UnprocessedItem) -> list[str]:
         return _process_copies(peer, pending)
     handler = get_handlers(peer).get(pending.kind)
     receiver = ITEM_RECEIVERS.load(pending.kind)
+    if pending.kind in (PendingApprovals.kind, UserDecision.kind):
+        from peer.bus.mail.approvals import receive_item
+
+        receiver = receive_item
     if handler is None and receiver is None:
         return []
     problems = []

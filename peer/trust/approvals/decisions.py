@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import AbstractContextManager, nullcontext
 
+from peer.home import lock
 from peer.home.caller import get_agent_name, require_user
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
-from peer.trust.approvals.kinds import APPROVAL_KINDS, list_kind_names, load_kind
+from peer.trust.approvals.kinds import APPROVAL_KINDS, REMOTE_KIND, list_kind_names, load_kind
 from peer.trust.approvals.mailbox import list_signed_requests
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.policy import is_hidden_from_caller
@@ -112,6 +114,21 @@ def decide(
             approved once.
     """
     require_user(peer.caller, "decide a request for approval")
+    with lock_decisions(peer):
+        return apply_decision(peer, approval, approve=approve, reason=reason, always=always)
+
+
+def lock_decisions(peer: LocalPeer) -> AbstractContextManager[None]:
+    """Return the lock that keeps a decision from another machine from overtaking a local one."""
+    if peer.folder is None:
+        return nullcontext()
+    return lock.wait_for_lock(peer.folder, "decisions.lock", lambda: None)
+
+
+def apply_decision(
+    peer: LocalPeer, approval: Approval, *, approve: bool, reason: str, always: bool
+) -> Approval:
+    """Do the same as `decide`, for a caller that holds `lock_decisions`."""
     if approval.decider != "user":
         raise UsageError(
             f"a steward has to sign this; run `peer steward approve {approval.id[:8]}`"
@@ -129,5 +146,7 @@ def decide(
     kind = load_kind(peer, approval.kind)
     kind.decide(decided)
     kind.start_work()
+    if approval.kind == REMOTE_KIND:  # Only its host can say that it is approved or denied.
+        return next((each for each in kind.list_requests() if each.id == approval.id), approval)
     current = {(each.id, each.state): each for each in kind.list_requests()}
     return current.get((decided.id, decided.state), replace(decided, notes=tuple(kind.warnings)))

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 from peer.home.caller import get_agent_name, require_user
 from peer.home.extension_points import ExtensionPoint
 from peer.home.manifest import import_member
+from peer.home.storage import state_keys
 from peer.home.text import Row, format_timestamp
 from peer.trust.approvals.store import Approval, ApprovalStore
 from soma_protocol import canonical
@@ -74,7 +75,9 @@ class ApprovalKind:
 
 
 APPROVAL_KINDS = ExtensionPoint[type[ApprovalKind]]("approval_kinds")
+REMOTE_KIND = "remote"  # A copy of a request that is open on another machine of the user.
 _CORE_KINDS = {
+    REMOTE_KIND: "peer.bus.mail.approvals:RemoteApprovals",
     "call": "peer.agents.connections.approvals:CallApprovals",
     "routine": "peer.agents.routines.approvals:RoutineApprovals",
 }
@@ -128,6 +131,7 @@ def require_approval(peer: LocalPeer, request: Approval) -> bool:
         with peer.home.db.atomic():
             if not store.select(id=request.id):  # The user may just have decided.
                 store.save(request)
+                _request_tick(peer)
     return request.state == "approved"
 
 
@@ -144,6 +148,13 @@ def store_decision(peer: LocalPeer, approval: Approval) -> None:
                 kind=approval.kind, subject=approval.subject, state=state
             )
         peer.home[ApprovalStore].save(approval)
+        _request_tick(peer)
+
+
+def _request_tick(peer: LocalPeer) -> None:
+    """Have the service notify the user, and update the user's other machines, without delay."""
+    if not peer.is_ticking:
+        peer.home.state.put(state_keys.TICK_REQUESTED_AT, peer.clock.wall_ms())
 
 
 def withdraw_obsolete_requests(peer: LocalPeer) -> None:

@@ -36,8 +36,10 @@ from soma_protocol.messages import (
     Erasure,
     Escalation,
     Item,
+    PendingApprovals,
     Request,
     Sharing,
+    UserDecision,
 )
 from soma_protocol.names import describe_scope
 from soma_protocol.page import ALL
@@ -45,7 +47,15 @@ from soma_protocol.records import record
 
 MAX_AUTO_SENDS_PER_HOUR = 30  # Per recipient.
 EXEMPT_KINDS: Final = frozenset(
-    (Escalation.kind, Request.kind, Erasure.kind, Copies.kind, Sharing.kind)
+    (
+        Escalation.kind,
+        Request.kind,
+        Erasure.kind,
+        Copies.kind,
+        Sharing.kind,
+        PendingApprovals.kind,
+        UserDecision.kind,
+    )
 )
 # Every network starts with a charter, so a peer without one is out of date and may do nothing.
 _NO_CHARTER_REASON: Final = (

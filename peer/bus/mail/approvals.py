@@ -1,0 +1,285 @@
+"""Let the user decide a request on any of their machines (ASK-21, ASK-22).
+
+The *host* of a request is the machine that stores it. It sends each open request of a shared kind
+to the user's other machines, and tells them whenever the set of open ones changes. They list the
+copies as the kind `remote`. A decision travels back as an item that the user has written in person.
+
+The host stores the first such decision in the transaction that receives it, and applies it in a
+later step of the tick. Each step can be repeated, so a kill loses nothing.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator, Sequence
+
+from peer.bus.mail.send import send_items
+from peer.bus.mail.updates import send_update
+from peer.home.caller import get_agent_name
+from peer.home.encryption.keyring import decrypt_pairwise_field
+from peer.home.local_peer import LocalPeer
+from peer.home.storage import state_keys
+from peer.home.text import one_line
+from peer.trust.approvals.decisions import apply_decision, lock_decisions
+from peer.trust.approvals.kinds import REMOTE_KIND, ApprovalKind, load_kind
+from peer.trust.approvals.store import Approval, ApprovalStore
+from peer.trust.governance.remote_members import find_encryption_key
+from peer.trust.members import find_epoch, has_left
+from peer.trust.policy import Party, classify, list_own_machines
+from soma_protocol import canonical, limits, wire
+from soma_protocol.errors import HumanNeededError, NotFoundError, RuleError, UsageError
+from soma_protocol.file_encryption import (
+    build_context,
+    derive_decryption_key,
+    derive_pairwise_key,
+    encrypt_file,
+)
+from soma_protocol.messages import (
+    Item,
+    Note,
+    OpenRequest,
+    OpenRequests,
+    PendingApprovals,
+    UserDecision,
+)
+from soma_protocol.records import replace
+
+MAX_REQUEST_BYTES = 36_000  # In base64 and with the IDs of all others, it fits into one item.
+RESEND_DAYS = 7  # A message can expire while its recipient is off.
+_PREVIEW_CHARS = 2_000
+_SENT = "sent"  # The state of a copy whose decision is on its way.
+
+
+class RemoteApprovals(ApprovalKind):
+    """The copies of the requests that are open on the user's other machines."""
+
+    def list_requests(self) -> Iterator[Approval]:
+        """Yield the copies whose host is still one of the user's machines."""
+        for copy in self.peer.home[ApprovalStore].select(kind=REMOTE_KIND):
+            host = copy.details["host"]
+            if not _is_own_machine(self.peer, host, copy.details["key"]):
+                continue
+            notes, obstacle = copy.details["notes"], ""
+            if copy.state == _SENT:
+                effect = f"it takes effect when {host} receives it, unless another was first"
+                notes = [f"your {copy.details['decision']} is sent; {effect}"]
+            elif copy.details["is_cut"]:
+                obstacle = f"this is only its start; to read all, run `peer approve` on {host}"
+            yield replace(copy, sender=host, notes=tuple(notes), obstacle=obstacle)
+
+    def decide(self, approval: Approval) -> None:
+        """Send the decision to the request's host."""
+        store = self.peer.home[ApprovalStore]
+        is_approved = approval.state == "approved"
+
+        def mark_sent() -> None:
+            if not store.select(kind=REMOTE_KIND, subject=approval.subject, state="open"):
+                raise UsageError(
+                    "this request is already decided",
+                    f"see `peer approve --all` on {approval.sender}",
+                )
+            details = approval.details | {"decision": "approval" if is_approved else "denial"}
+            store.save(replace(approval, state=_SENT, details=details))
+
+        body = UserDecision(
+            id=approval.id,
+            digest=approval.digest,
+            asked_at=approval.at,
+            is_approved=is_approved,
+            is_lasting=approval.is_lasting,
+            reason=one_line(approval.reason, limits.line_chars_max),
+        )
+        send_items(self.peer, [approval.sender], [body], priority=1, in_transaction=mark_sent)
+
+
+def _is_own_machine(peer: LocalPeer, name: str, key: str | None) -> bool:
+    """Return whether a key is valid for another machine of the user that has not left."""
+    return (
+        name in list_own_machines(peer)
+        and classify(peer, name, key) is Party.OWN_MACHINE
+        and not has_left(peer, peer.full_address(name))
+    )
+
+
+def _list_shared_requests(peer: LocalPeer) -> list[Approval]:
+    """Return the oldest of the local requests that are open and shared."""
+    asked = peer.home[ApprovalStore].list_open("user")
+    kinds = [load_kind(peer, name) for name in sorted({row.kind for row in asked})]
+    current = {
+        request.id: request for kind in kinds if kind.is_shared for request in kind.list_requests()
+    }
+    requests = [current[row.id] for row in asked if row.id in current]
+    return [request for request in requests if request.state == "open"][: limits.open_requests_max]
+
+
+def share_requests(peer: LocalPeer) -> None:
+    """Queue for each of the user's other machines the changes since its last message."""
+    state = peer.home.state
+    names = [
+        name for name in list_own_machines(peer) if not has_left(peer, peer.full_address(name))
+    ]
+    requests = _list_shared_requests(peer) if names else []
+    for name in sorted({*names, *state.list_suffixes(state_keys.SHARED_REQUESTS)}):
+        stamp_key = state_keys.SHARED_REQUESTS[name]
+        key = find_encryption_key(peer, peer.full_address(name)) if name in names else None
+        previous = state.get(stamp_key)
+        epoch = find_epoch(peer, peer.full_address(name))
+        context = (key, peer.signer.key, epoch, state.age_days // RESEND_DAYS)
+        stamps = [_make_stamp(context, request) for request in requests] if key else []
+        current = " ".join(stamps) or None
+        if current == previous:
+            continue
+        with peer.home.transaction():
+            if key is not None:
+                pairs = zip(requests, stamps, strict=True)
+                new = [request for request, stamp in pairs if stamp not in (previous or "")]
+                _send_requests(peer, name, key, new, [request.id for request in requests])
+            state.put_all({stamp_key: current})
+
+
+def _make_stamp(context: object, request: Approval) -> str:
+    return hashlib.sha256(ascii((context, request.id, request.at)).encode()).hexdigest()[:16]
+
+
+def _send_requests(
+    peer: LocalPeer, name: str, key: str, new: Sequence[Approval], open_ids: Sequence[str]
+) -> None:
+    """Queue one message for each new request, or else one with only the IDs."""
+    address = peer.full_address(name)
+    pairwise_key = derive_pairwise_key(derive_decryption_key(peer.signer), key)
+    for request in [*map(_describe_request, new)] or [None]:
+        plaintext = canonical.encode(wire.dump(OpenRequests(ids=tuple(open_ids), new=request)))
+        data = encrypt_file(pairwise_key, _build_context(peer, peer.address, address), plaintext)
+        send_update(peer, address, PendingApprovals(ciphertext=canonical.encode_base64(data)))
+
+
+def _describe_request(request: Approval) -> OpenRequest:
+    def fit(text: str) -> str:
+        return one_line(text, limits.line_chars_max)
+
+    lasting = request.details.get("lasting") or ""
+    text = request.text.encode(errors="backslashreplace").decode()
+    described = OpenRequest(
+        id=request.id,
+        kind=request.kind,
+        digest=request.digest,
+        asked_at=request.at,
+        summary=fit(request.summary),
+        text=text,
+        lasting=lasting if fit(lasting) == lasting else "",  # A cut phrase would mislead.
+        notes=tuple(map(fit, request.notes[: limits.evidence_max])),
+    )
+    if len(canonical.encode(wire.dump(described))) <= MAX_REQUEST_BYTES:
+        return described
+    return replace(described, text=text[:_PREVIEW_CHARS], notes=(), lasting="", is_cut=True)
+
+
+def _build_context(peer: LocalPeer, author: str, recipient: str) -> bytes:
+    label = f"{PendingApprovals.kind}/{author}/{recipient}"
+    return build_context(peer.identity.network, peer.identity.cluster, label)
+
+
+def receive_item(peer: LocalPeer, item: Item, audience: str) -> str | None:
+    """Store another machine's requests or decision, or return the problem. Needs a transaction."""
+    name = peer.short_name(item.head.author)
+    key = peer.home.messages.get(item.id).key
+    refusal = f"message {item.id[:8]} about approvals is refused: "
+    if audience != peer.address or not _is_own_machine(peer, name, key):
+        return refusal + f"{name} is not one of your machines"
+    if isinstance(item.body, UserDecision):
+        if not item.head.is_by_user:
+            return refusal + "only the user can decide"
+        _store_decision(peer, name, item.body)
+        return None
+    assert isinstance(item.body, PendingApprovals)
+    try:
+        context = _build_context(peer, item.head.author, peer.address)
+        plaintext = decrypt_pairwise_field(peer, context, item.body.ciphertext)
+        if plaintext is not None:  # Otherwise the host sends it again for the new key.
+            _store_copies(peer, name, key, wire.validate(OpenRequests, plaintext, "ASK-21"))
+    except (RuleError, ValueError):
+        return refusal + "it is damaged"
+    return None
+
+
+def _store_copies(peer: LocalPeer, host: str, key: str | None, message: OpenRequests) -> None:
+    store = peer.home[ApprovalStore]
+    new = message.new
+    for copy in store.select(kind=REMOTE_KIND):
+        is_replaced = new is not None and new.id == copy.id
+        if copy.details["host"] == host and (is_replaced or copy.id not in message.ids):
+            store.delete(kind=REMOTE_KIND, subject=copy.subject)
+    if new is not None:
+        details = {"host": host, "key": key, "kind": new.kind, "is_cut": new.is_cut}
+        store.save(
+            Approval(
+                new.id,
+                REMOTE_KIND,
+                f"{host}/{new.id}",
+                new.digest,
+                new.summary,
+                new.text,
+                at=new.asked_at,
+                details=details | {"lasting": new.lasting, "notes": list(new.notes)},
+            )
+        )
+
+
+def _store_decision(peer: LocalPeer, name: str, decision: UserDecision) -> None:
+    """Add a decision to those that wait to be applied, in the order of their arrival."""
+    state = peer.home.state
+    waiting = canonical.decode(state.get(state_keys.RECEIVED_DECISIONS) or b"[]")
+    state.put(
+        state_keys.RECEIVED_DECISIONS, canonical.encode([*waiting, [name, wire.dump(decision)]])
+    )
+    state.put(state_keys.TICK_REQUESTED_AT, peer.clock.wall_ms())
+
+
+def apply_received_decisions(peer: LocalPeer) -> None:
+    """Apply the received decisions. A tick that an agent has started leaves them to the next."""
+    state = peer.home.state
+    if get_agent_name(peer.caller):
+        return
+    waiting = canonical.decode(state.get(state_keys.RECEIVED_DECISIONS) or b"[]")
+    while waiting:
+        name, fields = waiting.pop(0)
+        decision = wire.trusted(UserDecision, fields)
+        with lock_decisions(peer):
+            failure = _apply_if_open(peer, decision)
+        with peer.home.transaction():
+            rest = canonical.encode(waiting) if waiting else None
+            state.put_all({state_keys.RECEIVED_DECISIONS: rest})
+            if failure:
+                text = f"Your decision on the request {decision.id} had no effect: {failure}."
+                send_update(peer, peer.full_address(name), Note(text=text))
+                state.put(state_keys.SHARED_REQUESTS[name], "outdated")  # It gets all again.
+
+
+def _apply_if_open(peer: LocalPeer, decision: UserDecision) -> str:
+    """Apply a decision if its request is open, and return why it is not in effect, or ""."""
+    rows = peer.home[ApprovalStore].select(
+        id=decision.id, digest=decision.digest, at=decision.asked_at, decider="user"
+    )
+    kind = load_kind(peer, rows[0].kind) if rows else None
+    if kind is None or not kind.is_shared:
+        return "it no longer waits"
+    if (row := rows[0]).state != "open":
+        is_same = (row.state == "approved", row.is_lasting) == (
+            decision.is_approved,
+            decision.is_lasting,
+        )
+        return "" if is_same else f"it was already {row.state}"
+    request = next((each for each in kind.list_requests() if each.id == row.id), None)
+    if request is None or request.state != "open":
+        return "it no longer waits"
+    try:
+        apply_decision(
+            peer,
+            request,
+            approve=decision.is_approved,
+            reason=decision.reason,
+            always=decision.is_lasting,
+        )
+    except (HumanNeededError, NotFoundError, UsageError) as error:
+        return error.problem
+    return ""
