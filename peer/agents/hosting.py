@@ -340,6 +340,7 @@ def _store_config(host: LocalPeer, database: Home, definition: Definition) -> No
         previous = load_agent_config(database) if is_agent_home(database) else None
         save_agent_config(database, config)
         state.put(state_keys.AGENT_DEFINITION, definition.content)
+        database[TurnStore].set_review_due(is_due=True)
         sync_routines(database, host.settings.schedule.zone, host.clock.wall_ms())
         if previous is None:
             state.put(state_keys.AGENT_ADDED_AT, host.clock.wall_ms())

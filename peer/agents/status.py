@@ -194,7 +194,9 @@ def _describe_local_agent(peer: LocalPeer, folder: str, host: str) -> AgentSumma
                 status = replace(status, state="idle")
             unread = agent.home.messages.list_inbox(include_read=False, limit=_MAX_SCANNED_MESSAGES)
             direct = [message for message in unread if message.audience == agent.address]
-            guest_count = len(direct) - len(find_allowed_ids(agent, Action.SHOW_TEXT, direct))
+            guest_count = len(direct) - len(
+                find_allowed_ids(agent, Action.SHOW_TEXT, direct, is_accepted=True)
+            )
             pending_edit = find_pending_edit(agent.home)
             missing = load_agent_config(agent.home).list_missing_keys(
                 load_connection_secrets(folder)
@@ -225,6 +227,8 @@ def _summarize(name: str, machine: str, status: AgentStatus, *, is_local: bool) 
 
 def explain_agent(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) -> Row:
     """Return a local agent's configuration, grants, routines, waiting work and omissions."""
+    from peer.agents.turns import senders  # `peer status` imports this module.
+
     config = load_agent_config(agent.home)
     command = f"peer agent add {agent.name}"
     omissions = []
@@ -239,9 +243,10 @@ def explain_agent(host: LocalPeer, agent: LocalPeer, summary: AgentSummary) -> R
             omissions.append(f"the connection {connection.name} failed when last used: {problem}")
     for hooks in list_hooks(DefinitionHooks):
         omissions += hooks.list_omissions(agent.name, config)
+    omissions += senders.list_omissions(agent)
     return dump_agent_config(config) | {
         "zone": agent.settings.schedule.zone,
-        "grants": list(describe_grants(host, config, config)),
+        "grants": [*describe_grants(host, config, config), *senders.list_grants(agent)],
         "risks": list(list_risks(config)),
         "routines": list_routines(agent),
         "waiting": list_waiting_work(agent),

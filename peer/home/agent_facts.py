@@ -10,7 +10,7 @@ Checks of trust and secrecy depend on these facts, so they read the home and no 
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -18,6 +18,13 @@ from peer.home.storage import Home, state_keys
 from soma_protocol import canonical
 
 HOST_FILE = "host"  # In an agent's identity directory: the name of its host's identity directory.
+NO_SANDBOX = "no sandbox"
+_GRANT_NOUNS = {
+    "read_folders": "folder",
+    "repositories": "repository",
+    "hosts": "host",
+    "ports": "port",
+}
 
 
 def is_agent_home(home: Home) -> bool:
@@ -54,6 +61,36 @@ def reads_linked_insights(home: Home) -> bool:
 def may_read_linked(choice: bool | None, engines: Sequence[str], *, is_unconfined: bool) -> bool:
     """Return the owner's choice, or without one, whether the agent's runner is sandboxed."""
     return bool(engines) and not is_unconfined if choice is None else choice
+
+
+def is_unconfined_agent(home: Home) -> bool:
+    """Return whether the peer with this database is an agent that runs without a sandbox."""
+    return is_agent_home(home) and list_rights(home) == [NO_SANDBOX]
+
+
+def list_rights(home: Home) -> list[str]:
+    """Return `describe_rights` for an agent. Raise `ValueError` for any other peer."""
+    return describe_rights(_load_fields(home))
+
+
+def describe_rights(fields: Mapping[str, Any]) -> list[str]:
+    """Return a noun phrase for each right in a configuration that a default agent lacks."""
+    if fields["is_unconfined"] or not fields["engines"]:
+        return [NO_SANDBOX]
+    rights = ["the web"] if fields["reads_web"] else []
+    for connection in fields["connections"]:
+        rights.append(f"the connection {connection['name']}")
+        rights += [
+            f"`{pattern}` on {connection['name']} unasked" for pattern in connection["allow"]
+        ]
+    for name, noun in _GRANT_NOUNS.items():
+        rights += [f"the {noun} {value}" for value in fields[name]]
+    return rights
+
+
+def list_accepted_senders(home: Home) -> list[str]:
+    """Return an agent's `accept_from`. Raise `ValueError` for any other peer."""
+    return list(_load_fields(home)["accept_from"])
 
 
 def list_waiting_senders(home: Home) -> set[str]:

@@ -30,6 +30,7 @@ from enum import Enum, IntEnum
 from functools import cached_property
 from typing import TYPE_CHECKING, Final, Literal, Protocol
 
+from peer.home.agent_facts import is_agent_home
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home
 from peer.home.storage.mail.messages import INTERNAL
@@ -47,6 +48,7 @@ from soma_protocol.remote_text import RemoteText
 if TYPE_CHECKING:
     from peer.home.storage.mail.messages import StoredMessage
     from peer.home.storage.nodes import KnowledgeNode
+    from peer.trust.senders import SenderFilter
 
 WITHHELD_TEXT = "(from an untrusted peer; only the user can read it)"
 CURRENT_KEY: Final = "current"  # Stands for an author's key if the content has no signature.
@@ -166,6 +168,7 @@ TABLE: Final = {
     Action[name]: {party: _VERDICTS[cell] for party, cell in zip(Party, cells, strict=True)}
     for name, *cells in map(str.split, filter(None, _GRID.splitlines()[3:]))
 }
+_GUARDED_ACTIONS: Final = (Action.SHOW_TEXT, Action.SHOW_REPLY, Action.WAKE)
 
 
 def decide(action: Action, parties: Iterable[Party]) -> Verdict:
@@ -273,7 +276,30 @@ class Classifier:
             key = self._home.nodes.get_signing_keys([item_id]).get(item_id)
             if not self.is_valid_signer(f"{member.name}@{self._cluster}", key):
                 parties.append(Party.UNKNOWN)
+        if item_id and action in _GUARDED_ACTIONS and not self.accepts(*authors, item_id=item_id):
+            return False
         return is_allowed(action, parties)
+
+    def accepts(self, *authors: str, item_id: str | None = None) -> bool:
+        """Return False if the local peer is an agent that may not get these agents' text yet.
+
+        `allows` includes this check if it is given an item. See `peer.trust.senders`.
+
+        Args:
+            *authors: Short names or full addresses.
+            item_id: The first author's item that has the text, if any.
+        """
+        if not (any(map(self.is_agent, authors)) and (senders := self._senders)):
+            return True
+        return senders.accepts(authors[0], item_id) and all(map(senders.accepts, authors[1:]))
+
+    @cached_property
+    def _senders(self) -> SenderFilter | None:
+        if not is_agent_home(self._home):
+            return None
+        from peer.trust.senders import SenderFilter
+
+        return SenderFilter(self._home, f"{self._name}@{self._cluster}", self.roster)
 
     def allows_signer(self, action: Action, author: str, key: str | None) -> bool:
         """Return the same as `allows`, for the content that one author has signed with a key."""
@@ -426,12 +452,16 @@ class ReceivedMessage(Protocol):
 
 
 def find_allowed_ids(
-    peer: LocalPeer, action: Action, messages: Collection[ReceivedMessage]
+    peer: LocalPeer,
+    action: Action,
+    messages: Collection[ReceivedMessage],
+    *,
+    is_accepted: bool = False,
 ) -> set[str]:
     """Return the ids of the received messages that may cause an action.
 
     A message that the charter lets pass only because it goes to a steward counts as a guest's
-    (BOX-8).
+    (BOX-8). With `is_accepted`, the result assumes that the owner accepts every sandboxed sender.
     """
     if not messages:
         return set()
@@ -445,7 +475,12 @@ def find_allowed_ids(
             parties.append(Party.GUEST)
         return parties
 
-    return {message.id for message in messages if is_allowed(action, list_parties(message))}
+    return {
+        message.id
+        for message in messages
+        if is_allowed(action, list_parties(message))
+        if is_accepted or classifier.accepts(message.author, item_id=message.id)
+    }
 
 
 def explain_refusal(peer: LocalPeer, message: ReceivedMessage) -> Literal["charter", "untrusted"]:

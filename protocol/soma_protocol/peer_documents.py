@@ -284,6 +284,7 @@ class AgentStatus:
         stalled_routines: The routines that cannot run, each with the reason.
         exports_insights: Whether its insights may cross links to other clusters.
         reads_linked_insights: Whether its turns get the insights of linked clusters.
+        is_unconfined: Whether it runs without a sandbox.
     """
 
     role: Line = ""
@@ -301,6 +302,7 @@ class AgentStatus:
     stalled_routines: Line | None = None
     exports_insights: bool = True
     reads_linked_insights: bool = False
+    is_unconfined: bool = False
 
 
 UsageCount = Annotated[int, Between(0, limits.usage_max)]

@@ -110,6 +110,7 @@ def add_nanobot(site: Site, user: User, model_url: str) -> None:
     [module] = program.resolve().parents[1].glob("lib/*/*/tiktoken_ext/openai_public.py")
     module.write_text(TOKENIZER)
     user.run(f"ln -s {program} ~/.local/bin")
+    user.append("agents/helper/agent.toml", 'accept_from = ["repairs"]\n')
     user.run(f"{command} --yes {PASSPHRASE}")
 
 

@@ -93,8 +93,12 @@ def list_team(peer: LocalPeer) -> tuple[list[Teammate], int]:
         status = json.loads(neighbour.agent) if neighbour and neighbour.agent else {}
         state = neighbour.state if neighbour else "unknown"
         is_alive = state in ("alive", "late")
-        work = [node.text for node in beliefs.list_active_announcements(address)[:1]]
-        if is_alive:
+        work = [
+            node.text
+            for node in beliefs.list_active_announcements(address)[:1]
+            if scorer.classifier.accepts(name, item_id=node.id)
+        ]
+        if is_alive and scorer.classifier.accepts(name):
             work += [titles.get(status.get("task", ""), ""), status.get("work", "")]
         role = "your owner" if classify(peer, name) in OWNERS else ""
         rows.append(
@@ -125,6 +129,7 @@ def _build_record(
     nodes = beliefs.select_visible(
         knowledge.list_by_author(address, ("insight", "answer"), _SCANNED_ITEMS)
     )
+    nodes = [node for node in nodes if scorer.classifier.accepts(address, item_id=node.id)]
     if not nodes:
         return []
     topics_by_id = {node.id: _list_topics(peer, node) for node in nodes}

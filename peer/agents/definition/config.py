@@ -95,6 +95,7 @@ class AgentConfig:
         read_folders: The absolute paths, without links, of the folders that an engine may read.
         reads_web: Whether it may read public web pages.
         repositories: The absolute paths of the repositories in which it may add tasks.
+        accept_from: The sandboxed agents, or `all`, that may write to it despite its rights.
         is_unconfined: Whether the user has accepted that an engine runs without a sandbox.
         exports_insights: Whether its insights may cross links to other clusters.
         linked_insights: The user's choice of whether it reads the insights of linked clusters, or
@@ -117,6 +118,7 @@ class AgentConfig:
     read_folders: tuple[str, ...] = ()
     reads_web: bool = False
     repositories: tuple[str, ...] = ()
+    accept_from: tuple[str, ...] = ()
     is_unconfined: bool = False
     exports_insights: bool = True
     linked_insights: bool | None = None

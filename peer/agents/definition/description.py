@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.agents.definition.config import AgentConfig, Routine
+from peer.agents.definition.config import AgentConfig, Routine, dump_agent_config
 from peer.agents.definition.connections import describe_connection, list_connection_risks
 from peer.agents.definition.hooks import DefinitionHooks
+from peer.home.agent_facts import describe_rights
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import NEVER
 from peer.home.text import format_count, format_exact_duration, format_usd
 from peer.trust.governance.authorization import get_authorization
+from soma_protocol.page import ALL
 
 
 def describe_grants(
@@ -34,10 +36,24 @@ def describe_grants(
         yield from describe_connection(connection)
     yield from _describe_linked_sharing(host, config, previous)
     yield "wake it for messages from you and your team"
+    yield from _describe_senders(config)
     cost = f"{format_usd(config.budget_micro_usd / 1e6)} and " if config.engines else ""
     turns = format_count(config.max_turns, "turn")
     timeout = format_exact_duration(config.timeout_ms)
     yield f"limit it to {cost}{turns} a day, and each turn to {timeout}"
+
+
+def _describe_senders(config: AgentConfig) -> Iterator[str]:
+    """Yield the sandboxed agents that can use the rights of an agent, if it has any."""
+    if not describe_rights(dump_agent_config(config)):
+        return
+    if ALL in config.accept_from:
+        yield "let every sandboxed agent write to it, and so use its rights"
+    elif config.accept_from:
+        yield f"let {', '.join(config.accept_from)} write to it, and so use its rights"
+    if ALL not in config.accept_from:
+        which = "another" if config.accept_from else "a"
+        yield f"hold back what {which} sandboxed agent writes, until you accept that agent"
 
 
 def describe_routines(config: AgentConfig) -> Iterator[str]:

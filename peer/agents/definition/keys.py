@@ -12,7 +12,7 @@ from peer.home.extension_points import list_hooks
 from peer.home.schedule import parse_optional_schedule
 from peer.home.text import format_exact_duration
 from peer.home.validation import parse_duration_ms
-from soma_protocol import limits
+from soma_protocol import limits, names
 from soma_protocol.errors import UsageError
 
 _MIN_BUDGET_USD = 0.01
@@ -61,6 +61,13 @@ def _parse_max_turns(count: int, request: AgentRequest) -> int:
             "the number is out of range", f"give the turns per day, from 1 to {_MAX_DAILY_TURNS}"
         )
     return count
+
+
+def _parse_senders(senders: list[str], request: AgentRequest) -> tuple[str, ...]:
+    for name in senders:
+        if not re.fullmatch(names.name_pattern, name):
+            raise UsageError(f"{name[:40]!r} is not a name", 'list the names of agents, or "all"')
+    return tuple(dict.fromkeys(senders))
 
 
 def _split_function(reference: str) -> tuple[str, str]:
@@ -134,6 +141,14 @@ _KEYS = (
         parse=_parse_budget,
         dump=lambda micro_usd, _: _shorten_number(micro_usd / 1e6),
         convert_option=lambda dollars, _: _shorten_number(dollars),
+    ),
+    AgentKey(
+        "accept_from",
+        "accept_from",
+        list[str],
+        '["reader"]',
+        parse=_parse_senders,
+        dump=lambda senders, _: list(senders),
     ),
     AgentKey("max_turns", "max_turns", int, "100", _parse_max_turns),
     AgentKey(

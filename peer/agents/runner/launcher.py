@@ -92,6 +92,10 @@ def update_agent(peer: LocalPeer) -> None:
             collect_runs(peer)
         status = canonical.encode(wire.dump(describe_agent(peer)))
         peer.home.state.put(state_keys.AGENT_STATUS, status)
+    if get_authorization(peer).may_act and peer.home[TurnStore].list_causes("unaccepted"):
+        from peer.agents.turns.senders import review_held_messages
+
+        review_held_messages(peer)
     if get_authorization(peer).may_act and peer.home[TurnStore].list_causes("failed", "held"):
         from peer.agents.runner.lifecycle import report_stopped_requests
 
@@ -129,6 +133,7 @@ def is_idle(peer: LocalPeer) -> bool:
         and not peer.home[RoutineStore].has_notice()
         and not list_due_checks(peer)
         and not peer.home[CallStore].list_open()
+        and not _is_review_due(peer)
         and os.path.isdir(load_agent_config(peer.home).directory)
         and all(
             cause.state == "pending" and cause.due_at > now_ms and not cause.failures
@@ -137,13 +142,17 @@ def is_idle(peer: LocalPeer) -> bool:
     )
 
 
+def _is_review_due(peer: LocalPeer) -> bool:
+    return any(cause.due_at for cause in peer.home[TurnStore].list_causes("unaccepted"))
+
+
 def is_tick_needed(peer: LocalPeer) -> bool:
     """Return whether time or an awaited event has given an agent's tick something to do."""
     if not get_authorization(peer).may_act:
         return False
     if peer.home[RoutineStore].has_due_slot(peer.clock.wall_ms()) or list_happened_causes(peer):
         return True
-    if call_states.needs_tick(peer):
+    if call_states.needs_tick(peer) or _is_review_due(peer):
         return True
     if find_dead_turn(peer) is not None or list_due_checks(peer, lists_folders=False):
         return True

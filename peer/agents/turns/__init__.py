@@ -6,6 +6,7 @@ model takes part in these decisions, which the modules make in this order:
     store       The records and the queries of both.
     states      The states of a cause, as one table.
     causes      Each tick turns new mail, alerts, goals and the like into stored causes.
+    senders     The messages of sandboxed agents that wait for the owner's acceptance.
     outcomes    The answers that a turn waits for, and its one continuation.
     limits      The pauses and daily limits that keep a turn from starting.
     summaries   The search in past turns.

@@ -81,12 +81,15 @@ def accept_question(peer: LocalPeer, question_id: str) -> bool:
         question = find_message(peer, question_id)
         if cause is None and question is not None:
             head = load_readable_head(question)
-            if head is not None and find_allowed_ids(peer, Action.WAKE, [question]):
+            if head and find_allowed_ids(peer, Action.WAKE, [question], is_accepted=True):
                 depth = head.wake_depth or 0
                 cause = Cause("message", question_id, "pending", peer.clock.wall_ms(), depth=depth)
-                activate_cause(peer, cause)
+                if find_allowed_ids(peer, Action.WAKE, [question]):
+                    activate_cause(peer, cause)
+                else:
+                    _withhold(peer, cause)
                 cause = peer.home[TurnStore].find_cause("message", question_id)
-    return cause is not None and cause.state in ("pending", "waiting")
+    return cause is not None and cause.state in ("pending", "waiting", "unaccepted")
 
 
 def give_up_question(peer: LocalPeer, question_id: str) -> None:
@@ -175,11 +178,34 @@ def drop_stale_causes(peer: LocalPeer, causes: Iterable[Cause]) -> list[Cause]:
     """
     current = []
     for cause in causes:
-        if is_item_cause(cause.kind) and _is_stale(peer, cause):
-            apply_event(peer, cause, "drop")
-        else:
+        if not (is_item_cause(cause.kind) and _is_stale(peer, cause)):
             current.append(cause)
+        elif cause.parent_turn is None and _needs_acceptance(peer, cause):
+            _withhold(peer, cause)  # The agent has gained rights since the message arrived.
+        else:
+            apply_event(peer, cause, "drop")
     return current
+
+
+def _needs_acceptance(peer: LocalPeer, cause: Cause) -> bool:
+    message = find_message(peer, cause.subject)
+    if message is None or message.auto or find_allowed_ids(peer, Action.WAKE, [message]):
+        return False
+    return bool(find_allowed_ids(peer, Action.WAKE, [message], is_accepted=True))
+
+
+def _withhold(peer: LocalPeer, cause: Cause) -> None:
+    """Leave a cause to `peer.agents.turns.senders`."""
+    apply_event(peer, cause._replace(due_at=1), "withhold")
+
+
+def release_cause(peer: LocalPeer, cause: Cause, message: StoredMessage) -> None:
+    """Treat an unaccepted cause's message as if it had just arrived. Requires a transaction."""
+    if cause.journal_id or (message.audience, message.kind) == (ALL, "question"):
+        activate_cause(peer, apply_event(peer, cause._replace(text=""), "accept"))
+    else:
+        peer.home[TurnStore].remove_cause(cause)
+        _collect_item(peer, message)
 
 
 def _is_stale(peer: LocalPeer, cause: Cause) -> bool:
@@ -213,12 +239,15 @@ def _collect_items(peer: LocalPeer) -> None:
     )
     for start in range(0, len(row_ids), _SCAN_BATCH):
         messages = home.messages.get_by_row_ids(row_ids[start : start + _SCAN_BATCH])
-        trusted_ids = find_allowed_ids(
-            peer, Action.WAKE, [entry for entry in messages if not entry.is_local]
-        )
+        received = [entry for entry in messages if not entry.is_local]
+        accepted_ids = find_allowed_ids(peer, Action.WAKE, received)
+        others = [entry for entry in received if entry.id not in accepted_ids]
+        unaccepted_ids = find_allowed_ids(peer, Action.WAKE, others, is_accepted=True)
         for message in messages:
-            if message.id in trusted_ids:
+            if message.id in accepted_ids:
                 _collect_item(peer, message)
+            elif message.id in unaccepted_ids:
+                _collect_unaccepted(peer, message)
             elif message.is_local and message.agent and message.kind in awaited_kinds:
                 outcomes.await_outcome(peer, awaited_kinds[message.kind], message.id)
     home.state.put(state_keys.TURN_ITEM_CURSOR, newest_row_id)
@@ -247,6 +276,18 @@ def _collect_item(peer: LocalPeer, message: StoredMessage) -> None:
         _collect_alert(peer, message, cause._replace(kind="alert"), head.re)
     elif message.kind == "note" and not head.auto:
         store.add_cause(cause)
+
+
+def _collect_unaccepted(peer: LocalPeer, message: StoredMessage) -> None:
+    """Hold a sandboxed agent's item that would otherwise be given to a turn."""
+    head = load_readable_head(message)
+    if head is None or head.auto or _is_for_predecessor(peer, head.at):
+        return
+    if message.audience == ALL and message.kind in MESSAGE_KINDS:
+        is_old = head.at < peer.home.state.get(state_keys.AGENT_ADDED_AT)
+        if is_old or message.kind not in ("note", "alert"):  # Routing assigns a question.
+            return
+    _withhold(peer, Cause("message", message.id, "passive", peer.clock.wall_ms()))
 
 
 def _is_for_predecessor(peer: LocalPeer, sent_at_ms: int) -> bool:

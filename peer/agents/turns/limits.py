@@ -10,6 +10,7 @@ from peer.agents.definition.config import load_agent_config
 from peer.agents.turns.hooks import TurnHooks
 from peer.agents.turns.states import UNFINISHED_REQUEST_STATES, apply_event
 from peer.agents.turns.store import Cause, TurnStore
+from peer.home.agent_facts import is_unconfined_agent
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
@@ -178,6 +179,7 @@ def build_agent_status(peer: LocalPeer) -> AgentStatus:
         open_questions=store.count_open_questions() if mail else 0,
         exports_insights=config.exports_insights,
         reads_linked_insights=config.reads_linked_insights,
+        is_unconfined=is_unconfined_agent(peer.home),
     )
 
 

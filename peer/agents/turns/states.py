@@ -23,6 +23,8 @@ CauseEvent = Literal[
     "set_aside",  # That turn has failed for the last time.
     "continue",  # The outcomes of its turn are complete.
     "hold",  # Its chain of turns is too long.
+    "withhold",  # Its sender needs the owner's acceptance.
+    "accept",  # The owner has accepted its sender.
     "retry",  # The owner has resumed the agent.
     "replace",  # A later slot of its routine is due.
     "drop",  # It was cancelled or erased, or its sender is no longer trusted.
@@ -32,7 +34,7 @@ CauseEvent = Literal[
 ]
 
 TRANSITIONS: Mapping[CauseState, Mapping[CauseEvent, CauseState]] = {
-    "passive": {"begin": "pending", "drop": "dropped"},
+    "passive": {"begin": "pending", "withhold": "unaccepted", "drop": "dropped"},
     "pending": {
         "begin": "pending",
         "succeed": "handled",
@@ -40,11 +42,13 @@ TRANSITIONS: Mapping[CauseState, Mapping[CauseEvent, CauseState]] = {
         "fail": "pending",
         "set_aside": "failed",
         "hold": "held",
+        "withhold": "unaccepted",
         "replace": "dropped",
         "drop": "dropped",
     },
     "waiting": {"continue": "pending", "drop": "dropped"},
     "held": {"retry": "pending", "replace": "dropped", "drop": "dropped"},
+    "unaccepted": {"accept": "pending", "drop": "dropped"},
     "failed": {"retry": "pending", "replace": "dropped", "drop": "dropped"},
     "awaited": {"arrive": "arrived", "settle": "handled", "drop": "dropped"},
     "arrived": {
@@ -57,7 +61,13 @@ TRANSITIONS: Mapping[CauseState, Mapping[CauseEvent, CauseState]] = {
     "handled": {"continue": "pending", "reopen": "awaited"},
     "dropped": {},
 }
-UNFINISHED_REQUEST_STATES: tuple[CauseState, ...] = ("pending", "waiting", "held", "failed")
+UNFINISHED_REQUEST_STATES: tuple[CauseState, ...] = (
+    "pending",
+    "waiting",
+    "held",
+    "unaccepted",
+    "failed",
+)
 
 
 def apply_event(peer: LocalPeer, cause: Cause, event: CauseEvent) -> Cause:

@@ -17,6 +17,7 @@ CauseState = Literal[
     "pending",  # It starts a turn when it is due, or that turn is running.
     "waiting",  # Its turn has asked others, and continues when the outcomes are complete.
     "held",  # It would continue a chain of turns beyond the limit.
+    "unaccepted",  # Its sender is sandboxed, and the owner has yet to accept that sender.
     "failed",  # Its turns failed too often.
     "awaited",  # It is an outcome that has not happened yet.
     "arrived",  # It is an outcome for the next continuation.
@@ -129,6 +130,20 @@ class TurnStore(Store):
     def save_cause(self, cause: Cause) -> None:
         """Store a cause, replacing the one with its kind and subject."""
         self._db.write(f"{_INSERT_CAUSE} UPDATE SET {_UPDATE_CAUSE}", *cause)
+
+    def remove_cause(self, cause: Cause) -> None:
+        """Delete a cause."""
+        self._db.write(
+            "DELETE FROM turn_cause WHERE kind = ? AND subject = ?", cause.kind, cause.subject
+        )
+
+    def set_review_due(self, *, is_due: bool) -> None:
+        """Set `due_at` of the unaccepted causes, which says whether they need a tick at once."""
+        self._db.write(
+            f"UPDATE turn_cause SET due_at = ?1 WHERE {_UNFINISHED} AND state = 'unaccepted'"
+            " AND due_at <> ?1",
+            int(is_due),
+        )
 
     def find_cause(self, kind: str, subject: str) -> Cause | None:
         """Return a cause in any state, or None."""

@@ -19,7 +19,7 @@ from peer.home.caller import get_agent_name
 from peer.home.encryption.keyring import decrypt_pairwise_field
 from peer.home.local_peer import LocalPeer
 from peer.home.storage import state_keys
-from peer.home.text import one_line
+from peer.home.text import Row, one_line
 from peer.trust.approvals.decisions import apply_decision, lock_decisions
 from peer.trust.approvals.kinds import REMOTE_KIND, ApprovalKind, load_kind
 from peer.trust.approvals.store import Approval, ApprovalStore
@@ -225,53 +225,51 @@ def _store_copies(peer: LocalPeer, host: str, key: str | None, message: OpenRequ
         )
 
 
+def _load_decisions(peer: LocalPeer) -> list[Row]:
+    """Return the decisions that wait to be applied, in the order of their arrival."""
+    return list(canonical.decode(peer.home.state.get(state_keys.RECEIVED_DECISIONS) or b"[]"))
+
+
+def _save_decisions(peer: LocalPeer, entries: Sequence[Row]) -> None:
+    data = canonical.encode(list(entries)) if entries else None
+    peer.home.state.put_all({state_keys.RECEIVED_DECISIONS: data})
+
+
 def _store_decision(peer: LocalPeer, name: str, decision: UserDecision) -> None:
-    """Add a decision to those that wait to be applied, in the order of their arrival."""
-    state = peer.home.state
-    waiting = canonical.decode(state.get(state_keys.RECEIVED_DECISIONS) or b"[]")
-    state.put(
-        state_keys.RECEIVED_DECISIONS, canonical.encode([*waiting, [name, wire.dump(decision)]])
-    )
-    state.put(state_keys.TICK_REQUESTED_AT, peer.clock.wall_ms())
+    _save_decisions(peer, [*_load_decisions(peer), {"from": name, "body": wire.dump(decision)}])
+    peer.home.state.put(state_keys.TICK_REQUESTED_AT, peer.clock.wall_ms())
 
 
 def apply_received_decisions(peer: LocalPeer) -> None:
     """Apply the received decisions. A tick that an agent has started leaves them to the next."""
-    state = peer.home.state
-    if get_agent_name(peer.caller):
-        return
-    waiting = canonical.decode(state.get(state_keys.RECEIVED_DECISIONS) or b"[]")
-    while waiting:
-        name, fields = waiting.pop(0)
-        decision = wire.trusted(UserDecision, fields)
+    entries = [] if get_agent_name(peer.caller) else _load_decisions(peer)
+    for index, entry in enumerate(entries):
+        decision = wire.trusted(UserDecision, entry["body"])
         with lock_decisions(peer):
-            failure = _apply_if_open(peer, decision)
+            if request := _find_open_request(peer, decision):
+                with peer.home.transaction():  # After a kill, it is not reported as too late.
+                    _save_decisions(peer, [entry | {"is_begun": True}, *entries[index + 1 :]])
+                failure = _try_decision(peer, request, decision)
+            else:
+                failure = "" if entry.get("is_begun") else "it was already decided or withdrawn"
         with peer.home.transaction():
-            rest = canonical.encode(waiting) if waiting else None
-            state.put_all({state_keys.RECEIVED_DECISIONS: rest})
+            _save_decisions(peer, entries[index + 1 :])
             if failure:
-                text = f"Your decision on the request {decision.id} had no effect: {failure}."
-                send_update(peer, peer.full_address(name), Note(text=text))
-                state.put(state_keys.SHARED_REQUESTS[name], "outdated")  # It gets all again.
+                noun = "approval" if decision.is_approved else "denial"
+                text = f"Your {noun} of the request {decision.id} had no effect: {failure}."
+                send_update(peer, peer.full_address(entry["from"]), Note(text=text))
+                # That machine gets all open requests again, which corrects its copies.
+                peer.home.state.put(state_keys.SHARED_REQUESTS[entry["from"]], "outdated")
 
 
-def _apply_if_open(peer: LocalPeer, decision: UserDecision) -> str:
-    """Apply a decision if its request is open, and return why it is not in effect, or ""."""
-    rows = peer.home[ApprovalStore].select(
-        id=decision.id, digest=decision.digest, at=decision.asked_at, decider="user"
-    )
-    kind = load_kind(peer, rows[0].kind) if rows else None
-    if kind is None or not kind.is_shared:
-        return "it no longer waits"
-    if (row := rows[0]).state != "open":
-        is_same = (row.state == "approved", row.is_lasting) == (
-            decision.is_approved,
-            decision.is_lasting,
-        )
-        return "" if is_same else f"it was already {row.state}"
-    request = next((each for each in kind.list_requests() if each.id == row.id), None)
-    if request is None or request.state != "open":
-        return "it no longer waits"
+def _find_open_request(peer: LocalPeer, decision: UserDecision) -> Approval | None:
+    decided = (decision.id, decision.digest, decision.asked_at)
+    requests = _list_shared_requests(peer)
+    return next((each for each in requests if (each.id, each.digest, each.at) == decided), None)
+
+
+def _try_decision(peer: LocalPeer, request: Approval, decision: UserDecision) -> str:
+    """Apply a decision, and return the reason if it is refused."""
     try:
         apply_decision(
             peer,

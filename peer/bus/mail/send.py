@@ -42,7 +42,7 @@ from peer.bus.mail.recipients import (
     resolve_recipients,
 )
 from peer.bus.mail.sender import describe_sender
-from peer.home.agent_facts import exports_insights
+from peer.home.agent_facts import exports_insights, is_unconfined_agent
 from peer.home.extension_points import list_hooks
 from peer.home.item_kinds import find_refusal
 from peer.home.local_peer import LocalPeer
@@ -279,6 +279,7 @@ def _build_head(peer: LocalPeer, body: Body, options: ItemOptions) -> ItemHead:
         wake_depth=options.sender.wake_depth,
         restriction=options.restriction,
         is_interim=options.is_interim or None,
+        is_unconfined=is_unconfined_agent(peer.home) or None,
     )
 
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from peer.bus.mail.hooks import MailHooks
 from peer.bus.mail.sender import describe_sender
 from peer.bus.mail.wake_reasons import DESCRIPTIONS
+from peer.home.agent_facts import is_agent_home, is_unconfined_agent
 from peer.home.caller import TURN_PROGRAM
 from peer.home.encryption.keyring import find_cluster_key
 from peer.home.extension_points import list_hooks
@@ -59,7 +60,7 @@ class NotWoken(JsonModel):
 
     Attributes:
         to: The recipient's short name.
-        reason: A code of `peer.bus.mail.wake_reasons`, or `paused` for an agent.
+        reason: A code of `peer.bus.mail.wake_reasons`, or `paused` or `unaccepted` for an agent.
         detail: The reason that a paused agent gives. The JSON omits it if it is empty.
     """
 
@@ -75,6 +76,11 @@ class NotWoken(JsonModel):
         """Return a line with the reason, and one with the message's fate."""
         if self.reason == "paused":
             return f"{self.to} is paused: {self.detail};\nthe message waits for its next turn"
+        if self.reason == "unaccepted":
+            return (
+                f"{self.to} gets your messages only if its owner accepts you as a sender;\n"
+                "the message waits for that decision, and you are told of a refusal"
+            )
         if self.reason == "no-session":  # A session may have opened since the last heartbeat.
             return (
                 f"no open session is known on {self.to}, so this may wake no agent;\n"
@@ -98,7 +104,17 @@ def explain_sent(peer: LocalPeer, sent: Sent, *, is_reply: bool = False) -> list
         is_for_agent = session or not is_reply or get_authorization(peer).get_host(name)
         if is_for_agent and (report := explain_recipient(peer, name, session)):
             reports.append(report)
+        elif not is_reply and _is_unaccepted(peer, name):
+            reports.append(NotWoken(name, "unaccepted"))
     return reports
+
+
+def _is_unaccepted(peer: LocalPeer, name: str) -> bool:
+    """Return whether an agent of this home holds the sender's messages. Others send a notice."""
+    if not is_agent_home(peer.home) or is_unconfined_agent(peer.home):
+        return False
+    with open_home_peer(peer, peer.full_address(name)) as recipient:
+        return recipient is not None and not build_classifier(recipient).accepts(peer.name)
 
 
 def explain_recipient(peer: LocalPeer, name: str, to_session: str) -> NotWoken | None:

@@ -12,6 +12,7 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
 from peer.home.text import TypedRow, one_line
 from peer.home.untrusted import quote_untrusted
+from peer.trust.policy import build_classifier
 
 _SCANNED_TURNS = 200
 _REASON_CHARS = 400
@@ -127,7 +128,12 @@ def _list_votes(peer: LocalPeer, given: Sequence[Cause]) -> list[VoteRow]:
     """Return the team's proposals: the open, the vetoed, the agreed and then the failed ones."""
     from peer.extensions.collective.voting.proposals import list_proposals
 
-    proposals = [entry for entry in list_proposals(peer) if entry.state != "untrusted"]
+    classifier = build_classifier(peer)
+    proposals = [
+        entry
+        for entry in list_proposals(peer)
+        if entry.state != "untrusted" and classifier.accepts(entry.sender, item_id=entry.id)
+    ]
     proposals.sort(key=lambda entry: _VOTE_RANKS.get(entry.state, len(_VOTE_RANKS)))
     return [
         VoteRow(

@@ -60,7 +60,8 @@ def filter_trustworthy(
     def has_credible_writers(node: KnowledgeNode) -> bool:
         writers = list_writers(node)
         is_discredited = any(map(scorer.is_discredited, writers))
-        return scorer.classifier.allows(action, *writers) and not is_discredited
+        is_accepted = scorer.classifier.accepts(*writers, item_id=node.id)
+        return scorer.classifier.allows(action, *writers) and is_accepted and not is_discredited
 
     return _apply_rules(peer, scorer, action, insights, has_credible_writers)
 

@@ -9,7 +9,13 @@ from peer.home import lock
 from peer.home.caller import get_agent_name, require_user
 from peer.home.local_peer import LocalPeer
 from peer.home.text import one_line
-from peer.trust.approvals.kinds import APPROVAL_KINDS, REMOTE_KIND, list_kind_names, load_kind
+from peer.trust.approvals.kinds import (
+    APPROVAL_KINDS,
+    REMOTE_KIND,
+    list_kind_names,
+    load_kind,
+    request_update,
+)
 from peer.trust.approvals.mailbox import list_signed_requests
 from peer.trust.approvals.store import Approval, ApprovalStore
 from peer.trust.policy import is_hidden_from_caller
@@ -136,7 +142,7 @@ def apply_decision(
     if approve and approval.obstacle:
         raise UsageError(approval.obstacle)
     if always and not (approve and approval.details.get("lasting")):
-        raise UsageError("this request cannot be approved for good; leave out --always")
+        raise UsageError("this request does not offer --always; leave that out")
     decided = replace(
         approval,
         state="approved" if approve else "denied",
@@ -146,6 +152,8 @@ def apply_decision(
     kind = load_kind(peer, approval.kind)
     kind.decide(decided)
     kind.start_work()
+    if kind.is_shared:
+        request_update(peer)
     if approval.kind == REMOTE_KIND:  # Only its host can say that it is approved or denied.
         return next((each for each in kind.list_requests() if each.id == approval.id), approval)
     current = {(each.id, each.state): each for each in kind.list_requests()}

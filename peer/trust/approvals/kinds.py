@@ -80,6 +80,7 @@ _CORE_KINDS = {
     REMOTE_KIND: "peer.bus.mail.approvals:RemoteApprovals",
     "call": "peer.agents.connections.approvals:CallApprovals",
     "routine": "peer.agents.routines.approvals:RoutineApprovals",
+    "sender": "peer.agents.turns.senders:SenderApprovals",
 }
 
 
@@ -131,7 +132,7 @@ def require_approval(peer: LocalPeer, request: Approval) -> bool:
         with peer.home.db.atomic():
             if not store.select(id=request.id):  # The user may just have decided.
                 store.save(request)
-                _request_tick(peer)
+                request_update(peer)
     return request.state == "approved"
 
 
@@ -148,13 +149,13 @@ def store_decision(peer: LocalPeer, approval: Approval) -> None:
                 kind=approval.kind, subject=approval.subject, state=state
             )
         peer.home[ApprovalStore].save(approval)
-        _request_tick(peer)
 
 
-def _request_tick(peer: LocalPeer) -> None:
+def request_update(peer: LocalPeer) -> None:
     """Have the service notify the user, and update the user's other machines, without delay."""
     if not peer.is_ticking:
-        peer.home.state.put(state_keys.TICK_REQUESTED_AT, peer.clock.wall_ms())
+        with peer.home.db.atomic(durable=False):
+            peer.home.state.put(state_keys.TICK_REQUESTED_AT, peer.clock.wall_ms())
 
 
 def withdraw_obsolete_requests(peer: LocalPeer) -> None:

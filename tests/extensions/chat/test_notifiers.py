@@ -25,6 +25,7 @@ from peer.interfaces.views.action_items import list_action_items
 from peer.trust import members
 from tests.support.agents.sessions import SessionOpener, open_session
 from tests.support.homes import sessions as homes
+from tests.support.shared_approvals import ask_for_refund, install_refunds
 from tests.support.tasks import submit
 from tests.support.tasks.network import (
     run_ready_tasks,
@@ -239,3 +240,19 @@ def test_stuck_session_is_sent_once_after_a_delay_to_another_machines_target(
     registry.record_stuck(scout, agent.id, "limited")
     night.run(*ALL)
     assert list_stuck("core") == list_stuck("scout") == []
+
+
+@pytest.mark.parametrize("configured", [("kay",), ("core",), ALL])
+def test_shared_request_is_sent_once_by_its_host(
+    night: Night, monkeypatch: pytest.MonkeyPatch, configured: tuple[str, ...]
+) -> None:
+    install_refunds(monkeypatch)
+    for name in configured:
+        night.configure(name, "webhook")
+    night.run(*ALL)
+    ask_for_refund(night["core"])
+    night.run("core")
+    assert night.list_senders("1042") == ["core"]
+    night.run(*ALL)
+    assert [item.kind for item in list_action_items(night["kay"], offline=True)] == ["approval"]
+    assert night.list_senders("1042") == ["core"]
