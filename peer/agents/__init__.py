@@ -10,6 +10,7 @@
     briefing    The data that a turn is given, and its text.
     runner      Begin a turn, run it in a process, and end it.
     files       The files that a turn may attach to its messages.
+    web         Read public web pages.
     turn        `Turn`, the tools with which a turn acts.
     hosting     Add an agent to a machine, change it and remove it.
     status      An agent's state and its past turns, for its owner.

@@ -12,6 +12,7 @@
     deletion    deleting an untrusted directory tree; see also `temporary`
     system      the current user, the data directory and the boot id
     web         listening sockets and the browser; see also `unix_sockets`
+    networks    the networks of this machine's interfaces
     drives      the file system type of a path
 
 `job_objects` serves `process_trees` on Windows. `workspace_tools` has the API agent's tools.

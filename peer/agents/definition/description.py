@@ -32,6 +32,8 @@ def describe_grants(
         yield f"run {_quote_command(config.command or config.function)} for its turns"
     for hooks in list_hooks(DefinitionHooks):
         yield from hooks.describe(host, config)
+    if config.reads_web:
+        yield "let it read public web pages"
     for connection in config.connections:
         yield from describe_connection(connection)
     yield from _describe_linked_sharing(host, config, previous)
@@ -110,7 +112,7 @@ def _describe_linked_sharing(
 
 
 def list_risks(config: AgentConfig) -> Iterator[str]:
-    """Yield a warning for each part of an agent that runs without the sandbox."""
+    """Yield a warning for each part of an agent that the sandbox does not confine."""
     if config.engines and config.is_unconfined:
         yield "the engine runs WITHOUT the sandbox: a message can make it do all that you can"
     elif not config.engines:
@@ -120,6 +122,8 @@ def list_risks(config: AgentConfig) -> Iterator[str]:
         yield "it reads text from other clusters WITHOUT the sandbox, and may act on it"
     for connection in config.connections:
         yield from list_connection_risks(connection)
+    if config.reads_web and config.engines:
+        yield "a web page can mislead it, and it can leak all that it can read to any web site"
     for routine in config.routines:
         if routine.when:
             yield f"routine {routine.name} runs {_quote_command(routine.when)} WITHOUT the sandbox"

@@ -42,7 +42,6 @@ _ROUTINE_EXAMPLES = {
     "when": '"~/bin/new-orders"',
     "watch": '"~/Scans"',
 }
-_UNSUPPORTED_KEYS = ("web",)
 _TABLES = ("routines", "connections")
 _HEADER = "# After editing this file, apply it with `peer agent add NAME`.\n"
 
@@ -241,8 +240,6 @@ class _Document:
     ) -> None:
         for name in (name for name in table if name not in known):
             with self._locate_errors(*location, name):
-                if not location and name in _UNSUPPORTED_KEYS:
-                    raise UsageError("this version does not support the key", "remove it")
                 if location and name in self._keys:
                     raise UsageError("this table has no such key", "move it above the first table")
                 choices = get_close_matches(name.lower(), known, 1) or known

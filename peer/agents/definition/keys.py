@@ -159,6 +159,7 @@ _KEYS = (
         parse=lambda text, _: parse_duration_ms(text, "it"),
         dump=lambda duration_ms, _: format_exact_duration(duration_ms),
     ),
+    AgentKey("web", "reads_web", bool, "true"),
     AgentKey("export", "exports_insights", bool, "false"),
     AgentKey("read_linked", "linked_insights", bool, "true"),
 )

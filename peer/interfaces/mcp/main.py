@@ -86,6 +86,8 @@ def build_server(
         toolbox.add(*list_operation_handlers(kind))
     if kind == "turn":
         toolbox.add(*turn_tools.HANDLERS)
+        if toolbox.agent_config.reads_web:
+            toolbox.add(turn_tools.read_page)
         if connections := toolbox.agent_config.connections:
             add_connection_tools(toolbox, os.path.dirname(os.environ[TURN_VARIABLE]), connections)
     for add_tools in _TOOLS.load_all(kind):

@@ -6,6 +6,7 @@ The briefing already has the new mail, so no tool lists it or waits for it. The 
 
 from __future__ import annotations
 
+import math
 import os
 from collections.abc import Iterator
 from datetime import timedelta
@@ -22,8 +23,10 @@ from peer.home.validation import parse_duration_ms
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
 from peer.interfaces.mcp.operation_tools import format_tool_result
+from peer.interfaces.mcp.runner import check_range
 from peer.interfaces.operations.message.reply import reply as reply_operation
 
+PAGE_PART_CHARS = 12_000
 _MAX_HIT_CHARS = 2_000
 _OLD_FILES = "It has the files as they were then. To send a newer version, change the text."
 
@@ -84,6 +87,17 @@ def read_message(peer: Peer, id: str) -> Iterator[str]:
     yield quote_untrusted(text)
     for path in save_to_inputs(peer.local, peer.home.messages.get(peer.message(id).id)):
         yield quote_untrusted(f"Attached file: {path}")
+
+
+def read_page(peer: Peer, url: str, part: int = 1) -> Iterator[str]:
+    """Read a public web page as text, with its links. part: which part of a long page."""
+    text = open_turn(peer).read_page(url)
+    count = max(1, math.ceil(len(text) / PAGE_PART_CHARS))
+    start = (check_range("part", part, 1, count) - 1) * PAGE_PART_CHARS
+    yield UNTRUSTED_NOTICE
+    yield quote_untrusted(text[start : start + PAGE_PART_CHARS])
+    if count > 1:
+        yield f"This is part {part} of {count}."
 
 
 def share_insight(

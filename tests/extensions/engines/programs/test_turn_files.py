@@ -68,6 +68,7 @@ def test_engine_reads_and_attaches_granted_and_received_files_but_no_others(
             ("LIMA", read_file(agent, Path(order))),
             *zip(("prices.txt", "KILO"), search_files(agent, shop), strict=False),
             ("LIMA", shell_call(agent, f"cat '{shop}/prices.txt' {order} | tee made.txt")),
+            ("public", task_tool_call(agent, "read_page", url="http://127.0.0.1:1/")),
             *(("", call) for call in attacks),
             ("", task_tool_call(agent, "reply", id=question, text="Files.", attachments=paths)),
         ]
@@ -86,7 +87,7 @@ def test_engine_reads_and_attaches_granted_and_received_files_but_no_others(
         return call
 
     options = ("--engine", agent, "--read", str(shop), "--read", str(shop.parent / "gone"))
-    with use_model(clerk, respond, *options) as model:
+    with use_model(clerk, respond, *options, "--web") as model:
         turn = clerk.ask("Send them.", "--attach", str(account.base / "order.txt"))
     assert turn["outcome"] == "done", clerk.read_logs()
     assert str(shop) in model.requests[0].system

@@ -55,6 +55,7 @@ from soma_protocol.errors import NotFoundError
     metavar="SCHEDULE",
     help="Wake it at an interval or a cron expression, or never",
 )
+@click.option("--web/--no-web", default=None, help="Let it read public web pages  [default: no]")
 @click.option("--budget", type=float, metavar="DOLLARS", help="Daily cost  [default: 5]")
 @click.option("--max-turns", type=int, metavar="N", help="Daily turns  [default: 100]")
 @click.option("--timeout", metavar="TIME", help="Longest turn  [default: 30m]")
