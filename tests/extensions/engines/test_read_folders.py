@@ -47,8 +47,8 @@ def test_grants_are_shown_and_stored_and_a_missing_folder_is_only_reported(lapto
     laptop(*ADD, "clerk", *options, "--yes")
     stored = tomllib.loads((laptop.base / "agents/clerk/agent.toml").read_text())
     assert (stored["read"], stored["web"]) == (["~/shop", "~/later"], True)
-    [omission] = laptop("agent", "show", "clerk", "--json").json["omissions"]
-    assert "later" in omission
+    omissions = laptop("agent", "show", "clerk", "--json").json["omissions"]
+    assert any(str(laptop.base / "user/later") in omission for omission in omissions)
     assert list_usable_folders(laptop) == [str(laptop.base / "user/shop")]
     laptop(*ADD, "third", "user/shop/third", "--run", "cat", "--yes", code=2)
     changed = laptop(*ADD, "clerk", "--read", "none", "--no-web", "--yes", "--json").json
