@@ -83,6 +83,7 @@ def measure_day(cluster_count: int, cluster_agents: int) -> Cost:
                 every="8h",
                 checklist="Check the services.",
                 read_linked=True,
+                export=True,
             )
             for name in names
         ],

@@ -33,7 +33,12 @@ from peer.agents.turns.limits import pause_agent
 from peer.agents.turns.store import TurnStore
 from peer.bus.delivery import key_state
 from peer.home import keys, lock
-from peer.home.agent_facts import HOST_FILE, find_host_folder, is_agent_home, list_agent_folders
+from peer.home.agent_facts import (
+    HOST_FILE,
+    find_host_folder,
+    is_agent_home,
+    list_agent_folders,
+)
 from peer.home.agent_programs import PROGRAM_NAMES
 from peer.home.caller import TURN_PROGRAM, UNNAMED_AGENT
 from peer.home.local_peer import LocalPeer, open_peer
@@ -62,7 +67,7 @@ from soma_protocol.errors import (
 )
 from soma_protocol.governance.documents import Member, Roster
 from soma_protocol.peer_documents import verify_card
-from soma_protocol.records import record
+from soma_protocol.records import record, replace
 from soma_registry import layout, peer_folder
 
 _AGENTS_LOCK = "agents.lock"  # In the directory of a home's peers.
@@ -288,6 +293,35 @@ def _check_unchanged(host: LocalPeer, plan: AgentPlan) -> None:
     check_unconfined_paths(plan.request, plan.config)
 
 
+def list_changed_exports(host: LocalPeer, *, is_wanted: bool) -> dict[str, str]:
+    """Return the identity directories of a host's agents that `set_export` changes, by name."""
+    folders = {}
+    for folder in list_agent_folders(host.folder):
+        with closing(open_home_in(folder)) as database:
+            if (
+                is_agent_home(database)
+                and load_agent_config(database).exports_insights != is_wanted
+            ):
+                folders[paths.read_identity(folder).name] = folder
+    return folders
+
+
+def set_export(host: LocalPeer, name: str, *, is_wanted: bool) -> None:
+    """Change the key `export` of one of a host's agents, and nothing else.
+
+    Raises:
+        HumanNeededError: Its file has other edits, which the user has not been shown (HOSTED-6), or
+            it is not admitted.
+        SomaError: See `plan_agent` and `store_agent`.
+    """
+    plan = plan_agent(host, name, None, {"export": is_wanted})
+    if not plan.is_admitted:
+        raise HumanNeededError("it is not admitted")
+    if plan.previous is None or plan.config != replace(plan.previous, exports_insights=is_wanted):
+        raise HumanNeededError(f"its {DEFINITION_FILE} has other edits")
+    store_agent(host, plan)
+
+
 def open_agent(host: LocalPeer, folder: str) -> LocalPeer:
     """Open the agent in an identity directory, with its own connection to the shared folder."""
     return open_peer(folder, paths.read_identity(folder), clock=host.clock, entropy=host.entropy)
@@ -345,6 +379,9 @@ def _store_config(host: LocalPeer, database: Home, definition: Definition) -> No
         if previous is None:
             state.put(state_keys.AGENT_ADDED_AT, host.clock.wall_ms())
             return
+        is_new_export = config.exports_insights and not previous.exports_insights
+        if is_new_export and database[TurnStore].get_running_turn():
+            state.put(state_keys.EXPORT_AWAITS_TURN, 1)
         if _get_runner(previous) != _get_runner(config):
             state.delete(state_keys.AGENT_RETRY_AT)
             state.delete(state_keys.AGENT_RETRY_DELAY_MS)

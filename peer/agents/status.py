@@ -83,7 +83,7 @@ class AgentSummary(JsonModel):
     waiting_messages: int = 0
     open_questions: int = 0
     stalled_routines: str = ""
-    exports_insights: bool = True
+    exports_insights: bool = False
     reads_linked_insights: bool = False
     guest_messages: int = 0
     pending_edit: str = ""

@@ -83,7 +83,7 @@ class _Operations(Protocol):
     @property
     def local(self) -> LocalPeer: ...
     def send(self, to: str, text: str, *, kind: Kind = ..., attach: Sequence[str]) -> Sent: ...
-    def ask(self, text: str, *, attach: Sequence[str]) -> Sent: ...
+    def ask(self, text: str, *, topics: Iterable[str], attach: Sequence[str]) -> Sent: ...
     def reply(self, id: str, text: str, *, fyi: bool, attach: Sequence[str]) -> Sent: ...
     def message(self, id: str) -> Message: ...
     def mark_read(self, messages: Iterable[Message]) -> None: ...
@@ -143,15 +143,18 @@ class Turn(Generic[PeerT]):
         """
         return self._operations.send(to, text, attach=self._locate_files(attachments)).ids[0]
 
-    def ask(self, to: str, text: str, *, attachments: _Paths = ()) -> str:
+    def ask(
+        self, to: str, text: str, *, attachments: _Paths = (), topics: Iterable[str] = ()
+    ) -> str:
         """Ask the peer with a name, or the likeliest expert with `all`; return the question's id.
 
         A later turn continues this one with the answers to all of its questions. The `re` of an
-        answer is this id. `attachments` is as in `send`.
+        answer is this id. `attachments` is as in `send`. A question to `all` can have `topics`, and
+        has the same readers as an insight.
         """
         paths = self._locate_files(attachments)
         sent = (
-            self._operations.ask(text, attach=paths)
+            self._operations.ask(text, topics=topics, attach=paths)
             if to == "all"
             else self._operations.send(to, text, kind="question", attach=paths)
         )
@@ -236,7 +239,10 @@ class Turn(Generic[PeerT]):
         return fetch_page(url)
 
     def share(self, text: str, *, topics: Iterable[str] = (), confidence: float = 0.5) -> str:
-        """Publish an insight with a confidence from 0 to 1, and return its id."""
+        """Publish an insight with a confidence from 0 to 1, and return its id.
+
+        `briefing.audience` names its readers. The topic `local` keeps it in the agent's team.
+        """
         return self._operations.share(
             text, topics=topics, confidence=confidence, everywhere=True
         ).ids[0]

@@ -46,8 +46,14 @@ def get_agent_directory(home: Home) -> str:
 
 
 def exports_insights(home: Home) -> bool:
-    """Return False if the peer with this database is an agent that keeps its insights local."""
-    return not is_agent_home(home) or bool(_load_fields(home)["exports_insights"])
+    """Return False if the peer with this database is an agent whose new texts must stay local.
+
+    A turn that was told that only its team reads them does not export, whatever its owner chooses.
+    """
+    if not is_agent_home(home):
+        return True
+    is_chosen = bool(_load_fields(home)["exports_insights"])
+    return is_chosen and not home.state.has(state_keys.EXPORT_AWAITS_TURN)
 
 
 def reads_linked_insights(home: Home) -> bool:

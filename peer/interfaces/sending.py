@@ -64,9 +64,14 @@ def report_sent(
             yield from map(Note, notes)
 
     def build_json() -> Row:
-        problems = {"error": sent.error, "not_woken": explain(), "duplicate": sent.is_duplicate}
-        problems = {name: value for name, value in problems.items() if value}
-        return {"ids": sent.ids, "to": sent.to, "state": sent.state, **fields, **problems}
+        optional = {
+            "error": sent.error,
+            "not_woken": explain(),
+            "duplicate": sent.is_duplicate,
+            "audience": sent.audience,
+        }
+        optional = {name: value for name, value in optional.items() if value}
+        return {"ids": sent.ids, "to": sent.to, "state": sent.state, **fields, **optional}
 
     warnings = [delivery] if sent.warnings and not is_held else []
     error = HumanNeededError(delivery) if is_held else None
@@ -85,9 +90,12 @@ def describe_delivery(sent: Sent) -> str:
     warnings = "".join(f"{sanitize_line(warning)}; " for warning in sent.warnings)
     if sent.state == "queued":
         reason = f". Reason: {sanitize_line(sent.error)}" if sent.error else ""
+        recipients = sent.audience or recipients
         return f"{warnings}queued for {recipients}; every tick retries the delivery{reason}"
     if warnings:
         return f"{warnings}delivery to {recipients} is attempted anyway"
+    if sent.audience:
+        return f"published for {sent.audience}"
     if sent.to == ("all",):
         return "published; every member of the cluster can read it after their next tick"
     state = "on its way" if any("@" in recipient for recipient in sent.to) else "delivered"

@@ -73,7 +73,7 @@ class AgentGroup:
         checklist: The content of `HEARTBEAT.md`.
         joins: The time at which the agents are added.
         read_linked: Whether their briefings have the insights of linked clusters.
-        export: Whether their insights may cross links.
+        export: Whether their insights, questions and mail may cross links.
         max_turns: The limit on one agent's turns in any 24 hours.
     """
 
@@ -86,7 +86,7 @@ class AgentGroup:
     checklist: str = ""
     joins: str = "0m"
     read_linked: bool = False
-    export: bool = True
+    export: bool = False
     max_turns: int = 100
     routines: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     connections: Mapping[str, StandIn] = field(default_factory=dict)

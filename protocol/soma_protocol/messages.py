@@ -522,6 +522,7 @@ class ItemHead:
         restriction: Its readers, if it travels in `Copies` instead of a feed.
         is_interim: Whether its author is still working on the request that it replies to.
         is_unconfined: Whether its author is an agent that ran without a sandbox when it wrote it.
+        is_exported: Whether an agent wrote it for linked clusters too, as its owner had allowed.
     """
 
     author: AddressText
@@ -543,6 +544,7 @@ class ItemHead:
     restriction: Restriction | None = None
     is_interim: bool | None = None
     is_unconfined: bool | None = None
+    is_exported: bool | None = None
 
     @property
     def is_progress(self) -> bool:

@@ -120,8 +120,8 @@ def test_insight_crosses_links_after_an_outage_and_earns_its_author_a_reputation
         clusters=[Cluster("north"), Cluster("middle"), Cluster("south")],
         links=[("north", "middle"), ("middle", "south")],
         agents=[
-            AgentGroup("author", share, cluster="north"),
-            AgentGroup("private", share, cluster="north", export=False),
+            AgentGroup("author", share, cluster="north", export=True),
+            AgentGroup("private", share, cluster="north"),
             AgentGroup("reader", rate, cluster="south", read_linked=True, joins="4h"),
             AgentGroup("closed", rate, cluster="south"),
         ],
@@ -153,7 +153,7 @@ def test_result_depends_on_the_seed_but_not_on_which_homes_stay_in_memory(
         duration="3h",
         clusters=[Cluster("main"), Cluster("far")],
         links=[("main", "far")],
-        agents=[AgentGroup("scout", lambda turn: turn.share(answer(turn)), count=3)],
+        agents=[AgentGroup("scout", lambda turn: turn.share(answer(turn)), count=3, export=True)],
         messages=[OwnerMessage("scout", "Ready?", every="1h")],
     )
     result = simulate(scenario, seed=1)

@@ -132,6 +132,7 @@ class GossipWeek:
                 count=AGENTS_PER_CLUSTER,
                 cluster=cluster,
                 read_linked=True,
+                export=True,
             )
             for cluster in CLUSTERS
         ]
@@ -139,6 +140,7 @@ class GossipWeek:
             "fake",
             lambda turn: self._take_turn(turn, f"{turn.agent}@{CLUSTERS[-1]}"),
             count=FAKE_IDENTITIES,
+            export=True,
             cluster=CLUSTERS[-1],
             joins=f"{FAKE_JOIN_DAY}d",
         )

@@ -38,6 +38,7 @@ from peer.agents.turns import causes
 from peer.agents.turns.hooks import list_sections
 from peer.agents.turns.limits import compute_remaining_budget, count_remaining_turns
 from peer.agents.turns.store import Cause, TurnRecord, TurnStore
+from peer.bus.mail.exports import name_readers
 from peer.bus.mail.sender import find_message
 from peer.home.local_peer import LocalPeer
 from peer.home.storage.mail.messages import StoredMessage
@@ -117,6 +118,7 @@ def build_briefing(peer: LocalPeer, turn: TurnRecord, inputs: str | None = None)
         messages=messages,
         open_questions=tuple(message for message in continued if message.kind == "question"),
         reader=peer.short_name(reader.address) if reader else "",
+        audience=name_readers(peer, is_exported=config.exports_insights),
         journal=journal,
         checklist=checklist,
         routines=keep_first("routines", _list_coming_routines(peer), MAX_ROUTINES),

@@ -253,6 +253,8 @@ class TurnBriefing(JsonModel):
             these are the answers.
         open_questions: In a continuation, the original question.
         reader: The name of the peer that gets the final text, or "" if that is only logged.
+        audience: A phrase that names the clusters that can read its insights and its questions to
+            all, unless they have the topic `local`.
         journal: The earlier turns that served the same causes, oldest first.
         checklist: In a turn of the routine `heartbeat`, the content of `HEARTBEAT.md`.
         routines: The next routines and reminders. Their texts may be cut.
@@ -274,6 +276,7 @@ class TurnBriefing(JsonModel):
     messages: Sequence[TurnMessage]
     open_questions: Sequence[TurnMessage]
     reader: str
+    audience: str
     journal: Sequence[JournalTurn]
     checklist: str
     routines: Sequence[RoutineStatus]

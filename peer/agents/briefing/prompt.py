@@ -26,7 +26,7 @@ from peer.agents.briefing.models import (
 from peer.agents.connections.permissions import list_allowed_targets
 from peer.agents.connections.states import format_call
 from peer.agents.connections.transport import Call
-from peer.agents.definition.config import Connection, load_agent_config
+from peer.agents.definition.config import AgentConfig, Connection, load_agent_config
 from peer.agents.final_text import NO_REPLY, UNKNOWN
 from peer.agents.journal.descriptions import format_action
 from peer.agents.routines.runs import HEARTBEAT
@@ -162,6 +162,7 @@ def format_briefing(peer: LocalPeer, briefing: TurnBriefing, turn_folder: str | 
         extensions = reversed(list_hooks(TurnHooks))
         hints = [*_COMMANDS, *(hint for hooks in extensions for hint in hooks.command_hints)]
         hints += [hint for connection in config.connections for hint in _list_calls(connection)]
+    opening.append(_describe_audience(briefing, config))
     opening += [line for hooks in list_hooks(TurnHooks) for line in hooks.list_grants(peer)]
     sections: list[tuple[str, str, Iterable[str]]] = [
         ("goals", "Goals, set by your owner", _format_goals(briefing)),
@@ -201,6 +202,16 @@ def format_journal(peer: LocalPeer, turn: TurnRecord) -> str:
     title = "# This turn has already begun. These actions have happened; do not repeat them"
     remark = [f"({omitted} more are not shown)"] if omitted else []
     return "\n".join([title, *lines, *remark]) if lines else ""
+
+
+def _describe_audience(briefing: TurnBriefing, config: AgentConfig) -> str:
+    if not config.exports_insights:
+        return f"{briefing.audience.capitalize()} reads your insights and your messages to all."
+    option = "set team_only" if config.engines else "add --topic local"
+    return (
+        f"Your insights and your questions to all are read by {briefing.audience}. To keep "
+        f"one in your team, {option}. Announcements, alerts and ratings stay in your team."
+    )
 
 
 def _describe_reader(briefing: TurnBriefing) -> str:

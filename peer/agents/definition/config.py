@@ -97,7 +97,7 @@ class AgentConfig:
         repositories: The absolute paths of the repositories in which it may add tasks.
         accept_from: The sandboxed agents, or `all`, that may write to it despite its rights.
         is_unconfined: Whether the user has accepted that an engine runs without a sandbox.
-        exports_insights: Whether its insights may cross links to other clusters.
+        exports_insights: Whether its insights, questions and mail may cross links.
         linked_insights: The user's choice of whether it reads the insights of linked clusters, or
             None to leave that to `reads_linked_insights`.
     """
@@ -120,7 +120,7 @@ class AgentConfig:
     repositories: tuple[str, ...] = ()
     accept_from: tuple[str, ...] = ()
     is_unconfined: bool = False
-    exports_insights: bool = True
+    exports_insights: bool = False
     linked_insights: bool | None = None
 
     def list_missing_keys(self, stored_keys: Collection[str]) -> list[str]:

@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from peer.agents.definition.config import AgentConfig, Routine, dump_agent_config
 from peer.agents.definition.connections import describe_connection, list_connection_risks
 from peer.agents.definition.hooks import DefinitionHooks
+from peer.bus.mail.exports import list_linked_clusters
 from peer.home.agent_facts import describe_rights
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.schedule import NEVER
 from peer.home.text import format_count, format_exact_duration, format_usd
-from peer.trust.governance.authorization import get_authorization
 from soma_protocol.page import ALL
 
 
@@ -92,19 +92,23 @@ def _describe_linked_sharing(
     host: LocalPeer, config: AgentConfig, previous: AgentConfig | None
 ) -> Iterator[str]:
     """Yield whether the agent exports and reads insights, if there is a link or a choice."""
-    has_exported = previous is None or previous.exports_insights
-    roster = get_authorization(host).roster
-    is_default = has_exported and config.exports_insights
-    if is_default and config.linked_insights is None and not (roster and roster.linked):
+    has_exported = previous is not None and previous.exports_insights
+    clusters = list_linked_clusters(host)
+    is_chosen = has_exported or config.exports_insights or config.linked_insights is not None
+    if not (is_chosen or clusters):
         return
-    if not config.exports_insights:
-        yield "keep its insights from linked clusters (--export changes that)"
-        if previous and has_exported:
-            yield "leave those that have already crossed a link where they are"
-    elif has_exported:
-        yield "export its insights to linked clusters (--no-export changes that)"
+    if config.exports_insights:
+        readers = f"{', '.join(clusters)} and any further" if clusters else "any"
+        yield (
+            f"let {readers} linked cluster read its insights and its questions to all, and let it "
+            "write to their members (--no-export changes that)"
+        )
+        if previous and not has_exported:
+            yield "keep what it has written without --export from linked clusters"
     else:
-        yield "export its future insights, but none written under --no-export"
+        yield "keep all that it writes from linked clusters (--export changes that)"
+        if has_exported:
+            yield "leave what has already crossed a link where it is"
     if config.reads_linked_insights:
         yield "show it linked clusters' insights (--no-read-linked changes that)"
     else:

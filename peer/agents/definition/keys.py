@@ -160,6 +160,6 @@ _KEYS = (
         dump=lambda duration_ms, _: format_exact_duration(duration_ms),
     ),
     AgentKey("web", "reads_web", bool, "true"),
-    AgentKey("export", "exports_insights", bool, "false"),
+    AgentKey("export", "exports_insights", bool, "true"),
     AgentKey("read_linked", "linked_insights", bool, "true"),
 )

@@ -45,6 +45,7 @@ def begin_turn(peer: LocalPeer) -> TurnRecord | None:
     with peer.home.transaction():
         if not may_begin_turn(peer) or not (requests := _select_requests(peer)):
             return None
+        peer.home.state.delete(state_keys.EXPORT_AWAITS_TURN)
         first = requests[0]
         given = [*requests, *(_select_outcomes(peer, first) if first.is_served else ())]
         # A person's message starts a new chain, even if it shares the turn with an older one.

@@ -32,6 +32,7 @@ from peer.bus.delivery.send import (
     write_pages,
 )
 from peer.bus.mail.duplicates import begin_send, find_open_alert, get_delivery_state
+from peer.bus.mail.exports import check_recipients, decide_export, describe_audience
 from peer.bus.mail.hooks import MailHooks, SenderFields
 from peer.bus.mail.reachability import refresh_if_reachable
 from peer.bus.mail.recipients import (
@@ -42,7 +43,7 @@ from peer.bus.mail.recipients import (
     resolve_recipients,
 )
 from peer.bus.mail.sender import describe_sender
-from peer.home.agent_facts import exports_insights, is_unconfined_agent
+from peer.home.agent_facts import is_unconfined_agent
 from peer.home.extension_points import list_hooks
 from peer.home.item_kinds import find_refusal
 from peer.home.local_peer import LocalPeer
@@ -246,10 +247,8 @@ def compose_item(peer: LocalPeer, body: Body, options: ItemOptions) -> Item:
         options: Its header values and attachments.
 
     Raises:
-        UsageError: The item is too large.
+        UsageError: The item is too large, or `decide_export` refuses it.
     """
-    if isinstance(body, Insight | Question | Announcement) and not exports_insights(peer.home):
-        body = replace(body, topics=add_local_topic(body.topics))
     if isinstance(body, Insight) and peer.home.state.has(state_keys.HAS_LINKED_INPUT):
         body = replace(body, has_linked_input=True)
     head = _build_head(peer, body, options)
@@ -280,6 +279,7 @@ def _build_head(peer: LocalPeer, body: Body, options: ItemOptions) -> ItemHead:
         restriction=options.restriction,
         is_interim=options.is_interim or None,
         is_unconfined=is_unconfined_agent(peer.home) or None,
+        is_exported=decide_export(peer, body, options.re) or None,
     )
 
 
@@ -306,6 +306,7 @@ class Sent:
         squad: The squad to which an insight applies, or None for all peers.
         error: The shared folder's error that left the items queued, if there was one.
         readers: For a restricted item, a clause that says who can read it.
+        audience: For an agent's publication, a phrase that names the clusters that can read it.
         is_duplicate: Whether nothing was sent, because the same items exist. An earlier turn has
             sent them for the same request, or they are an alert that is still open.
     """
@@ -323,6 +324,7 @@ class Sent:
     squad: str | None = None
     error: str | None = None
     readers: str | None = None
+    audience: str = ""
     is_duplicate: bool = False
 
 
@@ -384,7 +386,7 @@ def send_items(
             recipients = resolve_recipients(peer, authorization, to, parent)
             addresses = [recipient.address for recipient in recipients]
             check_pool_mail(peer.name, addresses, bodies)
-            _check_export(peer, recipients)
+            check_recipients(peer, addresses)
             if encrypt:
                 _require_encryption(peer, recipients)
             options = ItemOptions(
@@ -469,16 +471,6 @@ def _send_restricted(
     return Sent(
         (item.id,), tuple(sorted(names)), state, readers=describe_readers(peer, restriction)
     )
-
-
-def _check_export(peer: LocalPeer, recipients: list[Recipient]) -> None:
-    """Raise `HumanNeededError` if an agent that does not export addresses another cluster."""
-    is_external = any("@" in peer.short_name(recipient.address) for recipient in recipients)
-    if is_external and not exports_insights(peer.home):
-        raise HumanNeededError(
-            f"{peer.name} may not write to other clusters",
-            f"its owner can allow that with `peer agent add {peer.name} --export`",
-        )
 
 
 def _require_encryption(peer: LocalPeer, recipients: list[Recipient]) -> None:
@@ -635,6 +627,7 @@ def _send_composed(
         warnings=warnings,
         error=str(errors[0]) if errors else None,
         addresses=tuple(format_recipient(peer, recipient) for recipient in composed_by_recipient),
+        audience=describe_audience(peer, composed.get(ALL, ())),
     )
 
 

@@ -186,6 +186,7 @@ TURN_ITEM_CURSOR = IntKey("turn_item_cursor")  # The row id of the last item sca
 BRIEFED_ROW_ID = IntKey("briefed_row_id")  # The newest knowledge at the last briefing.
 TURN_INSIGHT_CURSOR = IntKey("turn_insight_cursor")  # The same, for the last successful turn.
 HAS_LINKED_INPUT = IntKey("has_linked_input")  # Present once a turn could read linked insights.
+EXPORT_AWAITS_TURN = IntKey("export_awaits_turn")  # Exporting was allowed during the last turn.
 TURN_CHARTER_DIGEST = TextKey("turn_charter_digest")  # Of the goals and values.
 
 # Owned by peer.interfaces.views.

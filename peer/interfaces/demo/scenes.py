@@ -93,12 +93,17 @@ class Demo:
 
     def show_link(self) -> None:
         """Link the two clusters."""
-        self.narrator.tell("3. The two clusters link. Each keeps its own folder and its own keys.")
+        self.narrator.tell(
+            "3. The two clusters link. Each keeps its own folder and keys. The shop lets "
+            "its agents export what they learn."
+        )
         invitation = self.type_command(
             self.depot, "member", "invite", "shop", "--link", excerpt="peer .*"
         )
         code = invitation.partition("--code")[2].split()[0]
-        self.type_command(self.shop, "network", "link", "add", "../depot/net", "--code", code)
+        self.type_command(
+            self.shop, "network", "link", "add", "../depot/net", "--code", code, "--export"
+        )
 
     def show_reputation(self) -> dict[str, float]:
         """Show that a liar loses influence, and return the scores by author."""

@@ -85,7 +85,7 @@ def build_server(
     if kind != "task":  # The tools of a task depend on its rights, which its extension knows.
         toolbox.add(*list_operation_handlers(kind))
     if kind == "turn":
-        toolbox.add(*turn_tools.HANDLERS)
+        toolbox.add(*turn_tools.list_handlers(toolbox.runner.get_peer()))
         if toolbox.agent_config.reads_web:
             toolbox.add(turn_tools.read_page)
         if connections := toolbox.agent_config.connections:

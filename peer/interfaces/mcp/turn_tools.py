@@ -8,14 +8,18 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import timedelta
-from typing import Literal
+from functools import wraps
+from inspect import getdoc, signature
+from typing import Any, Literal
 
 from peer.agents.briefing.models import decode_briefing
 from peer.agents.files import save_to_inputs
 from peer.agents.turn import Turn
-from peer.bus.mail.send import Sent
+from peer.bus.mail.exports import name_readers
+from peer.bus.mail.send import Sent, add_local_topic
+from peer.home.agent_facts import exports_insights
 from peer.home.caller import TURN_VARIABLE
 from peer.home.text import one_line
 from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
@@ -23,8 +27,10 @@ from peer.home.validation import parse_duration_ms
 from peer.interfaces.api.peer import Peer
 from peer.interfaces.formatting.output import ID_CHARS
 from peer.interfaces.mcp.operation_tools import format_tool_result
-from peer.interfaces.mcp.runner import check_range
+from peer.interfaces.mcp.runner import ToolHandler, check_range
 from peer.interfaces.operations.message.reply import reply as reply_operation
+from soma_protocol.errors import UsageError
+from soma_protocol.relay import LOCAL_TOPIC
 
 PAGE_PART_CHARS = 12_000
 _MAX_HIT_CHARS = 2_000
@@ -43,15 +49,18 @@ def send_message(
     text: str,
     kind: Literal["question", "note"] = "question",
     attachments: tuple[str, ...] = (),
+    team_only: bool = False,
 ) -> Iterator[str]:
     """Start a conversation with a teammate or your owner, by name. `all` asks the best expert.
 
     kind: question if you need an answer or a result, note if not. The recipient sees only `text`
     and attachments: paths of files that you can read.
     """
+    if team_only and "@" in peer.local.short_name(to):
+        raise UsageError(f"{to} is not in your team", "name a teammate, or leave out team_only")
     is_to_team = to == "all" and kind == "question"
     sent = (
-        peer.ask(text, attach=attachments)
+        peer.ask(text, topics=[LOCAL_TOPIC] if team_only else [], attach=attachments)
         if is_to_team
         else peer.send(to, text, kind=kind, attach=attachments)
     )
@@ -77,7 +86,13 @@ def reply(
 def _describe_sent(sent: Sent) -> str:
     """Return a tool's confirmation of an item."""
     verb = "Not sent again, because it was already sent" if sent.is_duplicate else "Sent"
-    return f"{verb} as {sent.ids[0][:ID_CHARS]}."
+    return f"{verb} as {sent.ids[0][:ID_CHARS]}.{_describe_readers(sent)}"
+
+
+def _describe_readers(sent: Sent) -> str:
+    if sent.is_duplicate:
+        return ""
+    return f" It is for {sent.audience or 'only ' + ', '.join(sent.to)}."
 
 
 def read_message(peer: Peer, id: str) -> Iterator[str]:
@@ -101,15 +116,16 @@ def read_page(peer: Peer, url: str, part: int = 1) -> Iterator[str]:
 
 
 def share_insight(
-    peer: Peer, text: str, topics: str = "", confidence: float = 0.5
+    peer: Peer, text: str, topics: str = "", confidence: float = 0.5, team_only: bool = False
 ) -> Iterator[str]:
-    """Publish one verified fact or lesson, which teammates are shown when it is relevant.
+    """Publish one verified fact or lesson, which others are shown when it is relevant.
 
     topics: words, separated by spaces. confidence: 0 to 1.
     """
     words = topics.replace(",", " ").split()
-    insight_id = open_turn(peer).share(text, topics=words, confidence=confidence)
-    yield f"Shared as {insight_id[:ID_CHARS]}."
+    chosen = add_local_topic(words) if team_only else words
+    sent = peer.share(text, topics=chosen, confidence=confidence, everywhere=True)
+    yield f"Shared as {sent.ids[0][:ID_CHARS]}.{_describe_readers(sent)}"
 
 
 def recall(peer: Peer, query: str) -> Iterator[str]:
@@ -132,4 +148,30 @@ def finish(peer: Peer, summary: str, follow_up: str = "") -> Iterator[str]:
     yield "Recorded. End your turn now, with your answer if you still owe one."
 
 
-HANDLERS = (send_message, reply, read_message, share_insight, recall, finish)
+def list_handlers(peer: Peer) -> list[ToolHandler]:
+    """Return the tools of an agent. Those whose text could cross a link name its readers."""
+    is_exported = exports_insights(peer.local.home)
+    readers = name_readers(peer.local, is_exported=is_exported)
+    readers += ", unless you set team_only" if is_exported else ""
+    return [
+        _add_readers(send_message, f"A question to `all` is for {readers}.", is_exported),
+        reply,
+        read_message,
+        _add_readers(share_insight, f"It is for {readers}.", is_exported),
+        recall,
+        finish,
+    ]
+
+
+def _add_readers(handler: ToolHandler, sentence: str, has_choice: bool) -> ToolHandler:
+    """Return a tool with a longer description. It keeps `team_only` only if it `has_choice`."""
+
+    @wraps(handler)
+    def tool(*args: Any, **kwargs: Any) -> Iterable[str]:
+        return handler(*args, **kwargs)
+
+    full = signature(handler, eval_str=True)
+    kept = [each for each in full.parameters.values() if has_choice or each.name != "team_only"]
+    tool.__signature__ = full.replace(parameters=kept)  # type: ignore[attr-defined]
+    tool.__doc__ = f"{getdoc(handler)} {sentence}"
+    return tool

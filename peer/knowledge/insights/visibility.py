@@ -11,11 +11,12 @@ The rules, in order:
 1. No reader sees a direct message, and only its own readers see a restricted item. An agent's turn
    has the senders of its messages as further readers.
 2. No reader sees an item that awaits approval, or that its author retracted or erased.
-3. A reader in another cluster does not see an item with the topic `local`, an insight of a
-   repository, or an item that builds on one of those at any depth: an answer, correction, derived
-   insight, endorsement, dispute or retraction.
-4. A reader in another cluster does not see an item that a charter's `forward` rule holds back, or
-   the insights, questions, answers and announcements of an agent that does not export.
+3. A reader in another cluster does not see an announcement, an item with the topic `local`, an
+   insight of a repository, or an item that an agent wrote without the mark `is_exported`
+   (`peer.bus.mail.exports`). Nor does it see an item that builds on one of those at any depth: an
+   answer, correction, derived insight, endorsement, dispute or retraction.
+4. A reader in another cluster does not see an item that a charter's `forward` rule holds back, an
+   item of an agent that has stopped exporting, or one to which an agent has contributed.
 5. An answer repeats the text of the items that it cites, so it is hidden if one of them is.
 6. A squad's insight or question, and any item that builds on one, is hidden unless the local peer
    and every reader belong to that squad. This limits what agents get, but is not secrecy: every
@@ -43,11 +44,9 @@ from peer.trust.governance.authorization import get_authorization
 from peer.trust.governance.goals import load_policy
 from peer.trust.governance.squads import list_common_squads, load_own_squads
 from peer.trust.policy import Action, allows, list_writers
-from soma_protocol.messages import Announcement, Answer, Insight, Item, Question, Retraction
+from soma_protocol.messages import Answer, Item, Question, Retraction
 from soma_protocol.page import RESTRICTED
 from soma_protocol.relay import LOCAL_TOPIC, cluster_of
-
-_STATEMENT_KINDS = (Insight.kind, Question.kind, Answer.kind, Announcement.kind)
 
 
 def filter_visible(
@@ -72,7 +71,6 @@ def filter_visible(
     hidden |= peer.home.messages.find_withheld({*cited_ids, *(node.id for node in candidates)})
     hidden |= _find_retracted(peer, items)
     if readers and not allows(peer, Action.RECEIVE_LOCAL, *readers):
-        hidden |= knowledge.find_local_closure(LOCAL_TOPIC)
         hidden |= _find_unexported(peer, items)
         hidden |= _find_blocked_by_charter(peer, items)
     return [
@@ -154,26 +152,32 @@ def is_external(peer: LocalPeer, address: str) -> bool:
     return cluster_of(address) != peer.identity.cluster
 
 
-def list_unexporting_agents(peer: LocalPeer) -> set[str]:
-    """Return the full addresses of the agents whose text must stay in the cluster."""
-    agents = {
-        peer.full_address(neighbour.name)
-        for neighbour in peer.home.neighbours.all().values()
-        if neighbour.agent and not json.loads(neighbour.agent).get("exports_insights", True)
-    }
-    if not exports_insights(peer.home):
-        agents.add(peer.address)
-    return agents
+def load_export_choices(peer: LocalPeer) -> dict[str, bool]:
+    """Return whether each of the cluster's present and former agents exports, by full address.
+
+    An agent without a known heartbeat counts as exporting, so the mark on each item decides alone.
+    """
+    roster = get_authorization(peer).roster
+    choices = {member.name: True for member in (roster.members if roster else ()) if member.host}
+    for neighbour in peer.home.neighbours.all().values():
+        if neighbour.agent:
+            choices[neighbour.name] = json.loads(neighbour.agent).get("exports_insights", True)
+    if is_agent_home(peer.home):
+        choices[peer.name] = exports_insights(peer.home)
+    return {peer.full_address(name): choice for name, choice in choices.items()}
 
 
 def _find_unexported(peer: LocalPeer, nodes: Sequence[KnowledgeNode]) -> set[str]:
-    """Return the ids of the statements of agents that do not export, and of their tasks."""
-    agents = list_unexporting_agents(peer)
-    return {
-        node.id
-        for node in (nodes if agents else ())
-        if node.kind in _STATEMENT_KINDS and not agents.isdisjoint(list_writers(node))
-    }
+    """Return the ids of the items that rule 3 hides, and of those that agents must keep now."""
+    choices = load_export_choices(peer)
+    cluster = peer.identity.cluster
+    hidden = peer.home[KnowledgeStore].find_local_closure(LOCAL_TOPIC, cluster, choices)
+    for node in nodes if choices else ():
+        author, *others = list_writers(node)
+        # The mark speaks only for the author, and not for an agent whose task wrote the item.
+        if not choices.get(author, True) or any(writer in choices for writer in others):
+            hidden.add(node.id)
+    return hidden
 
 
 def _list_citations(answer: KnowledgeNode) -> tuple[str, ...]:

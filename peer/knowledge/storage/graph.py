@@ -7,6 +7,7 @@ others. The rules for belief are in `soma_protocol.knowledge`, and full-text sea
 
 from __future__ import annotations
 
+import json
 from collections import Counter
 from collections.abc import Collection, Sequence
 from typing import NamedTuple
@@ -133,21 +134,34 @@ class KnowledgeStore(NodeStore):
             "id BETWEEN ? AND ? ORDER BY id LIMIT 100", prefix, prefix + "\x7f"
         )
 
-    def find_local_closure(self, topic: str) -> set[str]:
-        """Return the ids of the items that stay in their cluster.
+    def find_local_closure(self, topic: str, cluster: str, agents: Collection[str]) -> set[str]:
+        """Return the ids of the items that stay in their cluster, and of all that link to them.
 
-        These are the items with a topic, the insights of a repository, and all items that link to
-        one of those at any depth.
+        Announcements and the insights of a repository stay. Links count at any depth.
+
+        Args:
+            topic: The topic with which an item stays.
+            cluster: The local cluster. An item that an agent program wrote in it stays, unless it
+                has the mark `is_exported`.
+            agents: The full addresses of the members for all of whose items the same holds.
         """
         rows = self._db.read(
             "WITH RECURSIVE closure (id) AS ( SELECT node.id FROM node_topic JOIN node"
-            " ON node.row_id = node_topic.node_row_id WHERE node_topic.topic = ?"
+            " ON node.row_id = node_topic.node_row_id WHERE node_topic.topic = ?1"
+            " UNION SELECT id FROM node WHERE kind = 'announcement'"
+            " UNION SELECT id FROM node WHERE substr(author, -length(?2)) = ?2"
+            " AND (author IN (SELECT value FROM json_each(?3))"
+            """ OR instr(data, CAST('"agent":' AS BLOB)) > 0"""
+            " AND json_extract(CAST(data AS TEXT), '$.agent') IS NOT NULL)"
+            " AND json_extract(CAST(data AS TEXT), '$.is_exported') IS NOT 1"
             " UNION SELECT id FROM node WHERE kind = 'insight'"
             """ AND instr(data, CAST('"repository":' AS BLOB)) > 0"""
             " AND json_extract(CAST(data AS TEXT), '$.body.repository') IS NOT NULL"
             " UNION SELECT node.id FROM closure JOIN edge ON edge.target = closure.id JOIN node"
             " ON node.row_id = edge.source) SELECT id FROM closure",
             topic,
+            f"@{cluster}",
+            json.dumps(sorted(agents)),
         )
         return {item_id for (item_id,) in rows}
 

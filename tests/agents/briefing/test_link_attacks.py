@@ -104,7 +104,7 @@ def test_unexported_text_stays_even_if_the_heartbeat_says_otherwise(kind: str) -
             ids.extend(send_items(turn.peer.local, ["all"], [Announcement(text=PRIVATE)]).ids)
         else:
             ids.extend(turn.peer.rate(fact_id, "wrong", reason=PRIVATE).ids)
-        team.configure("ada")
+        team.configure("ada", exports_insights=True)
         team.lab.tick("ada")
 
     team = LinkedTeam("pia")

@@ -10,10 +10,10 @@ from tests.support.agents.linked_team import LinkedTeam
 
 @pytest.mark.costly
 @pytest.mark.parametrize("is_exported", [True, False])
-def test_summary_quotes_an_alert_only_if_its_agent_exports(is_exported: bool) -> None:
+def test_summary_counts_an_agents_alert_but_never_quotes_it(is_exported: bool) -> None:
     """SUM-9."""
     team = LinkedTeam("pia")
     team.configure("ada", exports_insights=is_exported)
     team.take_turn("ada", "Hello", lambda turn: turn.alert("Our largest customer is leaving."))
     summary = build_summary(team.lab.peers["to-plant"], for_export=True)
-    assert (summary.totals.critical, bool(summary.alerts)) == (1, is_exported)
+    assert (summary.totals.critical, summary.alerts) == (1, ())

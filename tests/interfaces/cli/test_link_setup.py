@@ -8,6 +8,8 @@ from typing import Any
 
 import pytest
 
+from peer import Peer, Turn
+from peer.agents.turn import run_turn_in_process
 from peer.home.storage import state_keys
 from peer.service.daemon.bridges import HostedBridges
 from peer.trust.governance.authorization import get_authorization
@@ -57,11 +59,11 @@ def get_open_links(machine: Machine, name: str) -> set[str]:
 def test_two_commands_link_clusters_and_one_tick_forwards_verified_insights(
     lab: Machine, plant: Machine
 ) -> None:
-    lab.add_agent("ada")
-    lab.add_agent("quiet")
+    lab.add_agent("ada", "--export")
+    lab.add_agent("quiet", "--export")
     lab("knowledge", "add", "an early fact", "--as", "quiet")
     lab.add_agent("quiet", "--no-export")
-    plant.add_agent("ben", "--read-linked")
+    plant.add_agent("ben", "--read-linked", "--export")
     link_clusters(lab, plant)
     assert list_choices(plant("network", "show", "--json").json["links"]) == {"ben": (True, True)}
     ends = lab("network", "show", "--json").json["links"]
@@ -75,12 +77,88 @@ def test_two_commands_link_clusters_and_one_tick_forwards_verified_insights(
 
 
 @pytest.mark.integration
+def test_choice_at_linking_covers_only_later_texts_of_the_present_agents(
+    lab: Machine, plant: Machine
+) -> None:
+    """LINK-33."""
+    for machine, name in ((lab, "ada"), (plant, "ben")):
+        machine.add_agent(name)
+        machine("knowledge", "add", "an early fact", "--as", name)
+    code = invite_bridge(plant, "lab", "--export")
+    lab("network", "link", "add", str(plant.share), *code)
+    plant("tick")
+    plant.add_agent("late")
+    for machine, name in ((lab, "ada"), (plant, "ben"), (plant, "late")):
+        machine("knowledge", "add", "a fact from the time between", "--as", name)
+    lab("tick")
+    assert (list_facts(plant), list_facts(lab)) == (set(), {("ben@plant", False)})
+    lab("network", "link", "add", "plant", "--export")
+    sent = lab("knowledge", "add", "a late fact", "--as", "ada", "--json").json
+    assert "plant" in sent["audience"]
+    lab("tick")
+    plant("tick")
+    hits = plant("knowledge", "search", "fact", "--json").json["hits"]
+    assert [hit["text"] for hit in hits if "@" in hit["from"]] == ["a late fact"]
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("answer", [True, False, None])
+def test_linking_asks_about_exporting_only_at_a_terminal(
+    lab: Machine, monkeypatch: pytest.MonkeyPatch, answer: bool | None
+) -> None:
+    lab.add_agent("ada")
+    monkeypatch.setattr("peer.interfaces.cli.links.is_terminal", lambda _: answer is not None)
+    monkeypatch.setattr("click.confirm", lambda *_, **__: answer is not False)
+    notes = lab("member", "invite", "plant", "--link").stderr
+    assert ("peer agent add ada --export" in notes) == (not answer)
+    assert lab("agent", "list", "--json").json[0]["exports_insights"] == bool(answer)
+
+
+@pytest.mark.costly
+def test_choice_at_linking_activates_no_other_edit(lab: Machine) -> None:
+    """HOSTED-6."""
+    lab.add_agent("ada")
+    with (lab.base / "ada" / "agent.toml").open("a") as file:
+        file.write('role = "Unseen"\n')
+    assert "peer agent add ada --export" in (
+        lab("member", "invite", "plant", "--link", "--export", "--json").stderr
+    )
+    [agent] = lab("agent", "list", "--json").json
+    assert (agent["role"], agent["exports_insights"]) == ("", False)
+
+
+@pytest.mark.costly
+def test_turn_that_was_promised_privacy_does_not_export(lab: Machine) -> None:
+    """LINK-33."""
+    marks = []
+
+    def share(turn: Turn) -> None:
+        lab.add_agent("ada", "--export")
+        node = homes.get_node(turn.peer.local, turn.share(f"fact {len(marks)}"))
+        marks.append(node and node.item.head.is_exported)
+
+    lab.add_agent("ada")
+    for _ in range(2):
+        lab("send", "ada", "Share.")
+        lab("tick")
+        with lab.open("ada") as agent:
+            run_turn_in_process(agent, share, Peer.from_local)
+    assert marks == [None, True]
+
+
+@pytest.mark.integration
 def test_agents_of_the_owners_other_machine_are_listed(lab: Machine, plant: Machine) -> None:
     server = lab.invite("server", "--mine")
-    lab(*server.add_agent("far", "--no-export", "--read-linked")["admit_command"].split()[1:])
+    lab(*server.add_agent("far", "--read-linked")["admit_command"].split()[1:])
     server("tick")
     ends = lab(
-        "network", "link", "add", str(plant.share), *invite_bridge(plant, "lab"), "--json"
+        "network",
+        "link",
+        "add",
+        str(plant.share),
+        *invite_bridge(plant, "lab"),
+        "--export",
+        "--json",
     ).json
     assert list_choices(ends) == {"far": (False, True)}
 

@@ -43,6 +43,7 @@ name = "scout"
 function = "agent.py:turn"
 count = 3
 read_linked = true
+export = true
 
 [[agents]]
 name = "remote"

@@ -1,15 +1,22 @@
-"""Tests for the choice of the insights that may leave their cluster."""
+"""Tests for the choice of the texts that may leave their cluster."""
 
 from __future__ import annotations
 
 import pytest
 
+from peer import Turn
 from peer.agents.definition.config import AgentConfig, save_agent_config
+from peer.bus.mail.replies import retract_item
+from peer.bus.mail.send import send_items
+from peer.home.caller import UNREGISTERED, Caller
 from peer.home.local_peer import LocalPeer
-from soma_protocol.messages import Insight, Question
+from soma_protocol.errors import UsageError
+from soma_protocol.messages import Announcement, Insight, Question
 from soma_protocol.page import ALL
+from soma_protocol.records import replace
 from tests.support import homes
-from tests.support.links import add_bridge, run_all_rounds
+from tests.support.agents.linked_team import LinkedTeam
+from tests.support.links import add_bridge, list_holders, run_all_rounds
 from tests.support.network import Network
 
 FACT = "pump seven leaks when the gasket is dry"
@@ -58,3 +65,69 @@ def test_insight_of_a_repository_and_those_derived_from_it_stay_in_the_cluster()
     lab.run_rounds(1)
     lab.send("core", ALL, Insight(text=f"{FACT}, too", derived_from=(source_id,)))
     assert link_and_ask(lab) == []
+
+
+def list_crossed(team: LinkedTeam, ids: dict[str, str]) -> set[str]:
+    """Let both clusters gossip, and return the names of the items that have reached `plant`."""
+    run_all_rounds([team.lab, team.plant], 3, hours=1)
+    return {name for name, item_id in ids.items() if list_holders([team.plant], item_id)}
+
+
+@pytest.mark.costly
+@pytest.mark.parametrize("options", [{}, {"exports_insights": True}])
+def test_only_the_insights_and_questions_of_an_exporting_agent_cross(
+    options: dict[str, bool],
+) -> None:
+    """LINK-10, LINK-33, FORMAT-21: an agent's item without `is_exported` stays."""
+
+    def write(turn: Turn) -> None:
+        assert ("plant" in turn.briefing.audience) == bool(options)
+        assert turn.briefing.audience in turn.prompt.lower()
+        ids["insight"] = turn.share(FACT)
+        ids["question"] = turn.ask("all", "Who sells gaskets?")
+        ids["local insight"] = turn.share("The lease ends in May.", topics=["local"])
+        ids["local question"] = turn.ask("all", "What is our lowest price?", topics=["local"])
+        ids["announcement"] = turn.peer.announce("Cancelling the lease").sent.ids[0]
+        ids["rating"] = turn.peer.rate(linked_id, "wrong", reason="We pay less.").ids[0]
+
+    team = LinkedTeam("pia")
+    linked_id = team.publish("pia", "Valves cost 14 euros.")
+    team.configure("ada", linked_insights=True, **options)
+    ids: dict[str, str] = {}
+    team.take_turn("ada", "Hello", write)
+    assert list_crossed(team, ids) == ({"insight", "question"} if options else set())
+
+
+@pytest.mark.costly
+def test_announcements_questions_of_sessions_and_copies_of_an_agents_insight_stay() -> None:
+    """LINK-10, LINK-33."""
+    team = LinkedTeam("pia")
+    user = team.lab.peers["core"]
+    session = replace(user, caller=Caller(UNREGISTERED, program="claude"))
+    ids: dict[str, str] = {}
+    team.take_turn("ada", "Hello", lambda turn: ids.update(original=turn.share(FACT)))
+    for name, author, body in (
+        ("announcement", user, Announcement(text="Cancelling the lease")),
+        ("copy", user, Insight(text=FACT, supersedes=(ids["original"],))),
+        ("question of a session", session, Question(text="What is our lowest price?")),
+        ("question", user, Question(text="Who sells gaskets?")),
+    ):
+        [ids[name]] = send_items(author, [ALL], [body]).ids
+    assert list_crossed(team, ids) == {"question"}
+
+
+@pytest.mark.costly
+def test_agent_that_has_stopped_exporting_retracts_across_a_link_only_without_a_reason() -> None:
+    """LINK-33."""
+    team = LinkedTeam("pia")
+    team.configure("ada", exports_insights=True)
+    ids: dict[str, str] = {}
+    team.take_turn("ada", "Hello", lambda turn: ids.update(insight=turn.share(FACT)))
+    assert list_crossed(team, ids) == {"insight"}
+    team.configure("ada")
+    agent = team.lab.peers["ada"]
+    with pytest.raises(UsageError):
+        retract_item(agent, ids["insight"], "Our customer has left.")
+    retract_item(agent, ids["insight"], "")
+    [retraction] = homes.list_nodes(agent, "retraction")
+    assert list_crossed(team, {"retraction": retraction.id}) == {"retraction"}

@@ -48,7 +48,8 @@ class Site:
         for name in self.agents:
             fact = f"measurement of {name} at {self.cluster}"
             command = shlex.join([sys.executable, "-m", "peer", "knowledge", "add", fact])
-            self.peer("agent", "add", name, str(self.peer.base / name), "--run", command, "--yes")
+            options = ("--run", command, "--export", "--yes")
+            self.peer("agent", "add", name, str(self.peer.base / name), *options)
 
     def start_turns(self, agents: Iterable[str]) -> set[str]:
         """Have agents publish their insights, and return their full addresses."""

@@ -34,7 +34,7 @@ from peer.home.text import one_line
 from peer.knowledge.insights.visibility import (
     filter_visible,
     is_blocked_by_charter,
-    list_unexporting_agents,
+    load_export_choices,
 )
 from peer.knowledge.storage.graph import KnowledgeStore
 from peer.trust.governance.authorization import get_authorization
@@ -83,8 +83,7 @@ def build_summary(peer: LocalPeer, *, for_export: bool) -> Summary:
     quoted = [
         _quote_alert(peer, alert)
         for alert in alerts[:summary_alerts_max]
-        if not (for_export and alert.head.author in list_unexporting_agents(peer))
-        if not (for_export and is_blocked_by_charter(peer, alert.head.author, Alert.kind))
+        if not (for_export and _is_confidential(peer, alert))
     ]
     return Summary(
         network=peer.identity.network,
@@ -100,6 +99,13 @@ def build_summary(peer: LocalPeer, *, for_export: bool) -> Summary:
         topics=_list_topics(peer),
         orders=_list_confirmations(peer),
     )
+
+
+def _is_confidential(peer: LocalPeer, alert: Item) -> bool:
+    """Return whether an agent wrote an alert, or a charter keeps it in the cluster."""
+    author = alert.head.author
+    is_by_agent = bool(alert.head.agent) or author in load_export_choices(peer)
+    return is_by_agent or is_blocked_by_charter(peer, author, Alert.kind)
 
 
 def _choose_renewal_ms(peer: LocalPeer) -> int:

@@ -7,6 +7,7 @@ from contextlib import ExitStack
 from typing import Annotated
 
 from peer.bus.mail.cancel import Cancelled
+from peer.bus.mail.exports import list_linked_clusters
 from peer.bus.mail.publication import extend_superseded
 from peer.bus.mail.replies import resolve_id_prefixes, resolve_opinion_target, retract_item
 from peer.bus.mail.send import Sent, build_dispute, build_insight, send_items
@@ -23,7 +24,6 @@ from peer.knowledge.insights.curation.editing import complete_replacement
 from peer.knowledge.insights.feedback import Verdict, send_feedback, withdraw_feedback
 from peer.knowledge.insights.scope import describe_scope, resolve_repository, resolve_squad
 from peer.knowledge.questions.asking import ask_question
-from peer.trust.governance.authorization import get_authorization
 from soma_protocol.errors import UsageError
 from soma_protocol.messages import Endorsement
 from soma_protocol.page import ALL
@@ -99,11 +99,11 @@ def share(
 
 def _format_shared(peer: LocalPeer, sent: Sent, topics: Sequence[str]) -> Iterator[str]:
     yield describe_scope(sent.repository, sent.squad)
-    roster = get_authorization(peer).roster
     stays = sent.readers or sent.repository or sent.squad or LOCAL_TOPIC in topics
-    if roster and roster.linked and not stays:
-        clusters = ", ".join(link.cluster for link in roster.linked)
-        yield f"linked clusters may get it too: {clusters}"
+    if not (stays or get_agent_name(peer.caller) or sent.audience) and (
+        clusters := list_linked_clusters(peer)
+    ):
+        yield f"linked clusters may get it too: {', '.join(clusters)}"
 
 
 @operation(

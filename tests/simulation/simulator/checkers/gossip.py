@@ -9,7 +9,7 @@ from tests.simulation.simulator.instance import Instance
 from tests.simulation.simulator.ledger import Message
 from tests.simulation.simulator.world import World
 
-FORWARDED_KINDS = ("announcement", "answer", "insight")
+FORWARDED_KINDS = ("answer", "insight")
 WARM_UP_ROUNDS = 2  # By then every bridge has read its other home once.
 
 

@@ -62,7 +62,7 @@ from soma_protocol.errors import NotFoundError
 @click.option(
     "--export/--no-export",
     default=None,
-    help="Let its insights cross links to other clusters  [default: yes]",
+    help="Let its new insights, questions and mail cross links  [default: no]",
 )
 @click.option(
     "--read-linked/--no-read-linked",

@@ -18,6 +18,7 @@ from peer.interfaces.api.peer import Peer
 from peer.interfaces.cli.arguments import parse_shared_folder
 from peer.interfaces.cli.commands.member import group
 from peer.interfaces.cli.invocation import Invocation
+from peer.interfaces.cli.links import EXPORT_OPTION, describe_exports, offer_export
 from peer.interfaces.cli.networks import print_git_notes
 from peer.interfaces.cli.signing import open_documents, open_signing, passphrase_option
 from peer.interfaces.formatting import output
@@ -82,6 +83,7 @@ class IssuedTicket(NamedTuple):
 @click.option(
     "--require-endorsement", is_flag=True, help="With --link: agents get only endorsed insights"
 )
+@EXPORT_OPTION
 @click.option(
     "--move-to", metavar="DIR_OR_URL", help="First move the network to this drive or git remote"
 )
@@ -98,6 +100,7 @@ def command(
     squad: str | None,
     link: bool,
     require_endorsement: bool,
+    export: bool | None,
     move_to: str | None,
     admitter: str | None,
     passphrase_file: str | None,
@@ -113,13 +116,16 @@ def command(
     whose messages reach only your inbox. With neither option, a terminal asks. Every member can
     read the cluster's shared insights.
 
+    With --link, an agent's texts cross only if it exported when it wrote them. A terminal asks
+    whether the agents on this machine should export from now on, and a script gives --export.
+
     No other machine can reach the local folder that `peer setup` uses by default. A terminal asks
     where to move it, and a script needs --move-to.
     """
     if sum(map(bool, (mine, squad, link))) > 1:
         raise UsageError("--mine, --squad and --link cannot be combined; keep one")
-    if require_endorsement and not link:
-        raise UsageError("--require-endorsement applies only to a link; add --link")
+    if (require_endorsement or export is not None) and not link:
+        raise UsageError("--require-endorsement and --export apply only to a link; add --link")
     cluster = name if link else ""
     own_cluster = invocation.steward()[1].cluster  # Fail before asking a question.
     if link:
@@ -147,6 +153,9 @@ def command(
         f"Keep it private, and leave {admitter or 'this machine'} on until {name} has joined.",
         *_describe_holder(issued, squad, cluster),
     ]
+    if link:
+        offer_export(invocation, own_cluster, cluster, export)
+        notes += describe_exports(invocation.home, own_cluster)
     value = {"command": line, "admitter": issued.admitter, "coordinator": issued.coordinator}
     print_ticket(invocation, issued, line, value | {"mine": mine, "squad": squad}, notes)
 

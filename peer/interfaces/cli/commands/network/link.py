@@ -8,13 +8,21 @@ from contextlib import closing, contextmanager
 
 import click
 
+from peer.bus.mail.exports import list_linked_clusters
 from peer.home.local_peer import open_peer
 from peer.home.marks import is_served
 from peer.interfaces.cli.arguments import parse_shared_folder
 from peer.interfaces.cli.commands.network import group
 from peer.interfaces.cli.invitation_code import read_code
 from peer.interfaces.cli.invocation import Invocation
-from peer.interfaces.cli.links import format_links, format_unused_bridges, list_links_with_agents
+from peer.interfaces.cli.links import (
+    EXPORT_OPTION,
+    LATER_AGENTS_NOTE,
+    format_links,
+    format_unused_bridges,
+    list_links_with_agents,
+    offer_export,
+)
 from peer.interfaces.cli.networks import print_git_notes
 from peer.interfaces.cli.scheduling import schedule_new_peer
 from peer.interfaces.cli.signing import (
@@ -66,6 +74,7 @@ def command(invocation: Invocation) -> None:
     default=None,
     help="Show its insights to your agents only once a person endorses them",
 )
+@EXPORT_OPTION
 @passphrase_option
 def add_link(
     invocation: Invocation,
@@ -73,21 +82,26 @@ def add_link(
     target: str,
     codes: tuple[str, ...],
     endorsement: bool | None,
+    export: bool | None,
     passphrase_file: str | None,
 ) -> None:
     """Link your cluster with the one in DIR, which may be a URL.
 
     This creates a bridge on this machine. It needs a code from each of the two clusters whose
-    steward's key is not on this machine. Earlier insights cross the link too, unless they belong to
-    a repository or a squad or have the topic `local`.
+    steward's key is not on this machine. Your earlier insights cross the link too, unless they
+    belong to a repository or a squad or have the topic `local`.
 
-    Repeating the command is safe. To change --require-endorsement, give the linked cluster's name
-    instead of DIR.
+    An agent's texts cross only if it exported when it wrote them. A terminal asks whether the
+    agents on this machine should export from now on, and a script gives --export.
+
+    Repeating the command is safe. To change --require-endorsement or --export, give the linked
+    cluster's name instead of DIR.
     """
     host = invocation.open_context()
     local = host.identity
     rings: dict[str, StewardKeys] = {}
     steward = _find_steward(invocation, local.share, passphrase_file, rings)
+    is_linked = export is not None and target in list_linked_clusters(host)
     if endorsement is not None:
         if steward is None:
             raise UsageError(
@@ -97,8 +111,12 @@ def add_link(
         with steward() as signing:
             if root := load_admitted_roster(signing).get_linked_root(target):
                 link_cluster(signing, None, target, root, endorsement)
-                _print_link(invocation, {local.cluster, target})
-                return
+                is_linked = True
+    if is_linked:
+        if export is not None:
+            _offer_on_both_sides(invocation, local.cluster, target, export)
+        _print_link(invocation, {local.cluster, target})
+        return
     share = parse_shared_folder(target)
     stewards = {
         local.share: steward,
@@ -109,7 +127,17 @@ def add_link(
     for warning in warnings:
         output.print_warning(warning)
     send_hint = f"to message a peer in that cluster: `peer send NAME@{remote} TEXT`"
-    _print_link(invocation, {local.cluster, remote}, _schedule_bridge(invocation), send_hint)
+    notes = [LATER_AGENTS_NOTE, _schedule_bridge(invocation), send_hint]
+    _offer_on_both_sides(invocation, local.cluster, remote, export)
+    _print_link(invocation, {local.cluster, remote}, *notes)
+
+
+def _offer_on_both_sides(
+    invocation: Invocation, cluster: str, remote: str, export: bool | None
+) -> None:
+    """Offer exporting for this machine's agents in each cluster, because the user may own both."""
+    offer_export(invocation, cluster, remote, export)
+    offer_export(invocation, remote, cluster, export)
 
 
 def _find_steward(
