@@ -15,6 +15,7 @@ from peer.agents.connections.states import (
     find_withdrawal_reason,
     format_call,
     is_unannounced,
+    may_send,
     save_call,
 )
 from peer.agents.connections.store import CALL, CallStore, StoredCall
@@ -185,6 +186,8 @@ class CallApprovals(ApprovalKind):
                 )
                 with self.peer.home.transaction():
                     self.peer.home[ApprovalStore].delete(id=approval.id)
+                if approve and not may_send(agent):
+                    self.warnings.append(f"{agent.name} is paused or halted, so the call waits")
             elif not approve:
                 _revoke_approval(agent, call)
             return

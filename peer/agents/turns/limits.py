@@ -140,6 +140,8 @@ def _describe_work(peer: LocalPeer, causes: Sequence[Cause]) -> str:
             with suppress(NotFoundError):
                 message = peer.home.messages.get(cause.subject)
                 phrases.append(f"handling a message from {peer.short_name(message.author)}")
+        elif (cause.kind, cause.state) == ("call", "awaited"):
+            phrases.append("waiting for its owner's decision about a call")
         elif (cause.kind, cause.state) == ("silence", "awaited"):
             with suppress(NotFoundError):
                 audience = peer.home.messages.get(cause.subject).audience

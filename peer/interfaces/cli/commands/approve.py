@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 
 import click
 
+from peer.agents.connections.store import CALL
 from peer.home.local_peer import LocalPeer
 from peer.interfaces.cli.arguments import TextCommand, reason_option
 from peer.interfaces.cli.invocation import Invocation
@@ -15,10 +17,11 @@ from peer.interfaces.formatting.messages import format_quoted_text
 from peer.interfaces.parameters import parse_line
 from peer.interfaces.views.approvals import describe_approvals, format_id, suggest_decision
 from peer.membership.stewards.decisions import sign_decision
+from peer.service.tick.agents import tick_unattended_agents
 from peer.trust.approvals.decisions import decide, find_approval
 from peer.trust.approvals.store import Approval
 from peer.trust.governance.authorization import get_authorization
-from soma_protocol.errors import HumanNeededError, UsageError
+from soma_protocol.errors import HumanNeededError, SomaError, UsageError
 
 PREVIEW_LINES = 6
 
@@ -130,6 +133,9 @@ def run_decision(
     if request.decider == "user" or always:
         decided = decide(peer, request, approve=approve, reason=reason, always=always)
         output.print_committed(invocation, decided, lambda: format_approval(decided))
+        if request.kind == CALL:
+            with suppress(SomaError):  # Otherwise the call waits for the next scheduled tick.
+                tick_unattended_agents(peer)
         return
     if not get_authorization(peer).is_mailbox:
         raise HumanNeededError(suggest_decision(request))
