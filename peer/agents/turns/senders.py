@@ -137,9 +137,8 @@ def _list_open_requests(host: LocalPeer, agent: LocalPeer) -> Iterator[Approval]
 def list_omissions(agent: LocalPeer) -> Iterator[str]:
     """Yield the agents whose messages and insights an agent does not get, with the fix."""
     senders = _build_filter(agent)
-    if names := [
-        name for name in get_authorization(agent).list_agents() if not senders.accepts(name)
-    ]:
+    known = [name for name, each in sorted(agent.home.neighbours.all().items()) if each.agent]
+    if names := [name for name in known if not senders.accepts(name)]:
         yield (
             f"it gets no messages or insights from {', '.join(names)}, only answers; "
             "to change that, list them in `accept_from` in agent.toml"

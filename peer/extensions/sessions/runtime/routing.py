@@ -42,8 +42,6 @@ from peer.home.local_peer import LocalPeer
 from peer.home.storage import Home
 from peer.home.storage.mail.message_events import WITHHELD
 from peer.trust.policy import Action, explain_refusal, find_allowed_ids
-from soma_protocol.messages import ItemHead
-from soma_protocol.records import replace
 
 _INDEX_BATCH = 500  # Messages per transaction, so that other processes can write in between.
 
@@ -81,15 +79,9 @@ def _index_new_messages(peer: LocalPeer) -> None:
         with peer.home.transaction(durable=False):
             for item_id, head in heads.items():
                 is_from_turn = has_user and head is not None and head.agent == TURN_PROGRAM
-                routed = _restrict_sandboxed(head) if head and is_from_turn else head
-                store.index_message(item_id, routed, is_from_turn=is_from_turn)
+                store.index_message(item_id, head, is_from_turn=is_from_turn)
             for item_id, reason in sorted(reasons.items()):
                 peer.home[SessionEventStore].add(item_id, WITHHELD, 0, peer.clock.wall_ms(), reason)
-
-
-def _restrict_sandboxed(head: ItemHead) -> ItemHead:
-    """Give a sandboxed agent's unasked message to the user, and not to a session (CAUSE-21)."""
-    return head if head.is_unconfined or head.re else replace(head, to_session=None)
 
 
 def _plan_assignments(
