@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Mapping
+from _thread import get_ident
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 
 from peer.home.agent_programs import (
     FRAMEWORK_MARKERS,
@@ -31,6 +33,7 @@ RUN_VARIABLES = (TASK_VARIABLE, TURN_VARIABLE)  # Each process of a background r
 AGENT_VARIABLE = "PEER_AGENT"  # The address that an agent's processes send messages as.
 # These variables are set in the shells of agents.
 AGENT_MARKERS = (*RUN_VARIABLES, AGENT_VARIABLE, *PROGRAM_MARKERS, *FRAMEWORK_MARKERS)
+_turn_paths: dict[int, str] = {}  # By the thread that acts for the turn.
 
 
 @record
@@ -79,8 +82,33 @@ class Caller:
         return bool(self.program) or self.session_id is not None or self.task is not None
 
 
+@contextmanager
+def act_for_turn(path: str) -> Iterator[None]:
+    """Treat this thread as if PEER_TURN were `path`, until the block ends.
+
+    A turn's process serves the turn's tools, but also ticks as the user. It therefore cannot set
+    that variable. Threads that the block starts are not affected.
+    """
+    previous = _turn_paths.get(get_ident())
+    _turn_paths[get_ident()] = path
+    try:
+        yield
+    finally:
+        if previous is None:
+            del _turn_paths[get_ident()]
+        else:
+            _turn_paths[get_ident()] = previous
+
+
+def get_turn_path() -> str:
+    """Return the path of the data of the turn that this thread or process acts for, or ""."""
+    return _turn_paths.get(get_ident()) or os.environ.get(TURN_VARIABLE, "")
+
+
 def is_called_by_agent(environment: Mapping[str, str] = os.environ) -> bool:
-    """Return whether the environment shows that an agent started this process."""
+    """Return whether an agent has started this process, or this thread acts for a turn."""
+    if get_ident() in _turn_paths:
+        return True
     return any(_is_marked(environment, name) for name in AGENT_MARKERS)
 
 
@@ -108,7 +136,7 @@ def get_agent_name(caller: Caller) -> str:
     is_agent = caller.program or caller.session_id is not None
     if not (is_agent or is_called_by_agent()):
         return ""
-    if os.environ.get(TURN_VARIABLE):  # The turn's command may be any agent program.
+    if get_turn_path():  # The turn's command may be any agent program.
         return TURN_PROGRAM
     # A program that sets no variables of ours may have inherited those of an outer program.
     return to_agent_name(

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
 from peer.bus.mail.send import Sent
-from peer.home.caller import TURN_VARIABLE, require_user
+from peer.home.caller import get_turn_path, require_user
 from peer.home.extension_points import list_hooks
 from peer.home.local_peer import LocalPeer
 from peer.home.text import Row
@@ -100,7 +99,7 @@ def describe_delivery(sent: Sent) -> str:
         return "published; every member of the cluster can read it after their next tick"
     state = "on its way" if any("@" in recipient for recipient in sent.to) else "delivered"
     hint = f"; track it with `peer message trace {sent.ids[0][:ID_CHARS]}`"
-    return f"{state} to {recipients}{'' if TURN_VARIABLE in os.environ else hint}"
+    return f"{state} to {recipients}{'' if get_turn_path() else hint}"
 
 
 def _describe_held(sent: Sent) -> str:

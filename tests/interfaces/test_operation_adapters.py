@@ -7,15 +7,15 @@ from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path
 
-import click
 import pytest
 
 from peer import Peer
-from peer.home.caller import TURN_VARIABLE
+from peer.agents.definition.config import AgentConfig
 from peer.interfaces.cli import main
 from peer.interfaces.cli.commands.message import group
 from peer.interfaces.locator import Locator
-from peer.interfaces.mcp.main import build_server
+from peer.interfaces.mcp.main import build_turn_server
+from peer.interfaces.mcp.toolbox import Toolbox
 from tests.support.peer_cli import PeerCli, make_network
 from tests.support.sample_operation import install_sample_operation
 from tests.support.web_client import WebClient
@@ -58,20 +58,13 @@ def test_operation_is_a_python_function(cli: PeerCli) -> None:
 
 
 def test_operation_is_a_tool(cli: PeerCli, monkeypatch: pytest.MonkeyPatch) -> None:
-    mcp = pytest.importorskip("mcp")
-    monkeypatch.setenv(TURN_VARIABLE, "turn.json")
-    with click.Context(click.Command("mcp")):
-        server = build_server(Locator(home=str(cli.home), name="core", environment={}))
-
-    async def call() -> None:
-        async with mcp.Client(server) as client:
-            tools = {tool.name: tool for tool in (await client.list_tools()).tools}
-            assert tools["message_greet"].description == "Greet NAME. times: Number of greetings."
-            assert tools["message_greet"].input_schema["required"] == ["name"]
-            answer = await client.call_tool("message_greet", {"name": "ada", "times": 2})
-            assert answer.content[0].text == GREETING
-
-    pytest.importorskip("anyio").run(call)
+    monkeypatch.setattr(Toolbox, "agent_config", AgentConfig(directory=""))
+    server = build_turn_server(Locator(home=str(cli.home), name="core", environment={}), "turn")
+    tools = {tool["name"]: tool for tool in server.list_tools()}
+    assert tools["message_greet"]["description"] == "Greet NAME. times: Number of greetings."
+    assert tools["message_greet"]["inputSchema"]["required"] == ["name"]
+    answer = server.call_tool("message_greet", {"name": "ada", "times": 2})
+    assert answer["content"][0]["text"] == GREETING
 
 
 def test_operation_has_a_form_on_the_dashboard(cli: PeerCli) -> None:

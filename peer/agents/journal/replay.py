@@ -18,7 +18,7 @@ from hashlib import sha256
 from peer.agents.journal.store import JournalEntry, JournalStore
 from peer.agents.turns.store import TurnRecord, TurnStore
 from peer.home.agent_facts import is_agent_home
-from peer.home.caller import TURN_VARIABLE, get_agent_name
+from peer.home.caller import get_agent_name, get_turn_path
 from peer.home.local_peer import LocalPeer
 from soma_protocol import canonical
 from soma_protocol.errors import UsageError
@@ -33,7 +33,7 @@ def find_calling_turn(peer: LocalPeer) -> TurnRecord | None:
     if not (get_agent_name(peer.caller) and is_agent_home(peer.home)):
         return None
     turn = peer.home[TurnStore].get_running_turn()
-    own_id = os.path.basename(os.path.dirname(os.environ.get(TURN_VARIABLE, "")))
+    own_id = os.path.basename(os.path.dirname(get_turn_path()))
     if own_id.isdecimal() and (turn is None or turn.id != int(own_id)):
         raise UsageError("the turn has ended, so nothing more can be done in it")
     return turn

@@ -29,7 +29,7 @@ from peer.agents.turns.limits import build_agent_status, find_obstacle, list_due
 from peer.agents.turns.store import TurnRecord, TurnResult, TurnStore
 from peer.home import lock
 from peer.home.agent_facts import find_host_folder, list_agent_folders
-from peer.home.caller import TURN_VARIABLE
+from peer.home.caller import TURN_VARIABLE, get_turn_path
 from peer.home.clock import sleep_ms
 from peer.home.environment import start_user_process
 from peer.home.extension_points import list_hooks
@@ -230,7 +230,7 @@ def _count_running_turns(peer: LocalPeer) -> int:
 @contextmanager
 def release_slot(peer: LocalPeer) -> Iterator[None]:
     """Let another agent use the slot of the calling turn, if there is one, during the block."""
-    is_turn = bool(os.environ.get(TURN_VARIABLE)) and find_host_folder(peer.folder) is not None
+    is_turn = bool(get_turn_path()) and find_host_folder(peer.folder) is not None
     for _ in range(_WAITING_LOCK_ATTEMPTS if is_turn else 0):
         with lock.try_acquire(peer.folder, WAITING_LOCK) as acquired:
             if acquired:

@@ -16,6 +16,7 @@ from __future__ import annotations
 import errno
 import os
 import stat
+from _thread import get_ident
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import IO, Literal
@@ -89,7 +90,7 @@ def open_atomic_private(path: str) -> Iterator[IO[bytes]]:
     """
     from peer.platform.files import replace_file, sync_file, sync_folder
 
-    temporary = f"{path}.{os.getpid()}.new"
+    temporary = f"{path}.{os.getpid()}-{get_ident()}.new"
     try:
         descriptor = open_private(temporary, os.O_RDWR | os.O_TRUNC)
         with os.fdopen(descriptor, "wb+") as file:

@@ -1,8 +1,8 @@
-"""Start the MCP server on stdin and stdout.
+"""Build the MCP servers, and start them on stdin and stdout or in a turn's process.
 
 An agent that takes a turn gets the tools in `turn_tools`. Extensions add to those, and supply all
-tools of other callers; see `toolbox`. The MCP SDK is slow to import, so it is loaded only when a
-server is built.
+tools of other callers; see `toolbox`. Only the servers of sessions and tasks use the MCP SDK, which
+is slow to import and therefore loaded when one of them is built.
 """
 
 from __future__ import annotations
@@ -11,38 +11,45 @@ import os
 import signal
 import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from peer.home.caller import (
-    TASK_VARIABLE,
-    TURN_VARIABLE,
-    UNREGISTERED,
-)
+from peer.home.caller import TASK_VARIABLE, TURN_VARIABLE, UNREGISTERED, act_for_turn, get_turn_path
 from peer.home.extension_points import ExtensionPoint, list_hooks
+from peer.home.version import python_command
 from peer.interfaces.api.hooks import CommandHooks
 from peer.interfaces.formatting import output
 from peer.interfaces.locator import Locator
 from peer.interfaces.mcp import turn_tools
-from peer.interfaces.mcp.connection_tools import add_connection_tools
 from peer.interfaces.mcp.operation_tools import list_operation_handlers
 from peer.interfaces.mcp.runner import ToolRunner
 from peer.interfaces.mcp.toolbox import Toolbox
+from peer.interfaces.mcp.turn_server import TurnServer
 from peer.interfaces.operation import ServerKind
+from peer.platform import relay
 from peer.platform.terminal import is_terminal
 from soma_protocol.errors import UsageError
 
 if TYPE_CHECKING:
     from mcp.server import MCPServer
 
+    from peer.agents.runner.context import RunningTurn
+
 
 SHUTDOWN_TIMEOUT_S = 2
+_RELAY_FILE = "tools.address"  # In the turn's directory.
 _TOOLS = ExtensionPoint[Callable[[Toolbox], None]]("tools")
 
 
 def serve_stdio(locator: Locator) -> None:
     """Serve MCP requests on stdin and stdout until the client disconnects."""
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # Otherwise the SDK runs until stdin is closed.
+    if turn_path := get_turn_path():  # The turn's command is an agent program.
+        server = build_turn_server(locator, turn_path)
+        announce_start()
+        server.serve(sys.stdin.buffer, relay.write_output)
+        return
     candidates = list_hooks(CommandHooks) if _get_server_kind() == "session" else ()
     if not any(hooks.serve_session(locator) for hooks in candidates):
         run_server(locator)
@@ -69,7 +76,7 @@ def announce_start() -> None:
 def build_server(
     locator: Locator, get_session_id: Callable[[], int] = lambda: UNREGISTERED
 ) -> MCPServer:
-    """Build the MCP server for the selected peer, or for the task or turn in the environment.
+    """Build the MCP server for the selected peer's session, or for the task in the environment.
 
     Args:
         locator: Selects the peer.
@@ -79,23 +86,56 @@ def build_server(
         UsageError: No extension has tools for this caller.
     """
     kind = _get_server_kind()
-    if kind != "turn" and kind not in _TOOLS.list_names():
+    if kind not in _TOOLS.list_names():
         raise UsageError(f"no extension supplies the tools of a {kind}; install one that does")
     toolbox = Toolbox(locator, ToolRunner(locator, get_session_id))
-    if kind != "task":  # The tools of a task depend on its rights, which its extension knows.
+    if kind == "session":  # The tools of a task depend on its rights, which its extension knows.
         toolbox.add(*list_operation_handlers(kind))
-    if kind == "turn":
-        toolbox.add(*turn_tools.list_handlers(toolbox.runner.get_peer()))
-        if toolbox.agent_config.reads_web:
-            toolbox.add(turn_tools.read_page)
-        if connections := toolbox.agent_config.connections:
-            add_connection_tools(toolbox, os.path.dirname(os.environ[TURN_VARIABLE]), connections)
     for add_tools in _TOOLS.load_all(kind):
         add_tools(toolbox)
     return toolbox.build_server()
 
 
+def build_turn_server(locator: Locator, turn_path: str) -> TurnServer:
+    """Build the server for the selected agent's turn, given the turn's value of PEER_TURN."""
+    toolbox = Toolbox(locator, ToolRunner(locator))
+    with act_for_turn(turn_path):
+        try:
+            _add_turn_tools(toolbox, os.path.dirname(turn_path))
+        finally:
+            toolbox.runner.close_peer()
+    return TurnServer(toolbox, turn_path)
+
+
+def _add_turn_tools(toolbox: Toolbox, turn_folder: str) -> None:
+    toolbox.add(*list_operation_handlers("turn"))
+    toolbox.add(*turn_tools.list_handlers(toolbox.runner.get_peer()))
+    if toolbox.agent_config.reads_web:
+        toolbox.add(turn_tools.read_page)
+    if connections := toolbox.agent_config.connections:
+        from peer.interfaces.mcp.connection_tools import add_connection_tools
+
+        add_connection_tools(toolbox, turn_folder, connections)
+    for add_tools in _TOOLS.load_all("turn"):
+        add_tools(toolbox)
+
+
+@contextmanager
+def serve_turn(turn: RunningTurn) -> Iterator[list[str]]:
+    """Serve a turn's tools from this process, until the block ends.
+
+    Yields:
+        The command that an engine starts as its MCP server. It must run outside the sandbox,
+        because it reads a token from the turn's private directory.
+
+    Raises:
+        OSError: The server cannot listen.
+    """
+    server = build_turn_server(Locator(environment=turn.variables), turn.variables[TURN_VARIABLE])
+    path = os.path.join(turn.folder, _RELAY_FILE)
+    with relay.serve_relays(path, server.serve):
+        yield [*python_command(relay.__name__), path]
+
+
 def _get_server_kind() -> ServerKind:
-    if os.environ.get(TURN_VARIABLE):
-        return "turn"
     return "task" if os.environ.get(TASK_VARIABLE) else "session"

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from contextlib import nullcontext
 from functools import wraps
 from inspect import signature
 from typing import TYPE_CHECKING, Any
@@ -26,7 +27,6 @@ from peer.interfaces.locator import Locator
 from peer.service.daemon.upgrade import is_installation_replaced
 from peer.trust.governance.secret_screening import refuse_secrets
 from soma_protocol.errors import SomaError, UsageError
-from soma_protocol.records import record
 
 if TYPE_CHECKING:
     from mcp.server.mcpserver.tools import Tool
@@ -44,29 +44,23 @@ MAX_ITEMS = 50
 _OMITTED_KEYS = ("title", "description", "$defs")
 
 
-@record
-class RawTool:
-    """A tool with a JSON Schema, whose function takes the arguments and returns an MCP result."""
-
-    name: str
-    description: str
-    input_schema: Mapping[str, Any]
-    call: Callable[[dict[str, Any]], dict[str, Any]]
+class ToolCallError(Exception):
+    """A call has failed for a reason that its message explains to the model."""
 
 
-def make_raw_tool(raw: RawTool) -> Tool:
-    """Create a tool that passes its arguments and its result on unchecked."""
-    from anyio import to_thread
-    from mcp.server.mcpserver.tools import Tool
-    from mcp.types import CallToolResult
+def describe_timeout() -> str:
+    """Return the error of a call that is abandoned."""
+    return (
+        f"the call timed out after {CALL_TIMEOUT_S} s; the shared folder may be unresponsive. "
+        "Check whether it took effect before repeating it: `peer message trace` or `peer status`"
+    )
 
-    class UncheckedTool(Tool):
-        async def run(self, arguments: dict[str, Any], *args: Any, **kwargs: Any) -> Any:
-            return CallToolResult.model_validate(await to_thread.run_sync(raw.call, arguments))
 
-    tool = UncheckedTool.from_function(lambda: "", raw.name, None, raw.description)
-    tool.parameters = dict(raw.input_schema)
-    return tool
+def call_handler(handler: ToolHandler, peer: Peer, arguments: Mapping[str, Any]) -> Iterable[str]:
+    """Call a handler with a model's arguments, unless they contain a secret."""
+    text = "\n".join(map(str, arguments.values()))
+    refuse_secrets(peer.local, text, "the call", is_public=False)
+    return handler(peer, **arguments)
 
 
 def make_strict_tool(handler: Callable[..., Awaitable[str]]) -> Tool:
@@ -112,7 +106,7 @@ class ToolRunner:
         """Create a runner for the selected peer. `get_session_id` names the calling session."""
         self._locator = locator
         self._get_session_id = get_session_id
-        self._context = click.get_current_context()
+        self._context = click.get_current_context(silent=True)  # A turn's process has none.
         self._thread_state = threading.local()
         self.precondition: Callable[[], None] = lambda: None
         self.on_open: Callable[[Peer], None] = lambda peer: None
@@ -129,15 +123,11 @@ class ToolRunner:
 
         try:
             with fail_after(CALL_TIMEOUT_S):
-                return await to_thread.run_sync(
-                    self._run_in_thread, handler, abandon_on_cancel=True
-                )
+                return await to_thread.run_sync(self.run_in_thread, handler, abandon_on_cancel=True)
         except TimeoutError as error:
-            raise ToolError(
-                f"the call timed out after {CALL_TIMEOUT_S} s; the shared folder may be "
-                "unresponsive. Check whether it took effect before repeating it: "
-                "`peer message trace` or `peer status`"
-            ) from error
+            raise ToolError(describe_timeout()) from error
+        except ToolCallError as error:
+            raise ToolError(str(error)) from error
 
     async def wait_until(self, condition: Callable[[Peer], bool], wait_s: int) -> bool:
         """Poll a condition at least once, without occupying a thread between the polls.
@@ -167,16 +157,18 @@ class ToolRunner:
             return True
         return False
 
-    def _run_in_thread(self, handler: ToolHandler) -> str:
-        """Run a handler with this thread's peer and convert expected errors to `ToolError`."""
-        from mcp.server.mcpserver.exceptions import ToolError
+    def run_in_thread(self, handler: ToolHandler) -> str:
+        """Run a handler with this thread's peer, and return its output lines as one text.
 
+        Raises:
+            ToolCallError: The handler has raised an expected error.
+        """
         if is_installation_replaced():
-            raise ToolError(
+            raise ToolCallError(
                 "soma-network was upgraded or removed, so this call did nothing; ask your user"
                 " to restart this session, or its MCP server `peer`"
             )
-        with self._context.scope(cleanup=False):
+        with self._context.scope(cleanup=False) if self._context else nullcontext():
             try:
                 self.precondition()
                 lines = [
@@ -184,9 +176,9 @@ class ToolRunner:
                     for line in handler(self.get_peer())
                 ]
             except SomaError as error:
-                raise ToolError(output.sanitize_line(complete_hints(str(error)))) from error
+                raise ToolCallError(output.sanitize_line(complete_hints(str(error)))) from error
             except OSError as error:
-                raise ToolError(
+                raise ToolCallError(
                     output.sanitize_line(complete_hints(format_os_error(error)))
                 ) from error
         return escape_framing_tags(click.unstyle("\n".join(lines)))
@@ -203,6 +195,11 @@ class ToolRunner:
         self.on_open(peer)
         return peer
 
+    def close_peer(self) -> None:
+        """Close this thread's `Peer`, if it has one."""
+        if vars(self._thread_state).pop("files", None) is not None:
+            self._thread_state.peer.close()
+
     def make_tool(self, handler: ToolHandler) -> Tool:
         """Wrap a handler as an MCP tool with the same name, docstring and arguments.
 
@@ -211,13 +208,8 @@ class ToolRunner:
         """
 
         @wraps(handler)
-        async def call(*args: Any, **kwargs: Any) -> str:
-            def run(peer: Peer) -> Iterable[str]:
-                text = "\n".join(map(str, kwargs.values()))
-                refuse_secrets(peer.local, text, "the call", is_public=False)
-                return handler(peer, *args, **kwargs)
-
-            return await self.run_handler(run)
+        async def call(**arguments: Any) -> str:
+            return await self.run_handler(lambda peer: call_handler(handler, peer, arguments))
 
         handler_signature = signature(handler, eval_str=True)
         _, *tool_parameters = handler_signature.parameters.values()

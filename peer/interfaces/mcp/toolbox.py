@@ -14,12 +14,22 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from peer.agents.definition.config import AgentConfig, load_agent_config
 from peer.home.version import VERSION
 from peer.interfaces.locator import Locator
-from peer.interfaces.mcp.runner import RawTool, ToolRunner, make_raw_tool, make_strict_tool
+from peer.interfaces.mcp.runner import ToolRunner, make_strict_tool
+from soma_protocol.records import record
 
 if TYPE_CHECKING:
     from mcp.server import MCPServer
 
 T = TypeVar("T")
+
+
+@record
+class RawTool:
+    """A tool with a JSON Schema, whose function takes the arguments and returns an MCP result."""
+
+    description: str
+    input_schema: Mapping[str, Any]
+    call: Callable[[dict[str, Any]], dict[str, Any]]
 
 
 class Toolbox:
@@ -30,7 +40,10 @@ class Toolbox:
         runner: Runs the handlers.
         name: The server's name.
         instructions: Its advice for the model.
-        finishers: Functions that add resources, prompts or middleware to the built server.
+        finishers: Functions that add resources, prompts or middleware to the server of a session
+            or a task.
+        handlers: The tools from `add`, by name.
+        raw_tools: Those from `add_raw_tool`.
     """
 
     def __init__(self, locator: Locator, runner: ToolRunner) -> None:
@@ -39,8 +52,8 @@ class Toolbox:
         self.name = "peer"
         self.instructions = ""
         self.finishers: list[Callable[[MCPServer], None]] = []
-        self._handlers: dict[str, Callable[..., Any]] = {}
-        self._raw_tools: dict[str, RawTool] = {}
+        self.handlers: dict[str, Callable[..., Any]] = {}
+        self.raw_tools: dict[str, RawTool] = {}
         self._shared: dict[type, Any] = {}
 
     @cached_property
@@ -60,8 +73,9 @@ class Toolbox:
 
         Args:
             *handlers: Each is a `ToolHandler`, or a coroutine function that uses the runner itself.
+                A turn's tools cannot be coroutine functions; `arguments` lists their types.
         """
-        self._handlers |= {handler.__name__: handler for handler in handlers}
+        self.handlers |= {handler.__name__: handler for handler in handlers}
 
     def add_raw_tool(
         self,
@@ -79,20 +93,20 @@ class Toolbox:
             call: Takes the arguments, and returns an MCP result with `content` and `isError`. It
                 runs in a thread of its own, and must limit its own duration.
         """
-        self._raw_tools[name] = RawTool(name, description, input_schema, call)
+        self.raw_tools[name] = RawTool(description, input_schema, call)
 
     def build_server(self) -> MCPServer:
-        """Build the server. This imports the MCP SDK, which is slow."""
+        """Build the server of a session or a task. This imports the MCP SDK, which is slow."""
         from mcp.server import MCPServer
 
         tools = [
             make_strict_tool(each) if iscoroutinefunction(each) else self.runner.make_tool(each)
-            for each in self._handlers.values()
+            for each in self.handlers.values()
         ]
         server = MCPServer(
             self.name,
             instructions=self.instructions or None,
-            tools=[*tools, *map(make_raw_tool, self._raw_tools.values())],
+            tools=tools,
             version=VERSION,
             log_level=None,
         )

@@ -7,7 +7,6 @@ The briefing already has the new mail, so no tool lists it or waits for it. The 
 from __future__ import annotations
 
 import math
-import os
 from collections.abc import Iterable, Iterator
 from datetime import timedelta
 from functools import wraps
@@ -20,7 +19,7 @@ from peer.agents.turn import Turn
 from peer.bus.mail.exports import name_readers
 from peer.bus.mail.send import Sent, add_local_topic
 from peer.home.agent_facts import exports_insights
-from peer.home.caller import TURN_VARIABLE
+from peer.home.caller import get_turn_path
 from peer.home.text import one_line
 from peer.home.untrusted import UNTRUSTED_NOTICE, quote_untrusted
 from peer.home.validation import parse_duration_ms
@@ -38,8 +37,8 @@ _OLD_FILES = "It has the files as they were then. To send a newer version, chang
 
 
 def open_turn(peer: Peer) -> Turn[Peer]:
-    """Return the turn that PEER_TURN names."""
-    with open(os.environ[TURN_VARIABLE], "rb") as file:
+    """Return the turn whose tool is running."""
+    with open(get_turn_path(), "rb") as file:
         return Turn(peer, decode_briefing(file.read()))
 
 

@@ -8,11 +8,13 @@ from pathlib import Path
 import click
 import pytest
 
-from peer.home.caller import TASK_VARIABLE, TURN_VARIABLE
+from peer.agents.definition.config import AgentConfig
+from peer.home.caller import TASK_VARIABLE
 from peer.home.extension_points import ExtensionPoint
 from peer.interfaces import operation
 from peer.interfaces.locator import Locator
 from peer.interfaces.mcp import main
+from peer.interfaces.mcp.toolbox import Toolbox
 from soma_protocol.errors import UsageError
 
 TURN_TOOLS = """
@@ -30,12 +32,11 @@ def locator(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Locator
 
 
 def test_turn_gets_the_tools_of_the_core(locator: Locator, monkeypatch: pytest.MonkeyPatch) -> None:
-    pytest.importorskip("mcp")
-    monkeypatch.setenv(TURN_VARIABLE, "turn.json")
-    tools = pytest.importorskip("anyio").run(main.build_server(locator).list_tools)
-    assert {tool.name for tool in tools} == set(TURN_TOOLS.split())
-    (alert,) = (tool for tool in tools if tool.name == "raise_alert")
-    assert alert.input_schema["required"] == ["text"]
+    monkeypatch.setattr(Toolbox, "agent_config", AgentConfig(directory=""))
+    tools = main.build_turn_server(locator, "turn.json").list_tools()
+    schemas = {tool["name"]: tool["inputSchema"] for tool in tools}
+    assert schemas.keys() == set(TURN_TOOLS.split())
+    assert schemas["raise_alert"]["required"] == ["text"]
 
 
 @pytest.mark.parametrize("attempt", ["", "core@lab/task:1"])

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -60,7 +59,7 @@ class AgentRun:
     calls: list[tuple[str, Json]] = field(default_factory=list)
     requests: list[Json] = field(default_factory=list)
 
-    async def call_tool(self, name: str, arguments: Json) -> ToolResult:
+    def call_tool(self, name: str, arguments: Json) -> ToolResult:
         self.calls.append((name, arguments))
         return ToolResult(self.output)
 
@@ -88,4 +87,4 @@ class AgentRun:
                 take_notes=lambda: [self.notes.pop(0)] if self.notes else [],
                 emit=lambda event: None,
             )
-            return asyncio.run(ApiAgent(setup).run_turn("Do the task."))
+            return ApiAgent(setup).run_turn("Do the task.")

@@ -5,6 +5,7 @@ Commands and tools are found by reflection, and are called with each plausible a
 
 from __future__ import annotations
 
+import json
 import os
 import re
 from collections import defaultdict
@@ -18,10 +19,11 @@ from unittest.mock import patch
 import anyio
 import click
 
-from peer.home.caller import AGENT_VARIABLE, TURN_VARIABLE, UNREGISTERED, Caller
+from peer.home.caller import AGENT_VARIABLE, UNREGISTERED, Caller
 from peer.interfaces.cli import cli
 from peer.interfaces.cli.invocation import Invocation
-from peer.interfaces.mcp.main import build_server
+from peer.interfaces.locator import Locator
+from peer.interfaces.mcp.main import build_server, build_turn_server
 from peer.interfaces.views.briefing import build_briefing
 from soma_protocol.errors import SomaError
 from tests.support.planting.documents import TOPIC, Planter
@@ -66,8 +68,8 @@ class Exits:
                     assert "Traceback" not in result.stderr, result.stderr
                     self.texts[f"peer {words}"] += [result.stdout, result.stderr]
 
-    def call_tools(self, server: str, env: Mapping[str, str], name: str = USER) -> None:
-        """Call every tool of the MCP server that some variables select for a peer."""
+    def call_tools(self, server: str, env: Mapping[str, str]) -> None:
+        """Call every tool of the MCP server that some variables select for the user."""
         from mcp import Client
 
         async def call_all(client: Client) -> None:
@@ -82,7 +84,7 @@ class Exits:
                         )
                 self.texts[f"{server} instructions"].append(str(client.instructions))
 
-        invocation = Invocation(home=str(self._world.cli.home), network=None, name=name, json=False)
+        invocation = Invocation(home=str(self._world.cli.home), network=None, name=USER, json=False)
         with patch.dict(os.environ, env):
             with click.Context(click.Command("mcp")):
                 client = Client(build_server(invocation))
@@ -98,8 +100,17 @@ class Exits:
             self.texts["turn"].append(f"{path}\n{path.read_text() if path.is_file() else ''}")
         data = max(folder.rglob("turn.json"))
         if calls_tools:
-            env = {TURN_VARIABLE: str(data), AGENT_VARIABLE: world.peers[AGENT].address}
-            self.call_tools("turn", env, AGENT)
+            self._call_turn_tools(str(data))
+
+    def _call_turn_tools(self, turn_path: str) -> None:
+        locator = Locator(home=str(self._world.cli.home), name=AGENT, environment={})
+        server = build_turn_server(locator, turn_path)
+        for tool in sorted(server.list_tools(), key=lambda t: bool(_DESTRUCTIVE.search(t["name"]))):
+            texts = self.texts[f"turn tool {tool['name']}"]
+            texts.append(json.dumps(tool, ensure_ascii=False))
+            for arguments in self._list_tool_arguments(tool["inputSchema"]):
+                result = server.call_tool(tool["name"], arguments)
+                texts.append(json.dumps(result, ensure_ascii=False))
 
     def read_publications(self) -> None:
         """Collect the processes, and the files that the machine has written for third parties."""

@@ -11,4 +11,5 @@ per session.
 - `client`: requests, errors, and adapting to a server that rejects part of a request.
 - `formats` and `reply_text`: the two wire formats, and tool calls as text.
 - `tools` and `guarded_tools`: the file and shell tools, with and without a sandbox.
+- `tool_server`: the other tools, which the task or the turn serves.
 """

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import asyncio
 import gc
 import json
 import os
 import sys
-from contextlib import AsyncExitStack
+from contextlib import ExitStack
 from pathlib import Path
 from queue import SimpleQueue
 from threading import Thread
@@ -15,7 +14,8 @@ from threading import Thread
 from peer.extensions.engines.api.agent import AgentSetup, ApiAgent
 from peer.extensions.engines.api.client import ModelClient
 from peer.extensions.engines.api.history import Json, SessionLog
-from peer.extensions.engines.api.tools import Tool, ToolProcess, ToolResult
+from peer.extensions.engines.api.tool_server import ToolServer
+from peer.extensions.engines.api.tools import ToolProcess, ToolResult, ToolStartError
 from peer.extensions.engines.interface.driver import print_event
 from peer.extensions.engines.interface.engine import EngineEvent
 from peer.extensions.engines.providers import Provider
@@ -81,10 +81,7 @@ def _create_tool_process(job: Json) -> ToolProcess:
     return ToolProcess(launch, job["names"])
 
 
-async def _run_job(job: Json, stack: AsyncExitStack) -> None:
-    from mcp import Client, MCPError, StdioServerParameters
-    from mcp.client.stdio import stdio_client
-
+def _run_job(job: Json, stack: ExitStack) -> None:
     texts = _Input()
     log = SessionLog(job["log"])
     if job["resumed"] and not log.messages:
@@ -94,25 +91,15 @@ async def _run_job(job: Json, stack: AsyncExitStack) -> None:
         return
     process = _create_tool_process(job["tools"])
     stack.callback(process.close)
-    tools = list(process.tools.values())
-    program, *arguments = job["server"]
-    server = StdioServerParameters(command=program, args=arguments, env=dict(os.environ))
-    task_tools = await stack.enter_async_context(Client(stdio_client(server)))
-    listing = (await task_tools.list_tools()).tools
-    tools += [Tool(tool.name, tool.description or "", tool.input_schema) for tool in listing]
+    server = ToolServer(job["server"])
+    stack.callback(server.close)
+    tools = [*process.tools.values(), *server.open_session()]
 
-    async def call_tool(name: str, arguments: Json) -> ToolResult:
-        if name in process.tools:
-            output = process.call_tool(name, arguments)
-            return texts.add_context(name, arguments, output) if job["has_hooks"] else output
-        try:
-            # MCP cannot carry the lone surrogates that JSON can.
-            encoded = json.dumps(arguments, ensure_ascii=False).encode(errors="replace")
-            result = await task_tools.call_tool(name, json.loads(encoded))
-        except MCPError as error:
-            return ToolResult(f"Error: {error}", True)
-        text = "\n".join(getattr(part, "text", "") for part in result.content)
-        return ToolResult(text, bool(result.is_error))
+    def call_tool(name: str, arguments: Json) -> ToolResult:
+        if name not in process.tools:
+            return server.call_tool(name, arguments)
+        output = process.call_tool(name, arguments)
+        return texts.add_context(name, arguments, output) if job["has_hooks"] else output
 
     provider = Provider(**job["provider"])
     key = read_secret(provider.key) if provider.key else ""
@@ -138,19 +125,21 @@ async def _run_job(job: Json, stack: AsyncExitStack) -> None:
     )
     agent = ApiAgent(setup)
     while (prompt := texts.wait_for_prompt()) is not None:
-        event = await agent.run_turn(prompt)
+        event = agent.run_turn(prompt)
         print_event(event)
         if event.error:
             return
 
 
-async def _run_driver() -> None:
-    async with AsyncExitStack() as stack:
-        await _run_job(json.loads(sys.argv[1]), stack)
+def main() -> None:
+    """Run the job on the command line."""
+    try:
+        with ExitStack() as stack:
+            _run_job(json.loads(sys.argv[1]), stack)
+    except ToolStartError as error:
+        print_event(EngineEvent(ended=True, error=str(error)))
 
 
 if __name__ == "__main__":
-    # Scanning the SDK's many classes for garbage would slow down the start and the exit.
-    gc.set_threshold(50_000, 20, 100)
-    asyncio.run(_run_driver())
-    gc.freeze()
+    main()
+    gc.freeze()  # Skips the final garbage collection.

@@ -7,7 +7,7 @@ leftover call, because another engine may have done its work in the meantime.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from peer.extensions.engines.api.client import ModelClient, ModelError
@@ -63,7 +63,7 @@ class AgentSetup:
     client: ModelClient
     log: SessionLog
     tools: Sequence[Tool]
-    call_tool: Callable[[str, Json], Awaitable[ToolResult]]
+    call_tool: Callable[[str, Json], ToolResult]
     provider: Provider
     budget_micro_usd: int
     session: str
@@ -81,16 +81,16 @@ class ApiAgent:
         self._initial_micro_usd = setup.log.micro_usd
         self._has_submitted = False
 
-    async def run_turn(self, prompt: str) -> EngineEvent:
+    def run_turn(self, prompt: str) -> EngineEvent:
         """Converse with the model until it requests no more tools, and return the final event."""
         try:
             if not self._setup.client.is_task:
                 self._abandon_pending_calls()
-            await self._run_pending_calls()  # A crash may have interrupted them.
+            self._run_pending_calls()  # A crash may have interrupted them.
             self._log.add_prompt(prompt)
             self._has_submitted = False
             self._setup.emit(self._build_event(session=self._setup.session))
-            return self._build_event(ended=True, answer=await self._converse())
+            return self._build_event(ended=True, answer=self._converse())
         except ModelError as error:
             return self._build_event(
                 ended=True, error=str(error), error_kind=error.kind, reset_at_ms=error.reset_at_ms
@@ -98,13 +98,13 @@ class ApiAgent:
         except ToolStartError as error:
             return self._build_event(ended=True, error=str(error))
 
-    async def _converse(self) -> str:
+    def _converse(self) -> str:
         for _ in range(MAX_ROUNDS):
             reply = self._request_usable_reply()
             self._log.add_reply(reply)
             if reply.calls:
                 self._check_budget()
-                await self._run_pending_calls()
+                self._run_pending_calls()
                 self._check_progress()
             notes = self._setup.take_notes()
             if not (reply.calls or self._setup.client.is_task):  # The model was only slow.
@@ -171,7 +171,7 @@ class ApiAgent:
             is_started = call.id in self._log.started_call_ids
             self._log.finish_call(call, _UNKNOWN_OUTCOME if is_started else _NOT_RUN)
 
-    async def _run_pending_calls(self) -> None:
+    def _run_pending_calls(self) -> None:
         for call in self._log.list_pending_calls():
             if call.id in self._log.started_call_ids and call.name not in _IDEMPOTENT_TOOLS:
                 self._log.finish_call(call, _UNKNOWN_OUTCOME)
@@ -179,7 +179,7 @@ class ApiAgent:
             self._log.start_call(call)
             entry = TranscriptEntry("call", format_tool_input(call.arguments), call.id, call.name)
             self._setup.emit(EngineEvent(text=summarize_call(entry), transcript=(entry,), calls=1))
-            result = await self._run_call(call)
+            result = self._run_call(call)
             self._log.finish_call(call, result.text or "[No output.]")
             # A turn needs no closing call, so after any tool it may have nothing more to say.
             may_close = call.name in _CLOSING_TOOLS or not self._setup.client.is_task
@@ -187,13 +187,13 @@ class ApiAgent:
             entry = TranscriptEntry("error" if result.is_error else "result", result.text, call.id)
             self._setup.emit(EngineEvent(transcript=(entry,), calls=-1))
 
-    async def _run_call(self, call: ToolCall) -> ToolResult:
+    def _run_call(self, call: ToolCall) -> ToolResult:
         tool = self._tools.get(call.name)
         if tool is None:
             return ToolResult(f"Unknown tool {call.name}. Use {', '.join(self._tools)}.", True)
         if call.arguments is None:
             return ToolResult("The arguments were not a valid JSON object. Call it again.", True)
-        return await self._setup.call_tool(call.name, coerce_arguments(tool, call.arguments))
+        return self._setup.call_tool(call.name, coerce_arguments(tool, call.arguments))
 
     def _build_event(self, **fields: Any) -> EngineEvent:
         is_free = self._setup.provider.is_free

@@ -45,7 +45,7 @@ class ToolResult:
 
 
 class ToolStartError(Exception):
-    """The process for the file and shell tools cannot be started."""
+    """A process that runs tools cannot be started."""
 
 
 def _define_tool(name: str, description: str, required: str, **types: str) -> Tool:
