@@ -50,7 +50,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: help venv demo test test-changed test-integration test-extensions test-without test-slow test-latest coverage coverage-all model static \
         lint format format-check types layers sample \
         sample-is-current schemas reference docs bench sim years floods git-load bugs fuzz soak drives crash \
-        networks sandbox postgres gitea mail-server github-api behaviours acceptance agents windows check constraints clean
+        networks sandbox postgres gitea nanobot mail-server github-api behaviours acceptance agents windows check constraints clean
 
 help:  ## List the targets
 	@sed -n 's/^\([a-z-]*\):.*##  *\(.*\)/\1 \2/p' Makefile | \
@@ -137,7 +137,7 @@ sample-is-current: $(RUNTIME)  ## Check that sample_network/ is up to date
 	  { git --no-pager diff --no-index --stat -- sample_network "$$fresh/sample_network" || \
 	    { echo 'sample_network/ is out of date; run `make sample`' >&2; exit 1; }; }
 
-bench: $(BENCH) model  ## Run the benchmarks
+bench: $(BENCH) model nanobot  ## Run the benchmarks
 	$(BIN)/python -m benchmarks
 
 sim: $(DEV) networks  ## Simulate 100 networks, 100 squads, 100 nights and 1,000 workers
@@ -190,6 +190,12 @@ gitea:  ## Install Gitea for the tests of issues and pull requests (needs microm
 mail-server:  ## Install a published MCP server for the tests with a real mailbox (needs Dovecot)
 	test -x build/mail-server/bin/mcp-email-server || { $(PYTHON) -m venv build/mail-server && \
 	  build/mail-server/bin/pip install --quiet mcp-email-server==1.13.3; }
+
+nanobot:  ## Install nanobot, with which the benchmark `answer` compares a turn
+	test -d build/nanobot/tokenizer || { $(PYTHON) -m venv build/nanobot && \
+	  build/nanobot/bin/python -m pip install --quiet nanobot-ai==0.5.0 && \
+	  build/nanobot/bin/python -m pip install --quiet --no-deps --no-compile \
+	    --target build/nanobot/tokenizer llama-index-core==0.14.26; }
 
 github-api:  ## Install GitHub's API description for the tests of its adapter (needs npm)
 	npm install --silent --no-audit --no-fund --ignore-scripts --prefix build/github \

@@ -9,6 +9,7 @@ import sys
 # In the order in which they run, most important first.
 BENCHMARKS = (
     "agents",
+    "answer",
     "commands",
     "daemon",
     "delivery",

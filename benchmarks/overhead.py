@@ -12,7 +12,6 @@ batch of those is checked a second time, with the base's tests.
 from __future__ import annotations
 
 import argparse
-import ctypes
 import json
 import os
 import platform
@@ -26,6 +25,7 @@ from typing import NamedTuple
 
 from benchmarks import night
 from benchmarks.measure import print_verdict
+from benchmarks.process_usage import adopt_orphans
 
 ROUNDS = 1
 TARGETS = (
@@ -56,7 +56,6 @@ echo 'PRICE = 1' >"src/$name.py"
 echo finished
 """
 EDIT_TESTS = """printf 'import %s\\n' "$name" >>"tests/test_$name.py"\n"""
-_PR_SET_CHILD_SUBREAPER = 36  # See prctl(2).
 
 
 class Scenario(NamedTuple):
@@ -148,16 +147,12 @@ def _write_project(repository: Path, wheel: Path, scenario: Scenario) -> None:
 
 def _measure_cpu(work: Callable[[], object]) -> float:
     """Return the CPU seconds of all processes that `work` starts, once they have ended."""
-    prctl = ctypes.CDLL(None).prctl
-    prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     before = os.times()
-    try:
+    with adopt_orphans():
         work()
         with suppress(ChildProcessError):
             while True:
                 os.waitpid(-1, 0)
-    finally:
-        prctl(_PR_SET_CHILD_SUBREAPER, 0, 0, 0, 0)
     after = os.times()
     user_s = after.children_user - before.children_user
     return user_s + after.children_system - before.children_system
